@@ -9,7 +9,7 @@ import nats.errors
 from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import BrokerUnavailableError, UnibusError
+from unibus.errors import BrokerUnavailableError
 from unibus.model.api.health import BrokerStatus
 from unibus.model.records import Record
 from unibus.model.subjects import events
@@ -18,9 +18,9 @@ from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.connections.announcements import build_announcements
 from unibus.server.broker.connections.quota import QUOTA_EXCEEDED
 from unibus.server.broker.connections.relay import open_relay
+from unibus.server.broker.context import BrokerHooks, SessionContext
 from unibus.server.broker.process.embedded import EmbeddedServer
 from unibus.server.broker.process.interface import ServerBackend
-from unibus.server.broker.session.context import SessionContext
 from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
@@ -29,18 +29,11 @@ from unibus.server.broker.stream.reserve import STORAGE_FULL
 from unibus.server.broker.system_connections import connect_core
 from unibus.server.services.interfaces import (
     AccessPolicy,
-    DeliveryRejectedHook,
-    LoginHook,
     RelayedConnection,
     RevokedAccess,
-    ScaleHook,
 )
 
 CONFIG_MISMATCH = "nats-server is not using the configuration that the daemon generated: restart the daemon"
-
-
-async def _ignore_scale(_operator: str, _host: str, _stream: str, _replicas: int) -> None:
-    """Ignore a change of the replica count."""
 
 
 class Broker:
@@ -50,16 +43,11 @@ class Broker:
         options: The node's settings.
         policy: The source of users' current rights.
         log: The daemon's logger.
+        hooks: Report what happens.
         clock: Returns the Unix time, in seconds.
         random: Returns the given number of secret random bytes.
-        on_login: Called with the outcome of each login.
-        on_delivery_rejected: Called when a delivery cannot be opened.
-        on_scale: Called before an operator raises a replica count.
         monotonic: A monotonic clock, in seconds.
         stale_reason: Returns why this node's state may be stale, or None if it is current.
-        on_limit_exceeded: Called when a user is banned or exceeds the storage quota.
-        on_frame_stored: Called with the size of each newly stored frame.
-        on_frame_rejected: Called with the error code of each rejected frame.
         peers: Confirms removals with the other nodes; None for a single node.
 
     Attributes:
@@ -74,16 +62,11 @@ class Broker:
         policy: AccessPolicy,
         log: FilteringBoundLogger,
         *,
+        hooks: BrokerHooks | None = None,
         clock: Callable[[], float] = time.time,
         random: Callable[[int], bytes] = os.urandom,
-        on_login: LoginHook = lambda _user, _host, _error: None,
-        on_delivery_rejected: DeliveryRejectedHook = lambda _user, _room, _error: None,
-        on_scale: ScaleHook = _ignore_scale,
         monotonic: Callable[[], float] = time.monotonic,
         stale_reason: Callable[[], str | None] = lambda: None,
-        on_limit_exceeded: Callable[[str, UnibusError], None] = lambda _user, _error: None,
-        on_frame_stored: Callable[[int], None] = lambda _size: None,
-        on_frame_rejected: Callable[[str], None] = lambda _code: None,
         peers: PeerConfirmations | None = None,
     ) -> None:
         self._options = options
@@ -113,14 +96,9 @@ class Broker:
             clock=clock,
             random=random,
             log=log,
-            on_login=on_login,
-            on_delivery_rejected=on_delivery_rejected,
-            on_scale=on_scale,
+            hooks=hooks or BrokerHooks(),
             monotonic=monotonic,
             stale_reason=stale_reason,
-            on_limit_exceeded=on_limit_exceeded,
-            on_frame_stored=on_frame_stored,
-            on_frame_rejected=on_frame_rejected,
             peers=peers,
         )
         self.supervisor = ServerSupervisor(context)

@@ -16,7 +16,9 @@ from unibus.model.api.health import Health
 from unibus.model.rate_limit import address_key
 from unibus.server.backup.export import BackupService
 from unibus.server.backup.migration_target import MigrationService
-from unibus.server.daemon.config.options import Options
+from unibus.server.broker.broker import Broker
+from unibus.server.daemon.broker_setup import nats_endpoint
+from unibus.server.daemon.state import NodeState
 from unibus.server.daemon.tls.listeners import ListenerCertificates
 from unibus.server.http.app import create_app, create_route
 from unibus.server.http.auth import Authenticator
@@ -35,47 +37,29 @@ from unibus.server.http.routes.docs import asset_routes, with_docs
 from unibus.server.http.routes.health import health_operations
 from unibus.server.http.routes.migration import MigrationApi
 from unibus.server.http.routes.purge import PurgeApi
-from unibus.server.http.routes.records import NatsEndpoint, RecordsApi
+from unibus.server.http.routes.records import RecordsApi
 from unibus.server.http.routes.relay import RelayApi
 from unibus.server.http.routes.status import status_operation, status_redirect
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
-from unibus.server.services.audit import AuditLog
-from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.blobs import BlobService
-from unibus.server.services.claims import ClaimService
 from unibus.server.services.cluster_admin import ClusterAdminService
-from unibus.server.services.interfaces import OpenRelay
 from unibus.server.services.membership import MembershipService
 from unibus.server.services.queries import QueryService
-from unibus.server.services.state_cache import StateCache
 
 
 @dataclass(frozen=True, slots=True)
 class HttpDependencies:
-    """The services and callbacks that the HTTP handlers use.
+    """The parts of a node that the HTTP handlers use."""
 
-    While `draining` returns True, each connection is closed after its next response.
-    """
-
-    options: Options
-    cache: StateCache
-    claims: ClaimService
-    authorizer: Authorizer
-    queries: QueryService
+    state: NodeState
+    broker: Broker
     membership: MembershipService
-    blobs: BlobService
     abandoned: AbandonedRoomPurger
     backups: BackupService
     migration: MigrationService
     cluster: ClusterAdminService
-    audit: AuditLog
     metrics: Metrics
     health_report: Callable[[], Awaitable[Health]]
     readiness_errors: Callable[[], list[str]]
-    nats_endpoint: Callable[[], NatsEndpoint]
-    open_relay: OpenRelay
-    node_urls: Callable[[], list[str]]
-    draining: Callable[[], bool]
     certificates: ListenerCertificates | None
     log: BoundLogger
 
@@ -86,30 +70,33 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
     Raises:
         StartupError: The address cannot be bound.
     """
-    limits = deps.options.limits
+    state = deps.state
+    limits = state.options.limits
     limiter = RequestRateLimiter(limits, rate_clock)
     nonces = ServerNonces(secrets.token_bytes, time.monotonic)
     operations = with_docs(_operations(deps, limiter, nonces), __version__)
     routes = [create_route(operation, limits.request_timeout) for operation in operations] + asset_routes()
-    if prefix := base_path(deps.options.public_url):  # for proxies that do not strip it
+    if prefix := base_path(state.options.public_url):  # for proxies that do not strip it
         routes += [web.route(route.method, prefix + route.path, route.handler, **route.kwargs) for route in routes]
         routes.append(status_redirect(prefix))
-    errors = error_middleware(deps.log, lambda: secrets.token_hex(8), deps.metrics, RequestAuditor(deps.audit), limiter)
+    errors = error_middleware(
+        deps.log, lambda: secrets.token_hex(8), deps.metrics, RequestAuditor(state.audit), limiter
+    )
     tls = deps.certificates.http if deps.certificates else None
-    proxies = deps.options.trusted_proxies
+    proxies = state.options.trusted_proxies
     # A proxy's connections carry many clients, who are limited per request instead.
     options = ListenerOptions(
         limits,
         charge=lambda peer: None if peer in proxies else limiter.charge_address(peer),
         key=lambda peer: None if peer in proxies else address_key(peer),
         tls=tls,
-        draining=deps.draining,
+        draining=lambda: state.peers.draining,
     )
     app = create_app(routes, errors, nonces)
-    app.middlewares.insert(0, forwarding_middleware(proxies, deps.options.public_url, deps.log))
+    app.middlewares.insert(0, forwarding_middleware(proxies, state.options.public_url, deps.log))
     listener = Listener(app, options, deps.log)
     deps.metrics.http_connections.set_function(lambda: len(listener.connections))
-    host, port = deps.options.http_host, deps.options.http_port
+    host, port = state.options.http_host, state.options.http_port
     try:
         return await stack.enter_async_context(listener.listen(host, port))
     except OSError as error:
@@ -121,13 +108,15 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
 
 
 def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: ServerNonces) -> list[Operation]:
-    limits = deps.options.limits
+    state = deps.state
+    limits = state.options.limits
+    queries = QueryService(state.cache, state.store, state.authorizer)
 
     def authenticator(is_known: Callable[[str], bool], unknown_signer_error: type[UnibusError]) -> Authenticator:
         return Authenticator(
-            deps.claims,
+            state.claims,
             nonces,
-            bus_id=deps.queries.bus_id,
+            bus_id=queries.bus_id,
             is_user=is_known,
             clock=time.time,
             unknown_signer_error=unknown_signer_error,
@@ -135,32 +124,32 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
             max_in_flight_bytes=limits.in_flight_bytes,
             charge=limiter.charge_user,
             refund=limiter.refund_user,
-            signature_cutoff=lambda: deps.cache.restore_cutoff,
-            migration_cutoff=lambda: deps.cache.migration_cutoff,
+            signature_cutoff=lambda: state.cache.restore_cutoff,
+            migration_cutoff=lambda: state.cache.migration_cutoff,
         )
 
-    user_auth = authenticator(deps.cache.directory.is_active, UnknownUserError)
-    invite_auth = authenticator(deps.queries.is_invite, InviteUnknownError)
+    user_auth = authenticator(state.cache.directory.is_active, UnknownUserError)
+    invite_auth = authenticator(queries.is_invite, InviteUnknownError)
     api = RecordsApi(
         user_auth,
         invite_auth,
         deps.membership,
-        deps.queries,
-        deps.authorizer,
-        deps.nats_endpoint,
+        queries,
+        state.authorizer,
+        lambda: nats_endpoint(state.options, deps.broker),
         time.time,
         limits,
         limit_appends=limiter.charge_appends,
-        node_urls=deps.node_urls,
+        node_urls=state.peers.urls,
     )
     return [
         status_operation(deps.health_report),
         *health_operations(deps.health_report, deps.readiness_errors),
         deps.metrics.operation(),
         *api.operations(),
-        *(RelayApi(deps.open_relay).operations() if deps.options.nats_relay else []),
-        *AuditApi(user_auth, deps.authorizer, deps.audit, deps.options.node_name).operations(),
-        *BlobApi(user_auth, deps.blobs, limiter.charge_appends).operations(),
+        *(RelayApi(deps.broker.open_relay).operations() if state.options.nats_relay else []),
+        *AuditApi(user_auth, state.authorizer, state.audit, state.options.node_name).operations(),
+        *BlobApi(user_auth, state.blobs, limiter.charge_appends).operations(),
         *BackupApi(user_auth, deps.backups).operations(),
         *PurgeApi(user_auth, deps.abandoned).operations(),
         *MigrationApi(deps.migration).operations(),

@@ -15,9 +15,10 @@ from unibus.server.backup.export import BackupService
 from unibus.server.backup.migration_target import MigrationService
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import PeerConfirmations
+from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.deferred import DeferredBroker
 from unibus.server.daemon.background import BackgroundTasks, start_maintenance, start_replication
-from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options, nats_endpoint
+from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.health import HealthChecker
 from unibus.server.daemon.http_setup import HttpDependencies, serve
@@ -28,7 +29,6 @@ from unibus.server.http.metrics import Metrics
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.cluster_admin import ClusterAdminService
 from unibus.server.services.membership import MembershipService
-from unibus.server.services.queries import QueryService
 
 log = structlog.get_logger("unibus.node")
 
@@ -107,17 +107,20 @@ def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Me
     peers = None
     if state.stores.kv is not None:
         peers = PeerConfirmations(options.node_name, state.peers.live_nodes, state.follower_progress.wait_enforced, log)
+    hooks = BrokerHooks(
+        on_login=auditor.on_login,
+        on_delivery_rejected=auditor.on_delivery_rejected,
+        on_scale=auditor.on_scaled,
+        on_limit_exceeded=auditor.on_disconnect,
+        on_frame_stored=metrics.count_stored_frame,
+        on_frame_rejected=metrics.count_rejected_frame,
+    )
     return Broker(
         broker_options(options, certificates),
         state.authorizer,
         log,
-        on_login=auditor.on_login,
-        on_delivery_rejected=auditor.on_delivery_rejected,
-        on_scale=auditor.on_scaled,
+        hooks=hooks,
         stale_reason=state.store.stale_reason,
-        on_limit_exceeded=auditor.on_disconnect,
-        on_frame_stored=metrics.count_stored_frame,
-        on_frame_rejected=metrics.count_rejected_frame,
         peers=peers,
     )
 
@@ -171,25 +174,16 @@ def _create_services(
         temporary_node=options.node_name if options.converting else "",
     )
     return HttpDependencies(
-        options=options,
-        cache=state.cache,
-        claims=state.claims,
-        authorizer=state.authorizer,
-        queries=QueryService(state.cache, state.store, state.authorizer),
+        state=state,
+        broker=broker,
         membership=membership,
-        blobs=state.blobs,
         abandoned=abandoned,
         backups=backups,
         migration=migration,
         cluster=_cluster_admin(state, broker),
-        audit=state.audit,
         metrics=metrics,
         health_report=health.report,
         readiness_errors=health.readiness_errors,
-        nats_endpoint=lambda: nats_endpoint(options, broker),
-        open_relay=broker.open_relay,
-        node_urls=state.peers.urls,
-        draining=lambda: state.peers.draining,
         certificates=certificates.listeners,
         log=log,
     )

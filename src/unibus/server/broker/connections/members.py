@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from nats.aio.msg import Msg
-from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import BrokerUnavailableError, RateLimitedError, UnibusError
+from unibus.errors import BrokerUnavailableError, RateLimitedError
 from unibus.server.broker.connections.registry import ConnectionRegistry
 from unibus.server.broker.connections.traffic import TrafficCounters, TrafficLimiter
 from unibus.server.broker.consumers.manager import ConsumerManager
+from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.config import MEMBER_ACCOUNT
 from unibus.server.broker.system_connections import SystemConnections
 
@@ -25,32 +25,26 @@ class MemberConnections:
     """The members' connections to one server, and their traffic.
 
     Args:
+        context: The node's clock, log and hooks.
         conns: The daemon's connections to the server.
         server_id: The server's id (`N…`).
         consumers: Deletes the consumers of removed members.
-        monotonic: A monotonic clock, in seconds.
         on_revocation_failed: Called when the server does not carry out a disconnect.
-        on_limit_exceeded: Called with each banned user and the reason.
-        log: Receives bans.
     """
 
     def __init__(
         self,
+        context: SessionContext,
         conns: SystemConnections,
         server_id: str,
         consumers: ConsumerManager,
-        monotonic: Callable[[], float],
         on_revocation_failed: Callable[[BrokerUnavailableError], Awaitable[None]],
-        on_limit_exceeded: Callable[[str, UnibusError], None],
-        log: FilteringBoundLogger,
     ) -> None:
+        self._context = context
         self._conns = conns
         self._server_id = server_id
         self._consumers = consumers
-        self._monotonic = monotonic
         self._on_revocation_failed = on_revocation_failed
-        self._on_limit_exceeded = on_limit_exceeded
-        self._log = log
         self._disconnected = asyncio.Event()
         self.registry = ConnectionRegistry()
         self.traffic = TrafficLimiter()
@@ -78,15 +72,15 @@ class MemberConnections:
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
-        if not self.traffic.is_banned(user, self._monotonic()):
-            self._log.warning("user temporarily banned", user=user)
-            self._on_limit_exceeded(
+        if not self.traffic.is_banned(user, self._context.monotonic()):
+            self._context.log.warning("user temporarily banned", user=user)
+            self._context.hooks.on_limit_exceeded(
                 user,
                 RateLimitedError(
                     "temporarily banned for exceeding a traffic or memory limit: send less, and try again later"
                 ),
             )
-        self.traffic.ban(user, self._monotonic())
+        self.traffic.ban(user, self._context.monotonic())
         await self._conns.kick(self._server_id, self.registry.revoke(user))
 
     async def disconnect_all(self) -> int:
@@ -116,7 +110,7 @@ class MemberConnections:
             return
         if message.subject.endswith(".DISCONNECT"):
             counters = TrafficCounters(event["sent"]["msgs"], event["sent"]["bytes"])
-            self.traffic.on_disconnect(cid, self.registry.user_of(cid), counters, self._monotonic())
+            self.traffic.on_disconnect(cid, self.registry.user_of(cid), counters, self._context.monotonic())
             self.registry.remove(cid)
             self._disconnected.set()
         elif message.subject.endswith(".CONNECT") and not self.registry.mark_open(cid):

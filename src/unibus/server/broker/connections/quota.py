@@ -6,19 +6,18 @@ low, and each node decides independently. No frame is ever deleted.
 
 import asyncio
 import itertools
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 
 import nats.errors
-from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import QuotaExceededError, UnibusError, UnknownUserError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.connections.traffic import POLL_INTERVAL
+from unibus.server.broker.context import SessionContext
 from unibus.server.broker.stream.rooms_stream import state_of
 from unibus.server.broker.stream.sender_usage import SenderUsage
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.server.services.interfaces import AccessPolicy
 
 QUOTA_EXCEEDED = "disk space is low and some users have exceeded their message quota: see the log for their names"
 LOW_SPACE_DIVISOR = 10
@@ -52,29 +51,21 @@ def users_over_quota(usage: Mapping[str, int], free: int, capacity: int, previou
 
 
 class MessageQuota:
-    """Enforces the quota on a server that may store `capacity` bytes. `clock` returns Unix seconds.
+    """Enforces the quota on a server that may store `capacity` bytes.
 
     Attributes:
         exceeded: The users over their quota, with the error that the ingest service returns for their frames.
     """
 
     def __init__(
-        self,
-        conns: SystemConnections,
-        capacity: int,
-        policy: AccessPolicy,
-        members: MemberConnections,
-        on_limit_exceeded: Callable[[str, UnibusError], None],
-        clock: Callable[[], float],
-        log: FilteringBoundLogger,
+        self, context: SessionContext, conns: SystemConnections, capacity: int, members: MemberConnections
     ) -> None:
+        self._context = context
         self._conns = conns
         self._capacity = capacity
-        self._policy = policy
         self._members = members
-        self._on_limit_exceeded = on_limit_exceeded
-        self._log = log
-        self._usage = SenderUsage(conns, clock)
+        self._log = context.log
+        self._usage = SenderUsage(conns, context.clock)
         self.exceeded: Mapping[str, QuotaExceededError] = {}
 
     async def run(self) -> None:
@@ -109,7 +100,7 @@ class MessageQuota:
 
     async def _is_active_user(self, user: str) -> bool:
         try:
-            await self._policy.authorize_connection(user, ())
+            await self._context.policy.authorize_connection(user, ())
         except UnknownUserError:
             return False
         return True
@@ -119,7 +110,7 @@ class MessageQuota:
         for user in errors.keys() ^ previous.keys():
             if user in errors:
                 self._log.warning("message quota exceeded", user=user, reason=errors[user].message)
-                self._on_limit_exceeded(user, errors[user])
+                self._context.hooks.on_limit_exceeded(user, errors[user])
             elif await self._is_active_user(user):
                 self._log.info("message quota no longer exceeded", user=user)
 

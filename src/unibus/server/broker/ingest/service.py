@@ -8,14 +8,12 @@ import asyncio
 import contextlib
 import json
 import time
-from collections.abc import Callable
 from functools import partial
 from weakref import WeakValueDictionary
 
 import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
-from structlog.typing import FilteringBoundLogger
 
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError, InvalidInputError, StorageUnavailableError, UnibusError
@@ -23,15 +21,14 @@ from unibus.model import subjects
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.connections.quota import MessageQuota
 from unibus.server.broker.consumers.manager import ConsumerManager
+from unibus.server.broker.context import SessionContext
 from unibus.server.broker.ingest import admission
 from unibus.server.broker.ingest.admission import Rejection, SenderLimits, unavailable
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.fair_queue import NODE_IN_FLIGHT, FairQueue, PendingFrame
 from unibus.server.broker.settings.cluster import node_local
-from unibus.server.broker.settings.options import BrokerOptions, BusAuth
-from unibus.server.broker.stream.loss import LossDetector
+from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.workers import WorkerPool
-from unibus.server.services.interfaces import AccessPolicy
 
 QUEUE_TIMEOUT = 5.0
 """Seconds after which a frame that has not been sent to JetStream is rejected."""
@@ -45,54 +42,38 @@ class IngestService:
     """The ingest service for one run of nats-server.
 
     Args:
+        context: The node's settings, access policy and loss detector, which numbers the stored frames.
         connections: The daemon's connections in the members' account.
         replies: One of them, on which replies are published.
         core: Its connection in the JetStream account.
-        options: The authorization mode, the size limit and the node's name.
-        policy: Decides who may write into a room.
         members: Disconnects users who flood.
         consumers: Handles control requests.
         quota: Tracks who may store no more; None if quotas are not enforced.
-        loss_detector: Numbers the stored frames.
-        log: Receives the violations that `warn` mode tolerates.
-        on_stored: Called with the size of each newly stored frame.
-        on_rejected: Called with the error code of each rejected frame.
     """
 
     def __init__(
         self,
+        context: SessionContext,
         connections: IngestConnections,
         replies: Client,
         core: Client,
-        options: BrokerOptions,
-        policy: AccessPolicy,
         members: MemberConnections,
         consumers: ConsumerManager,
         quota: MessageQuota | None,
-        loss_detector: LossDetector,
-        log: FilteringBoundLogger,
-        *,
-        on_stored: Callable[[int], None],
-        on_rejected: Callable[[str], None],
     ) -> None:
+        self._context = context
         self._connections = connections
         self._replies = replies
         self._idle: set[str] = set()
         self._core = core
-        self._options = options
-        self._policy = policy
         self._members = members
         self._consumers = consumers
         self._quota = quota
-        self._loss_detector = loss_detector
-        self._log = log
-        self._on_stored = on_stored
-        self._on_rejected = on_rejected
-        self._enforced = options.mode is BusAuth.ENFORCE
+        self._enforced = context.options.mode is BusAuth.ENFORCE
         self._limits = SenderLimits()
         self._queue = FairQueue()
         self._order_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._workers = WorkerPool("ingest", NODE_IN_FLIGHT.frames, log)
+        self._workers = WorkerPool("ingest", NODE_IN_FLIGHT.frames, context.log)
         self._closed = False
 
     async def start(self) -> None:
@@ -118,7 +99,7 @@ class IngestService:
         await self._workers.close()
 
     async def _subscribe(self, user: str) -> None:
-        node = self._options.cluster_node
+        node = self._context.options.cluster_node
         frames = node_local(subjects.room_messages("*", user), node)
         control = node_local(subjects.control(user, subjects.DELIVER), node)
         await self._connections.subscribe(user, {frames: self._on_frame, control: self._on_control})
@@ -137,7 +118,7 @@ class IngestService:
         if self._ignores(user):
             return
         if not self._accepts_reply(user, message.reply):
-            self._on_rejected(InvalidInputError.code)
+            self._context.hooks.on_frame_rejected(InvalidInputError.code)
             await self._count_unstored(user, message)
             return
         if self._enforced:
@@ -182,7 +163,7 @@ class IngestService:
             await self._members.ban(user)
 
     def _enqueue(self, frame: PendingFrame) -> Rejection | None:
-        if rejection := admission.check_frame(frame.room, len(frame.data), self._options.max_payload):
+        if rejection := admission.check_frame(frame.room, len(frame.data), self._context.options.max_payload):
             return rejection
         if self._quota is not None and (error := self._quota.exceeded.get(frame.user)):
             return admission.over_quota(error)
@@ -207,12 +188,12 @@ class IngestService:
         remaining = frame.received_at + QUEUE_TIMEOUT - time.monotonic()
         if remaining <= 0:
             return unavailable(f"the frame was queued for more than {QUEUE_TIMEOUT:g} s: try again")
-        if self._options.mode is BusAuth.OFF:
+        if self._context.options.mode is BusAuth.OFF:
             return None
         try:
             # The policy may have to load the room. The lock keeps later frames from overtaking this one meanwhile.
             async with asyncio.timeout(remaining), self._order_locks.setdefault(frame.user, asyncio.Lock()):
-                allowed = await self._policy.may_write(frame.user, frame.room)
+                allowed = await self._context.policy.may_write(frame.user, frame.room)
         except TimeoutError:
             return unavailable("the room is still being loaded: try again")
         except UnibusError as error:
@@ -220,31 +201,31 @@ class IngestService:
         if not allowed:
             if self._enforced:
                 return admission.NOT_A_WRITER
-            self._log.warning("enforce mode would reject this publish", user=frame.user, room=frame.room)
+            self._context.log.warning("enforce mode would reject this publish", user=frame.user, room=frame.room)
         return None
 
     async def _store(self, frame: PendingFrame) -> bytes:
         """Publish the frame to JetStream and return the reply for its sender."""
         subject = subjects.room_messages(frame.room, frame.user)
         headers = {"Nats-Msg-Id": admission.deduplication_id(subject, frame.data)}
-        last_sequence = self._loss_detector.last_sequence
+        last_sequence = self._context.loss_detector.last_sequence
         try:
             reply = await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)
         except (nats.errors.Error, OSError) as error:
             return self._reject(unavailable(f"JetStream did not acknowledge the frame ({error}): try again"))
         ack = json.loads(reply.data)
         if "error" in ack:
-            self._on_rejected(StorageUnavailableError.code)
+            self._context.hooks.on_frame_rejected(StorageUnavailableError.code)
             return reply.data
-        number = self._loss_detector.acknowledge(ack["seq"], 0 if ack.get("duplicate") else last_sequence)
+        number = self._context.loss_detector.acknowledge(ack["seq"], 0 if ack.get("duplicate") else last_sequence)
         if number is None:
             return self._reject(unavailable("the message store is recovering from data loss: try again"))
         if not ack.get("duplicate"):
-            self._on_stored(len(frame.data))
+            self._context.hooks.on_frame_stored(len(frame.data))
         return reply.data if number == ack["seq"] else dump_json({**ack, "seq": number})
 
     def _reject(self, rejection: Rejection) -> bytes:
-        self._on_rejected(rejection.type)
+        self._context.hooks.on_frame_rejected(rejection.type)
         return rejection.encode()
 
     async def _reply(self, subject: str, body: bytes) -> None:

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.cluster import monitor
 from unibus.server.broker.cluster.monitor import ClusterMonitor
+from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.posture import ServerPosture, read_posture
-from unibus.server.broker.session.context import SessionContext
 from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 5.0

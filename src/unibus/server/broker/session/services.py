@@ -17,13 +17,13 @@ from unibus.server.broker.connections.quota import MessageQuota
 from unibus.server.broker.connections.staleness import watch_staleness
 from unibus.server.broker.connections.traffic import watch_traffic
 from unibus.server.broker.consumers.manager import ConsumerManager
+from unibus.server.broker.context import SessionContext
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.flow_control import forward_flow_control
 from unibus.server.broker.ingest.service import IngestService
 from unibus.server.broker.process.interface import ServerEndpoint
 from unibus.server.broker.process.posture import read_posture
 from unibus.server.broker.scrub.scrubber import Scrubber
-from unibus.server.broker.session.context import SessionContext
 from unibus.server.broker.session.monitor import ServerMonitor
 from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.settings.cluster import NodeIdentity
@@ -62,7 +62,7 @@ class ServerSession:
         """Start the auth callout. Revocations must be able to reach this session before this is called."""
         context, members = self.context, self.members
         options, monotonic = context.options, context.monotonic
-        logins = LoginLog(context.log, context.on_login, monotonic)
+        logins = LoginLog(context.log, context.hooks.on_login, monotonic)
         authorizer = LoginAuthorizer(
             options,
             context.policy,
@@ -126,35 +126,20 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
     scope.spawn(scrubber.run(), "scrubber")
     identity = NodeIdentity(options.node, posture.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(
-        conns, context.policy, options.mode, log, identity, context.on_delivery_rejected, scrubber.check_readable
+        conns, context.policy, options.mode, log, identity, context.hooks.on_delivery_rejected, scrubber.check_readable
     )
     scope.on_close(consumers.close)
     await consumers.start()
 
-    members = MemberConnections(
-        conns, posture.server_id, consumers, context.monotonic, scope.kill_server, context.on_limit_exceeded, log
-    )
+    members = MemberConnections(context, conns, posture.server_id, consumers, scope.kill_server)
     await members.watch(context.keys.ingest.public)
     reserve = _start_reserve(context, scope, monitor)
     quota = _start_enforcement(context, scope, monitor, members)
     if options.operators:
-        await OperatorProxy(conns, options.cluster_node, members.registry.relayed, context.on_scale, log).start()
+        await OperatorProxy(conns, options.cluster_node, members.registry.relayed, context.hooks.on_scale, log).start()
 
     connection = await ingest_connections.connect()
-    ingest = IngestService(
-        ingest_connections,
-        connection,
-        conns.core,
-        options,
-        context.policy,
-        members,
-        consumers,
-        quota,
-        context.loss_detector,
-        log,
-        on_stored=context.on_frame_stored,
-        on_rejected=context.on_frame_rejected,
-    )
+    ingest = IngestService(context, ingest_connections, connection, conns.core, members, consumers, quota)
     scope.on_close(ingest.close)
     scope.spawn(forward_flow_control(connection, conns.core, options.cluster_node), "flow control")
     await ingest.start()
@@ -227,8 +212,6 @@ def _start_enforcement(
     )
     scope.spawn(rate_watch, "rate limit watch")
     scope.spawn(watch_staleness(members, context.stale_reason, context.monotonic, log), "staleness watch")
-    quota = MessageQuota(
-        conns, monitor.posture.max_bytes, context.policy, members, context.on_limit_exceeded, context.clock, log
-    )
+    quota = MessageQuota(context, conns, monitor.posture.max_bytes, members)
     scope.spawn(quota.run(), "quota")
     return quota

@@ -5,8 +5,8 @@ import random
 import time
 
 from unibus.errors import BrokerUnavailableError, StartupError
+from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.backoff import RestartBackoff
-from unibus.server.broker.session.context import SessionContext
 from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.session.services import ServerSession, open_session
 from unibus.tasks import cancel_tasks

@@ -26,6 +26,7 @@ from unibus.model.subjects import room_signals
 from unibus.server.broker.auth.authorizer import MAX_CONNECTIONS_PER_USER
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.connections.traffic import MESSAGE_BURST
+from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 
 
@@ -66,7 +67,10 @@ async def test_flooder_is_banned_while_others_are_served(harness: BrokerHarness)
 async def test_sustained_flood_is_banned_and_reported(tmp_path: Path) -> None:
     policy, log, banned_users = TablePolicy(), LogRecorder(), list[str]()
     broker = Broker(
-        BrokerOptions(tmp_path, port=0), policy, log.logger, on_limit_exceeded=lambda user, _: banned_users.append(user)
+        BrokerOptions(tmp_path, port=0),
+        policy,
+        log.logger,
+        hooks=BrokerHooks(on_limit_exceeded=lambda user, _: banned_users.append(user)),
     )
     await broker.start()
     try:

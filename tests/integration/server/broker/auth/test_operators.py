@@ -16,6 +16,7 @@ from unibus.crypto.nkeys import encode_seed
 from unibus.errors import StorageUnavailableError
 from unibus.model.subjects import STREAM, control, events
 from unibus.server.broker.broker import Broker
+from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.services.interfaces import ScaleHook
 
@@ -33,7 +34,7 @@ async def run_broker(
     """Run a broker with these operators."""
     log, policy = LogRecorder(), TablePolicy()
     options = BrokerOptions(home, port=0, operators=tuple(item.user for item in operators))
-    broker = Broker(options, policy, log.logger, on_scale=on_scale)
+    broker = Broker(options, policy, log.logger, hooks=BrokerHooks(on_scale=on_scale))
     await broker.start()
     try:
         yield BrokerHarness(broker, policy, log)

@@ -27,6 +27,7 @@ from unibus.server.broker.connections.quota import (
     low_space_threshold,
     users_over_quota,
 )
+from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.sender_usage import USAGE_WINDOW
 
@@ -70,7 +71,13 @@ async def run_broker(
         log.logger.info("limit exceeded", user=user, code=error.code)
 
     options = BrokerOptions(data, port=0, max_store=capacity)
-    broker = Broker(options, policy, log.logger, on_limit_exceeded=on_limit_exceeded, clock=clock or SettableClock())
+    broker = Broker(
+        options,
+        policy,
+        log.logger,
+        hooks=BrokerHooks(on_limit_exceeded=on_limit_exceeded),
+        clock=clock or SettableClock(),
+    )
     await broker.start()
     try:
         yield BrokerHarness(broker, policy, log)

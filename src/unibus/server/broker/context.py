@@ -1,0 +1,57 @@
+"""The dependencies that all sessions of a node share."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from structlog.typing import FilteringBoundLogger
+
+from unibus.errors import UnibusError
+from unibus.server.broker.cluster.peers import PeerConfirmations
+from unibus.server.broker.process.interface import ServerBackend
+from unibus.server.broker.settings.keys import BrokerKeys
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.loss import LossDetector
+from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, LoginHook, ScaleHook
+
+
+async def _ignore_scale(_operator: str, _host: str, _stream: str, _replicas: int) -> None:
+    """Ignore a change of the replica count."""
+
+
+@dataclass(frozen=True, slots=True)
+class BrokerHooks:
+    """Callbacks for the audit log and the metrics. By default they do nothing.
+
+    Attributes:
+        on_login: Called with the outcome of each login.
+        on_delivery_rejected: Called when a delivery cannot be opened.
+        on_scale: Called before an operator raises a replica count.
+        on_limit_exceeded: Called when a user is banned or exceeds the storage quota.
+        on_frame_stored: Called with the size of each newly stored frame.
+        on_frame_rejected: Called with the error code of each rejected frame.
+    """
+
+    on_login: LoginHook = lambda _user, _host, _error: None
+    on_delivery_rejected: DeliveryRejectedHook = lambda _user, _room, _error: None
+    on_scale: ScaleHook = _ignore_scale
+    on_limit_exceeded: Callable[[str, UnibusError], None] = lambda _user, _error: None
+    on_frame_stored: Callable[[int], None] = lambda _size: None
+    on_frame_rejected: Callable[[str], None] = lambda _code: None
+
+
+@dataclass(frozen=True, slots=True)
+class SessionContext:
+    """Settings and collaborators that outlive a session. `Broker` documents the clocks and callbacks."""
+
+    options: BrokerOptions
+    server: ServerBackend
+    keys: BrokerKeys
+    loss_detector: LossDetector
+    policy: AccessPolicy
+    clock: Callable[[], float]
+    monotonic: Callable[[], float]
+    random: Callable[[int], bytes]
+    log: FilteringBoundLogger
+    hooks: BrokerHooks
+    stale_reason: Callable[[], str | None]
+    peers: PeerConfirmations | None

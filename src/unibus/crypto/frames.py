@@ -26,7 +26,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
 from unibus.crypto import nkeys
-from unibus.crypto.encoding import transcript, transcript_part
+from unibus.crypto.encoding import transcript
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import FrameInvalidError, TooLargeError
@@ -66,17 +66,14 @@ class Purpose:
 
     def associated_data(self, epoch: EpochRef, header: bytes) -> bytes:
         """Build the AEAD associated data."""
-        aad = _cached_transcript(f"unibus {self.name} v1", epoch.bus, epoch.room) + transcript_part(header)
-        return aad if self.context is None else aad + transcript_part(self.context.encode())
+        context = () if self.context is None else (self.context,)
+        return transcript(f"unibus {self.name} v1", epoch.bus, epoch.room, header, *context)
 
     def signing_input(self, aad: bytes, ciphertext: bytes | memoryview) -> bytes:
         """Build the bytes to sign. The input is prehashed because Ed25519 would otherwise hash it twice."""
         digest = sha256(aad)
         digest.update(ciphertext)
-        return _cached_transcript(f"unibus {self.name} signature v1") + transcript_part(digest.digest())
-
-
-_cached_transcript = lru_cache(maxsize=4096)(transcript)
+        return transcript(f"unibus {self.name} signature v1", digest.digest())
 
 
 class FrameDecryptionError(FrameInvalidError):
@@ -86,7 +83,6 @@ class FrameDecryptionError(FrameInvalidError):
 MESSAGE_PURPOSE = Purpose("frame")
 
 
-@lru_cache(maxsize=4096)
 def signal_purpose(recipient: str) -> Purpose:
     """Return the purpose that binds a signal to its recipient, which is a user or `all`."""
     return Purpose("signal", recipient)

@@ -5,7 +5,6 @@ The protected header has exactly `alg` ("EdDSA"), `kid` (a user's nkey) and `typ
 these tokens; this module exists because the strict profile adds almost nothing to the cost of the signature check.
 """
 
-from functools import lru_cache
 from typing import NamedTuple
 
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
@@ -13,7 +12,6 @@ from unibus.crypto.nkeys import SigningKey, verify
 from unibus.errors import InvalidInputError, MalformedRecordError
 
 MAX_BYTES = 65_536
-_MAX_CACHED_HEADER = 256  # a normal header has 140 characters, but whitespace could inflate it
 
 
 class VerifiedJws(NamedTuple):
@@ -43,7 +41,7 @@ def verify_compact(token: bytes, typ: str) -> VerifiedJws:
     if not dot:
         raise MalformedRecordError("a compact JWS must have three parts")
     try:
-        signer = (_cached_signer if len(encoded_header) <= _MAX_CACHED_HEADER else _parse_signer)(encoded_header, typ)
+        signer = _parse_signer(encoded_header, typ)
         payload, signature = unb64u(encoded_payload), unb64u(encoded_signature, size=64)
     except InvalidInputError as error:
         raise MalformedRecordError(f"not a compact JWS: {error}") from error
@@ -61,6 +59,3 @@ def _parse_signer(encoded_header: bytes, typ: str) -> str:
     if header["alg"] != "EdDSA" or header["typ"] != typ or not isinstance(signer, str):
         raise MalformedRecordError(f"the JWS header must have alg EdDSA and typ {typ}")
     return signer
-
-
-_cached_signer = lru_cache(maxsize=4096)(_parse_signer)  # each signer always uses the same header

@@ -7,7 +7,7 @@ peers. Otherwise it only serves health checks. It must never create a new bus be
 import asyncio
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from structlog.typing import FilteringBoundLogger
@@ -31,7 +31,6 @@ from unibus.server.daemon.heartbeats import (
 
 if TYPE_CHECKING:
     from unibus.server.store.kv.engine import KvStore
-    from unibus.server.store.kv.follower import StoredHeartbeat
 
 OBSERVATION_SECONDS = 2.5
 """Long enough for another node with the same name to send two heartbeats."""
@@ -63,8 +62,6 @@ class PeerTracker:
             route_tls=options.cluster is not None and options.cluster.tls is not None,
         )
         self.kv: KvStore | None = None
-        self._last_heartbeats: Mapping[str, StoredHeartbeat] = {}
-        self._skew = 0.0
         self.draining = False
         self.joined = False
 
@@ -116,11 +113,8 @@ class PeerTracker:
         Raises:
             StorageUnavailableError: The skew exceeds the signature window.
         """
-        heartbeats = self.kv.nodes() if self.kv is not None else {}
-        if heartbeats != self._last_heartbeats:  # runs on every request, but heartbeats change only once a second
-            self._last_heartbeats, self._skew = heartbeats, clock_skew(self.node_states(), self._name)
-        if abs(self._skew) > MAX_CLOCK_SKEW:
-            raise StorageUnavailableError(f"this node's clock is {_format_skew(self._skew)}: use another node")
+        if abs(skew := clock_skew(self.node_states(), self._name)) > MAX_CLOCK_SKEW:
+            raise StorageUnavailableError(f"this node's clock is {_format_skew(skew)}: use another node")
 
     def is_clock_in_sync(self) -> bool:
         """Return whether this node's clock agrees with those of its peers."""

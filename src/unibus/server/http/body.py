@@ -47,11 +47,8 @@ async def _read_chunks(request: web.BaseRequest, limit: int, seconds: float) -> 
     deadline = asyncio.get_running_loop().time() + seconds
     try:
         while True:
-            if content.is_eof():  # most bodies arrive with their headers and need no timer
-                chunk = content.read_nowait()
-            else:
-                async with asyncio.timeout_at(deadline):
-                    chunk = await content.readany()  # not per HTTP chunk: a client can send millions
+            async with asyncio.timeout_at(deadline):
+                chunk = await content.readany()  # not per HTTP chunk: a client can send millions
             if not chunk:
                 return
             size += len(chunk)

@@ -27,12 +27,6 @@ REPORT_TIMEOUT = 1.0
 """Seconds within which the store must report a stored record. It normally takes milliseconds."""
 
 _REVOKING_TYPES = (UserRevoke, RoomRemove, RoomLeave, RoomSetRole, RoomArchive)
-# Payload suffixes of non-revoking records, as `write_record` encodes them. A suffix cannot be spoofed: the end of a
-# JSON text belongs to the outermost object, duplicate keys are rejected, and if the quote after the comma closed a
-# string instead of opening a key, the rest would be invalid JSON.
-_NON_REVOKING_SUFFIXES = tuple(
-    f',"type":"{kind}","v":1}}'.encode() for kind, body in RECORD_TYPES.items() if body not in _REVOKING_TYPES
-)
 
 log = structlog.stdlib.get_logger("unibus.follower")
 
@@ -157,13 +151,10 @@ class RecordFollower:
 def may_revoke_access(raw: bytes) -> bool:
     """Return whether a record may revoke access. Unparseable records count as revoking.
 
-    This is a fast filter that verifies nothing.
+    This verifies nothing.
     """
     try:
-        text = unb64u(raw.split(b".")[1])
-        if text.endswith(_NON_REVOKING_SUFFIXES):
-            return False
-        payload = load_json(text)
+        payload = load_json(unb64u(raw.split(b".")[1]))
     except (InvalidInputError, IndexError):
         return True
     kind = payload.get("type") if isinstance(payload, dict) else None

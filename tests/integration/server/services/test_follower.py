@@ -44,7 +44,7 @@ def test_unparseable_payload_counts_as_revoking(payload: bytes) -> None:
         b'{"type":"room.create","v":1',
     ],
 )
-def test_suffix_cannot_be_spoofed(payload: bytes) -> None:
+def test_type_cannot_be_spoofed(payload: bytes) -> None:
     assert may_revoke_access(b"e30." + b64u(payload).encode() + b".AA")
 
 

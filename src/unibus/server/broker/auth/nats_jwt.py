@@ -4,7 +4,6 @@ Only the algorithm "ed25519-nkey" is accepted.
 """
 
 from collections.abc import Mapping
-from functools import lru_cache
 
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
 from unibus.crypto.nkeys import SigningKey, verify
@@ -30,16 +29,11 @@ def decode(token: bytes, issuer: str, *, kind: str) -> Mapping[str, object]:
         header, body, signature = token.split(b".")
     except ValueError as error:
         raise InvalidInputError("invalid JWT: expected three parts") from error
-    _check_header(header)
+    if load_json(unb64u(header)) != _HEADER:
+        raise InvalidInputError("unsupported JWT header: expected ed25519-nkey")
     if not verify(issuer, header + b"." + body, unb64u(signature, size=64), kind):
         raise InvalidInputError("invalid JWT signature: the JWT was not signed by the expected nats-server")
     claims = load_json(unb64u(body))
     if not isinstance(claims, dict) or claims.get("iss") != issuer:
         raise InvalidInputError("JWT has the wrong issuer")
     return claims
-
-
-@lru_cache(maxsize=4)
-def _check_header(header: bytes) -> None:
-    if load_json(unb64u(header)) != _HEADER:
-        raise InvalidInputError("unsupported JWT header: expected ed25519-nkey")

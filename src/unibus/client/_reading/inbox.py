@@ -1,7 +1,7 @@
 """A bounded queue with an idle timeout, for the messages of a delivery.
 
-One timer is reused, because a timeout per message would be too expensive. Flow control keeps an honest broker below the
-size limit. Messages beyond it are dropped, and the reader detects the gap.
+Flow control keeps an honest broker below the size limit. Messages beyond it are dropped, and the reader detects the
+gap.
 """
 
 import asyncio
@@ -33,9 +33,7 @@ class Inbox:
         self._free_bytes = max_bytes
         self._loop = asyncio.get_running_loop()
         self._messages: deque[Msg | None] = deque()
-        self._waiter: asyncio.Future[None] | None = None
-        self._waiting_since = 0.0
-        self._timer: asyncio.TimerHandle | None = None
+        self._arrived = asyncio.Event()
         self._next_yield_at = 0.0
         self._put_count = 0
         self._last_activity = (0, 0)
@@ -49,8 +47,7 @@ class Inbox:
             self._free_bytes -= len(msg.data) + MESSAGE_OVERHEAD
         self._messages.append(msg)
         self._put_count += 1
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
+        self._arrived.set()
 
     async def get(self) -> Msg | None:
         """Return the next message.
@@ -59,15 +56,7 @@ class Inbox:
             TimeoutError: No data arrived for `idle_timeout` seconds after this call.
         """
         if not self._messages:
-            self._waiting_since = self._loop.time()
-            self._poll_activity()
-            self._waiter = self._loop.create_future()
-            if self._timer is None:
-                self._timer = self._loop.call_later(self._idle_timeout, self._check_idle)
-            try:
-                await self._waiter
-            finally:
-                self._waiter = None
+            await self._wait_for_message()
             self._next_yield_at = self._loop.time() + YIELD_INTERVAL
         elif self._loop.time() >= self._next_yield_at:
             await asyncio.sleep(0)
@@ -95,22 +84,16 @@ class Inbox:
         finally:
             await cancel_tasks(task)
 
-    def close(self) -> None:
-        """Cancel the timer. Idempotent."""
-        if self._timer is not None:
-            self._timer.cancel()
-
-    def _check_idle(self) -> None:
-        self._timer = None
-        if self._waiter is None or self._waiter.done():
-            return
-        remaining = self._waiting_since + self._idle_timeout - self._loop.time()
-        if remaining > 0:
-            self._timer = self._loop.call_later(remaining, self._check_idle)
-        elif self._poll_activity():
-            self._timer = self._loop.call_later(self._idle_timeout, self._check_idle)
-        else:
-            self._waiter.set_exception(TimeoutError())
+    async def _wait_for_message(self) -> None:
+        self._arrived.clear()
+        self._poll_activity()
+        while not self._messages:
+            try:
+                async with asyncio.timeout(self._idle_timeout):
+                    await self._arrived.wait()
+            except TimeoutError:
+                if not self._poll_activity():
+                    raise
 
     def _poll_activity(self) -> bool:
         """Return whether any data arrived since the previous call."""

@@ -291,7 +291,6 @@ class RoomReader:
                         return
         finally:
             watcher.cancel()
-            inbox.close()
 
     def _record_idle(self, seconds: float) -> None:
         """Record idle time, clamped in case the machine was suspended or its clock changed."""

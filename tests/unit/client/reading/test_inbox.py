@@ -21,7 +21,6 @@ async def test_items_arrive_with_or_without_waiter() -> None:
     inbox.put(None)
     inbox.put(None)
     assert [*items, await getter, await inbox.get()] == [None, None, None]
-    inbox.close()
 
 
 async def test_idle_timeout_starts_at_get() -> None:
@@ -35,7 +34,6 @@ async def test_idle_timeout_starts_at_get() -> None:
     with pytest.raises(TimeoutError):
         await inbox.get()
     assert loop.time() - started_at >= IDLE_TIMEOUT * 0.99
-    inbox.close()
 
 
 async def test_partial_message_counts_as_activity() -> None:
@@ -45,7 +43,6 @@ async def test_partial_message_counts_as_activity() -> None:
     with pytest.raises(TimeoutError):
         await inbox.get()
     assert loop.time() - started_at >= transfer_seconds
-    inbox.close()
 
 
 async def test_request_waits_while_delivery_is_active() -> None:
@@ -73,7 +70,6 @@ async def test_backlog_does_not_starve_other_tasks() -> None:
             received += 1
             time.sleep(YIELD_INTERVAL / 5)  # noqa: ASYNC251 - simulates CPU-bound processing
     assert received < 10
-    inbox.close()
 
 
 async def test_cancelled_get_loses_nothing() -> None:
@@ -86,7 +82,6 @@ async def test_cancelled_get_loses_nothing() -> None:
     assert getter.cancelled()
     async with asyncio.timeout(5):
         assert await inbox.get() is None
-    inbox.close()
 
 
 async def test_size_is_bounded() -> None:
@@ -98,4 +93,3 @@ async def test_size_is_bounded() -> None:
     assert [msg and msg.data for msg in received] == [b"12345", b"1234", b"x", None]
     inbox.put(Msg(Client(), data=b"as before"))
     assert await inbox.get() is not None
-    inbox.close()

@@ -34,6 +34,17 @@ async def cancel_tasks(*tasks: "asyncio.Future[Any] | None", retry_interval: flo
     await asyncio.gather(*futures, return_exceptions=True)
 
 
+async def wait_first(*awaitables: Awaitable[object]) -> None:
+    """Wait until one of `awaitables` finishes, and raise its error if it failed. The others are cancelled."""
+    tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in done:
+            task.result()
+    finally:
+        await cancel_tasks(*tasks)
+
+
 def resolve_future(future: "asyncio.Future[T]", outcome: T | Exception) -> None:
     """Set a future's result or exception, unless it is already done."""
     if future.done():

@@ -23,7 +23,7 @@ from unibus.model.bodies import (
 from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
-from unibus.tasks import cancel_tasks
+from unibus.tasks import wait_first
 
 EventKind = Literal["added", "removed", "role_changed", "renamed", "archived"]
 MAX_ANNOUNCED_ROOMS = 64
@@ -94,11 +94,7 @@ class EventStream:
                 if self._to_fetch:
                     await self._fetch_with_retry()
                 elif not self._events:
-                    waiters = [asyncio.create_task(event.wait()) for event in (self._wake, connection.closed)]
-                    try:
-                        await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
-                    finally:
-                        await cancel_tasks(*waiters)
+                    await wait_first(self._wake.wait(), connection.closed.wait())
         finally:
             context.replica.observers.discard(self._on_records)
             context.follower.watchers.discard(self._request_fetch)

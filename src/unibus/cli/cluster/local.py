@@ -13,7 +13,7 @@ from unibus.cli.output import examples, print_line, print_note, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.errors import StartupError
 from unibus.files import shell_quote
-from unibus.tasks import cancel_tasks
+from unibus.tasks import wait_first
 
 if TYPE_CHECKING:
     from unibus.cli.cluster.local_nodes import LocalNodes
@@ -66,14 +66,7 @@ async def _run(cli: CliContext, base: Path, nodes: "tuple[LocalNode, ...]") -> N
     for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         loop.add_signal_handler(signum, stop_requested.set)
     async with local_nodes(base, nodes) as cluster:
-        serve_task = asyncio.create_task(_serve(cli, cluster), name="local cluster")
-        stop_task = asyncio.create_task(stop_requested.wait(), name="wait for stop signal")
-        try:
-            await asyncio.wait({serve_task, stop_task}, return_when=asyncio.FIRST_COMPLETED)
-            if serve_task.done():
-                await serve_task
-        finally:
-            await cancel_tasks(serve_task, stop_task)
+        await wait_first(_serve(cli, cluster), stop_requested.wait())
 
 
 async def _serve(cli: CliContext, cluster: "LocalNodes") -> None:

@@ -24,7 +24,7 @@ from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError, VerificationError
 from unibus.model.subjects import events, inbox_prefix
-from unibus.tasks import cancel_tasks
+from unibus.tasks import cancel_tasks, wait_first
 
 if TYPE_CHECKING:
     from unibus.client._nats.websocket import WebSocketTransport
@@ -158,11 +158,7 @@ class BrokerConnection:
 
     async def wait_unusable(self, room: str) -> None:
         """Wait until the connection closes or the broker denies an operation in `room`."""
-        waiters = [asyncio.ensure_future(event.wait()) for event in (self.closed, self._denied[room])]
-        try:
-            await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            await cancel_tasks(*waiters)
+        await wait_first(self.closed.wait(), self._denied[room].wait())
 
     async def request(self, subject: str, body: bytes, timeout: float) -> bytes:
         """Send a request and return the reply. Fails immediately if the connection closes."""

@@ -18,7 +18,7 @@ from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store import jetstream
 from unibus.server.store.jetstream import JetStream, Publication, StreamMessage
 from unibus.server.store.kv.gate import WriteGate
-from unibus.tasks import cancel_tasks
+from unibus.tasks import wait_first
 
 REQUEST_TIMEOUT = 2.0
 _GATE_TIMEOUT = 1.5  # below the callers' timeout, so that they learn that nothing was written
@@ -198,14 +198,7 @@ class RecordBucket:
                 pass
 
         async def wait() -> None:
-            connection = asyncio.create_task(wait_closed(), name="kv connection")
-            try:
-                await asyncio.wait([connection, failure], return_when=asyncio.FIRST_COMPLETED)
-                if failure.done():
-                    failure.result()
-            finally:
-                failure.cancel()
-                await cancel_tasks(connection)
+            await wait_first(wait_closed(), failure)
 
         return wait
 

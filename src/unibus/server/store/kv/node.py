@@ -30,7 +30,7 @@ from unibus.server.store.kv.progress import ReplicaProgress
 from unibus.server.store.kv.replica import SqliteReplica, replace_replica
 from unibus.server.store.sqlite.errors import CLOSED
 from unibus.server.store.sqlite.plan import Checkpoint
-from unibus.tasks import cancel_tasks
+from unibus.tasks import cancel_tasks, wait_first
 
 HEARTBEAT_INTERVAL = 1.0
 _RETRY_INTERVAL = 0.1  # after a failed heartbeat
@@ -198,18 +198,12 @@ class KvNode:
         await follower.load()
         self._bucket, self._follower = bucket, follower
         self._error = _lag_error(_CATCHING_UP)
-        tasks = [
+        await wait_first(
             asyncio.create_task(wait_feed(), name="kv feed"),
             asyncio.create_task(follower.run(), name="kv follower"),
             asyncio.create_task(self._heartbeat_loop(), name="kv heartbeat"),
-        ]
-        try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            for task in done:
-                task.result()
-            raise nats.errors.ConnectionClosedError
-        finally:
-            await cancel_tasks(*tasks)
+        )
+        raise nats.errors.ConnectionClosedError
 
     async def _reconcile_replica(self, bucket: RecordBucket, stream: str) -> None:
         """Resume from the checkpoint, or rebuild the replica if the stream no longer contains it."""

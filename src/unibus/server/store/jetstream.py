@@ -199,6 +199,10 @@ class JetStream:
         """Create a consumer, or update the one with the same name. Never pass a name that a user chose."""
         return await self._run(lambda: self._context.add_consumer(stream, config))
 
+    async def consumer_info(self, stream: str, name: str) -> ConsumerInfo:
+        """Return a consumer's state and placement."""
+        return await self._run(lambda: self._context.consumer_info(stream, name))
+
     async def delete_consumer(self, stream: str, name: str) -> bool:
         """Delete a consumer. Return False if the server that responds does not know it."""
         return bool(await self._run(lambda: _none_if_missing(self._context.delete_consumer(stream, name))))

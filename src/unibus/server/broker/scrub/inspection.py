@@ -15,11 +15,11 @@ from dataclasses import dataclass
 
 import nats.errors
 from nats.aio.msg import Msg
+from nats.js.api import AckPolicy, ConsumerConfig, ConsumerInfo
 from pydantic import BaseModel, RootModel
 
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError
-from unibus.server.broker.consumers.listing import consumer_host
 from unibus.server.broker.scrub.sequences import SequenceSet
 from unibus.server.broker.system_connections import SystemConnections
 
@@ -30,7 +30,7 @@ _READ_TIMEOUT = 10.0
 _CATCH_UP_TIMEOUT = 5.0
 _POLL_INTERVAL = 0.05
 _PLACEMENT_ATTEMPTS = 60
-_CONSUMER_IDLE_NANOSECONDS = 30 * 10**9
+_CONSUMER_IDLE_TIMEOUT = 30.0
 _END_OF_STREAM = {"404", "408"}
 
 
@@ -257,25 +257,27 @@ class _Replica:
     async def _consumer(self) -> AsyncIterator[str]:
         """Create a consumer on this server. JetStream picks a replica at random, so retry until it picks this one."""
         js, stream = self.conns.js, self.stream.name
-        config = {
-            "ack_policy": "none",
-            "headers_only": True,
-            "mem_storage": True,
-            "num_replicas": 1,
-            "inactive_threshold": _CONSUMER_IDLE_NANOSECONDS,
-        }
         for _ in range(_PLACEMENT_ATTEMPTS):
             name = f"scrub-{secrets.token_hex(6)}"
-            request = {"stream_name": stream, "config": {**config, "name": name}}
-            placed_here = self._hosts(await js.request(f"CONSUMER.CREATE.{stream}.{name}", request))
+            config = ConsumerConfig(
+                name=name,
+                ack_policy=AckPolicy.NONE,
+                headers_only=True,
+                mem_storage=True,
+                num_replicas=1,
+                inactive_threshold=_CONSUMER_IDLE_TIMEOUT,
+            )
+            placed_here = self._hosts(await js.add_consumer(stream, config))
             if placed_here:
                 yield name  # after an error the consumer expires by itself
-                if not self._hosts(await js.request(f"CONSUMER.INFO.{stream}.{name}")):
+                if not self._hosts(await js.consumer_info(stream, name)):
                     raise self._unavailable("was moved during the scrub")
             await js.delete_consumer(stream, name)
             if placed_here:
                 return
         raise self._unavailable("accepts no consumer")
 
-    def _hosts(self, consumer_info: dict[str, object]) -> bool:
-        return not self.stream.cluster.replicas or consumer_host(consumer_info) == self.server
+    def _hosts(self, consumer: ConsumerInfo) -> bool:
+        return not self.stream.cluster.replicas or (
+            consumer.cluster is not None and consumer.cluster.leader == self.server
+        )

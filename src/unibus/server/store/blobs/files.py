@@ -29,7 +29,7 @@ from unibus.errors import (
 )
 from unibus.file_streaming import DoubleBuffer
 from unibus.server.store.blobs.interface import PART_DIGEST_MISMATCH, UPLOAD_NOT_FOUND, BlobInfo, BlobKey, Upload
-from unibus.server.store.blobs.layout import BLOCK_BYTES, BlobLayout, closing_fd, hash_data, read_cached, write_pieces
+from unibus.server.store.blobs.layout import BLOCK_BYTES, BlobLayout, closing_fd, hash_data, write_pieces
 from unibus.server.store.blobs.order import PartOrder
 from unibus.server.store.blobs.read_budget import ReadBudget
 from unibus.server.store.damage import DamageTracker
@@ -271,12 +271,8 @@ class FileBlobStore:
                 raise NotFoundError(f"blob {blob} not found: it may have been deleted") from error
             raise
         with closing_fd(fd) as descriptor, self._read_budget.reserve(BLOCK_BYTES, MIN_READ_BYTES) as block_size:
-            buffer = memoryview(bytearray(min(block_size, stop - start)))
             while start < stop:
-                view = buffer[: stop - start]
-                block = bytes(view[: read_cached(descriptor, view, start)])
-                if not block:
-                    block = await self._in_thread(os.pread, descriptor, len(view), start)
+                block = await self._in_thread(os.pread, descriptor, min(block_size, stop - start), start)
                 if not block:
                     raise self._layout.report_damage(scope, blob, f"its data file is shorter than {stop} bytes")
                 yield block

@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from hashlib import _Hash
 
 BLOCK_BYTES = 2**20
-_WRITE_BYTES = 256 * 1024
-"""Small enough to still be in the CPU cache when it is hashed after the write."""
 _PROGRESS = struct.Struct(">QQ")
 _OPEN_FLAGS = os.O_CLOEXEC | os.O_NOFOLLOW
 
@@ -238,23 +236,10 @@ def write_pieces(descriptor: int, pieces: Sequence[bytes], position: int, hasher
     for piece in pieces:
         view = memoryview(piece)
         while view:
-            written = os.pwrite(descriptor, view[:_WRITE_BYTES], position)
+            written = os.pwrite(descriptor, view, position)
             hasher.update(view[:written])
             view, position = view[written:], position + written
     return position
-
-
-def read_cached(descriptor: int, buffer: memoryview, start: int) -> int:
-    """Read from the page cache into `buffer` and return the byte count, or 0 if the read would block.
-
-    This is safe to call on the event loop, and faster than dispatching to a thread.
-    """
-    if not hasattr(os, "RWF_NOWAIT"):
-        return 0
-    try:
-        return os.preadv(descriptor, [buffer], start, os.RWF_NOWAIT)
-    except OSError:  # not cached or not supported; the blocking fallback reports real errors
-        return 0
 
 
 def hash_data(descriptor: int, size: int) -> "_Hash":

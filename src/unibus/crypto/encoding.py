@@ -6,7 +6,6 @@ Padding, other alphabets and non-zero unused bits are rejected, so a signed valu
 import base64
 import json
 import math
-import struct
 
 from unibus.errors import InvalidInputError
 
@@ -73,9 +72,6 @@ _DECODER = json.JSONDecoder(
 )
 
 
-_pack_length = struct.Struct(">I").pack
-
-
 def transcript(label: str, *parts: bytes | str | int) -> bytes:
     """Encode a label and values unambiguously, as input to a hash, signature, KDF or AEAD.
 
@@ -85,10 +81,5 @@ def transcript(label: str, *parts: bytes | str | int) -> bytes:
     encoded: list[bytes] = []
     for part in (label, *parts):
         data = part.encode() if isinstance(part, str) else part if isinstance(part, bytes) else part.to_bytes(8, "big")
-        encoded += _pack_length(len(data)), data
+        encoded += len(data).to_bytes(4, "big"), data
     return b"".join(encoded)
-
-
-def transcript_part(data: bytes) -> bytes:
-    """Encode one more part, to append to a cached transcript prefix."""
-    return _pack_length(len(data)) + data

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
+from nats.js.api import StreamInfo
 from nats.js.errors import APIError, ServiceUnavailableError
 
 from unibus.errors import NoQuorumError, StorageUnavailableError
@@ -99,10 +100,10 @@ class RecordBucket:
             )
         return str(info["created"])
 
-    async def info(self, timeout: float = REQUEST_TIMEOUT) -> Mapping[str, Any]:
-        """Return the leader's STREAM.INFO response."""
+    async def info(self, timeout: float) -> StreamInfo:
+        """Return the stream's state and replicas, as its leader sees them."""
         with _storage_errors():
-            info = await self._js.with_timeout(timeout).request_or_none(f"STREAM.INFO.{self._stream}")
+            info = await self._js.with_timeout(timeout).stream_info(self._stream)
         if info is None:
             raise StorageUnavailableError("the cluster's record bucket is missing: restore a backup")
         return info

@@ -1,7 +1,6 @@
 """Builds the KV engine's section of `/healthz` from JetStream's stream info."""
 
-from collections.abc import Mapping
-from typing import Any
+from nats.js.api import ClusterInfo, PeerInfo, StreamInfo
 
 from unibus.model.api.health import StoreStatus
 
@@ -12,7 +11,7 @@ _MAX_LAG = 100  # operations
 
 
 def build_status(
-    info: Mapping[str, Any] | None,
+    info: StreamInfo | None,
     stale_reason: str | None,
     applied: int,
     *,
@@ -22,7 +21,7 @@ def build_status(
     """Build the store's status. A lag of a few writes is not reported as a problem.
 
     Args:
-        info: The STREAM.INFO response, or None if the request failed.
+        info: The bucket's stream, or None if the request failed.
         stale_reason: Why this node cannot serve, if it cannot.
         applied: The last sequence in the local replica.
         durable: Whether nats-server syncs before acknowledging.
@@ -34,12 +33,11 @@ def build_status(
         return StoreStatus(
             engine="kv", durable=durable, quorum=False, reasons=reasons, claims_pruned_until=pruned_until
         )
-    replicas = int(info["config"]["num_replicas"])
-    cluster = info.get("cluster") or {}
-    peers = cluster.get("replicas") or []
-    leader = cluster.get("leader") or None
-    current = len([peer for peer in peers if peer.get("current") and not peer.get("offline")]) + 1
-    if unhealthy := [str(peer["name"]) for peer in peers if _is_unhealthy(peer)]:
+    replicas = info.config.num_replicas or 1
+    cluster = info.cluster or ClusterInfo()
+    peers = cluster.replicas or []
+    current = len([peer for peer in peers if peer.current and not peer.offline]) + 1
+    if unhealthy := [str(peer.name) for peer in peers if _is_unhealthy(peer)]:
         reasons.append(f"offline or lagging replicas: {', '.join(sorted(unhealthy))}")
     if (node_count := len(peers) + 1) < replicas and stale_reason is None:
         reasons.append(f"records need {replicas} replicas but only {node_count} nodes store them: add a node")
@@ -48,15 +46,15 @@ def build_status(
         durable=durable,
         replicas=replicas,
         current_replicas=current,
-        leader=leader,
+        leader=cluster.leader or None,
         quorum=stale_reason is None,
-        lag=max(0, int(info["state"]["last_seq"]) - applied),
+        lag=max(0, info.state.last_seq - applied),
         ha=min(replicas, node_count) >= MIN_HA_REPLICAS,
         reasons=reasons,
         claims_pruned_until=pruned_until,
     )
 
 
-def _is_unhealthy(peer: Mapping[str, Any]) -> bool:
-    lagging = peer.get("active", 0) > _MAX_IDLE or peer.get("lag", 0) > _MAX_LAG
-    return bool(peer.get("offline")) or (lagging and not peer.get("current"))
+def _is_unhealthy(peer: PeerInfo) -> bool:
+    lagging = (peer.active or 0) > _MAX_IDLE or (peer.lag or 0) > _MAX_LAG
+    return bool(peer.offline) or (lagging and not peer.current)

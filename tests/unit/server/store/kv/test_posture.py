@@ -1,14 +1,19 @@
 """The KV engine's health status."""
 
-from typing import Any
+from dataclasses import replace
+
+from nats.js.api import StreamInfo
 
 from unibus.model.api.health import StoreStatus
 from unibus.server.store.kv.posture import build_status
 
 
-def info(replicas: int, *others: dict[str, object]) -> dict[str, Any]:
+def info(replicas: int, *others: dict[str, object]) -> StreamInfo:
     cluster = {"leader": "n0", "replicas": list(others)}
-    return {"config": {"num_replicas": replicas}, "state": {"last_seq": 20}, "cluster": cluster}
+    state = {"messages": 20, "bytes": 2000, "first_seq": 1, "last_seq": 20, "consumer_count": 0}
+    response = {"config": {"num_replicas": replicas}, "state": state, "cluster": cluster}
+    stream_info: StreamInfo = StreamInfo.from_response(response)
+    return stream_info
 
 
 def test_three_current_replicas_are_ha() -> None:
@@ -27,7 +32,7 @@ def test_three_current_replicas_are_ha() -> None:
 
 
 def test_single_replica_is_healthy_but_not_ha() -> None:
-    for stream_info in (info(1), {**info(1), "cluster": None}):
+    for stream_info in (info(1), replace(info(1), cluster=None)):
         posture = build_status(stream_info, None, 25, durable=False)
         assert (posture.ha, posture.lag, posture.durable, posture.reasons) == (False, 0, False, [])
 

@@ -21,6 +21,7 @@ from pydantic import BaseModel, RootModel
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.scrub.sequences import SequenceSet
+from unibus.server.broker.stream.jsz import ReplicaState, fetch_jsz
 from unibus.server.broker.system_connections import SystemConnections
 
 _ACCOUNT = "CORE"
@@ -73,28 +74,6 @@ class StreamPlacement(BaseModel):
     def under_replicated(self) -> bool:
         """Whether fewer servers hold the stream than are configured."""
         return len(self.members) < self.config.num_replicas
-
-
-class _Counters(BaseModel):
-    messages: int
-    last_seq: int
-
-    @property
-    def deleted(self) -> int:
-        return self.last_seq - self.messages
-
-
-class _StreamDetail(BaseModel):
-    name: str
-    state: _Counters
-
-
-class _AccountDetail(BaseModel):
-    stream_detail: list[_StreamDetail] = []
-
-
-class _Jsz(BaseModel):
-    account_details: list[_AccountDetail] = []
 
 
 class _RaftNode(BaseModel):
@@ -169,24 +148,19 @@ class _Replica:
     stream: StreamPlacement
     server: str
 
-    @property
-    def _selector(self) -> dict[str, object]:
-        return {"server_name": self.server, "exact_match": True, "account": _ACCOUNT}
-
     def _unavailable(self, problem: str) -> BrokerUnavailableError:
         return BrokerUnavailableError(f"{self.stream.name} on {self.server} {problem}")
 
-    async def counters(self) -> _Counters:
-        report = await self.conns.query(_Jsz, "PING.JSZ", {**self._selector, "streams": True})
-        for account in report.account_details:
-            for detail in account.stream_detail:
-                if detail.name == self.stream.name:
-                    return detail.state
-        raise self._unavailable("is not loaded")
+    async def counters(self) -> ReplicaState:
+        state = (await fetch_jsz(self.conns, self.server)).replicas.get(self.stream.name)
+        if state is None:
+            raise self._unavailable("is not loaded")
+        return state
 
     async def raft_node(self) -> _RaftNode:
         group = self.stream.cluster.raft_group
-        report = await self.conns.query(_Raftz, "PING.RAFTZ", {**self._selector, "group": group})
+        request = {"server_name": self.server, "exact_match": True, "account": _ACCOUNT, "group": group}
+        report = await self.conns.query(_Raftz, "PING.RAFTZ", request)
         node = (report.root or {}).get(_ACCOUNT, {}).get(group)
         if node is None or not node.committed:
             raise self._unavailable("is not replicating")

@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from nats.js.api import StreamConfig
-from pydantic import BaseModel
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.stream.disk_limit import decode_limit
+from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.system_connections import SystemConnections
 
 STORAGE_FULL = (
@@ -33,7 +33,6 @@ FULL_THRESHOLD = 2 << 20
 RESUME_THRESHOLD = 8 << 20
 """Free bytes at which the stream stops being full. The gap prevents flapping."""
 POLL_INTERVAL = 1.0
-_ACCOUNT = "CORE"
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,30 +152,6 @@ class RecordReserve:
         return None
 
     async def _fetch_usage(self, name: str) -> ServerUsage:
-        request = {"server_name": name, "exact_match": True, "account": _ACCOUNT, "streams": True}
-        jsz = await self._conns.query(_Jsz, "PING.JSZ", request)
-        streams = [stream for account in jsz.account_details for stream in account.stream_detail]
-        other_bytes = sum(stream.state.bytes for stream in streams if stream.name != STREAM)
+        jsz = await fetch_jsz(self._conns, name)
+        other_bytes = sum(replica.bytes for stream, replica in jsz.replicas.items() if stream != STREAM)
         return ServerUsage(other_bytes, decode_limit(jsz.config.max_storage))
-
-
-class _JetStreamConfig(BaseModel):
-    max_storage: int
-
-
-class _StreamState(BaseModel):
-    bytes: int
-
-
-class _Stream(BaseModel):
-    name: str
-    state: _StreamState
-
-
-class _AccountDetail(BaseModel):
-    stream_detail: list[_Stream] = []
-
-
-class _Jsz(BaseModel):
-    config: _JetStreamConfig
-    account_details: list[_AccountDetail] = []

@@ -1,0 +1,53 @@
+"""Queries one nats-server for the streams that it stores (JSZ)."""
+
+from pydantic import BaseModel
+
+from unibus.server.broker.system_connections import SystemConnections
+
+
+class ReplicaState(BaseModel):
+    """The counters of one server's replica of a stream."""
+
+    messages: int
+    bytes: int
+    last_seq: int
+
+    @property
+    def deleted(self) -> int:
+        """The number of messages that were stored once and no longer are."""
+        return self.last_seq - self.messages
+
+
+class _StreamDetail(BaseModel):
+    name: str
+    state: ReplicaState
+
+
+class _AccountDetail(BaseModel):
+    stream_detail: list[_StreamDetail] = []
+
+
+class _JetStreamConfig(BaseModel):
+    max_storage: int
+
+
+class Jsz(BaseModel):
+    """A server's storage limit and replicas."""
+
+    config: _JetStreamConfig
+    account_details: list[_AccountDetail] = []
+
+    @property
+    def replicas(self) -> dict[str, ReplicaState]:
+        """The replicas by stream name."""
+        return {stream.name: stream.state for account in self.account_details for stream in account.stream_detail}
+
+
+async def fetch_jsz(conns: SystemConnections, server: str) -> Jsz:
+    """Fetch the report of the server with this name.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
+    request = {"server_name": server, "exact_match": True, "account": "CORE", "streams": True}
+    return await conns.query(Jsz, "PING.JSZ", request)

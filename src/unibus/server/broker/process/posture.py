@@ -7,7 +7,7 @@ from pydantic import BaseModel
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.addresses import host_port
-from unibus.server.broker.stream.disk_limit import decode_limit
+from unibus.server.broker.stream.disk import decode_limit
 from unibus.server.broker.system_connections import SystemConnections
 
 

@@ -1,22 +1,67 @@
-"""Detects a full message disk, which nats-server does not check for.
+"""The disk that messages share with records and blobs: their storage limit, and whether it is full.
 
-After a failed write the server stores nothing until it is restarted, even if space becomes available.
+nats-server's default limit is three quarters of the space free at startup, which after a restart can be less than it
+already stores.
+
+In a cluster, nats-server stores the records too, and reaching its own limit would leave every stream without a leader.
+So it gets an unreachable limit that encodes the real one, which the daemon enforces (see `reserve`).
 """
 
 import os
+import shutil
 from pathlib import Path
 
 from unibus.errors import describe_os_error
 
+FREE_SPACE_DIVISOR = 10
+"""A tenth of the disk stays free."""
+MIN_STORE_BYTES = 64 << 20
 MIN_FREE_BYTES = 16 * 2**20
 """Free bytes below which the disk counts as full: enough for some of the largest frames."""
+_UNREACHABLE_OFFSET = 1 << 60
 
 
 def space_problem(directory: Path) -> str:
-    """Describe the problem if the disk under `directory` is full; otherwise return an empty string."""
+    """Describe the problem if the disk under `directory` is full; otherwise return an empty string.
+
+    nats-server does not check this, and after a failed write it stores nothing until it is restarted.
+    """
     try:
         stats = os.statvfs(directory)
     except OSError as error:
         return f"cannot check the disk for messages: {describe_os_error(error)}"
     free = stats.f_bavail * stats.f_frsize
     return f"the disk for messages has {free >> 20} MiB left: free up disk space" if free < MIN_FREE_BYTES else ""
+
+
+def store_limit(total: int, free: int, used: int) -> int:
+    """Return the limit for a disk with `total` and `free` bytes, on which messages take `used` bytes."""
+    return max(MIN_STORE_BYTES, used + free - total // FREE_SPACE_DIVISOR)
+
+
+def measure_limit(directory: Path) -> int:
+    """Return the limit for the message store in `directory`.
+
+    Raises:
+        OSError: The directory cannot be read.
+    """
+    disk = shutil.disk_usage(directory)
+    return store_limit(disk.total, disk.free, _disk_usage(directory))
+
+
+def encode_limit(limit: int) -> int:
+    """Encode the real limit as one that nats-server never reaches."""
+    return _UNREACHABLE_OFFSET + limit
+
+
+def decode_limit(server_limit: int) -> int:
+    """Return the real limit, given the one that nats-server reports."""
+    return server_limit - _UNREACHABLE_OFFSET if server_limit >= _UNREACHABLE_OFFSET else server_limit
+
+
+def _disk_usage(directory: Path) -> int:
+    used = 0
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            used += Path(parent, name).lstat().st_blocks * 512
+    return used

@@ -2,7 +2,7 @@
 
 The message stream's `max_bytes` is set to the capacity minus the reserve and the size of records and blobs. nats-server
 enforces it at any message rate, by rejecting new messages. The server-wide limit cannot do this job: a stream's
-`max_bytes` counts fully against it, and nothing can be changed once it is reached (see `disk_limit`). No message is
+`max_bytes` counts fully against it, and nothing can be changed once it is reached (see `disk`). No message is
 deleted and no other setting is changed.
 """
 
@@ -16,7 +16,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
-from unibus.server.broker.stream.disk_limit import decode_limit
+from unibus.server.broker.stream.disk import decode_limit
 from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.system_connections import SystemConnections
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.server.broker.stream.disk_limit import MIN_STORE_BYTES, measure_limit, store_limit
+from unibus.server.broker.stream.disk import MIN_STORE_BYTES, measure_limit, store_limit
 
 GIB = 1 << 30
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import nats.errors
 import pytest
+from nats.aio.msg import Msg
 
 from tests.support.broker.harness import (
     ROOM,
@@ -165,6 +166,21 @@ async def test_malformed_messages_do_not_flood_log(harness: BrokerHarness) -> No
         for _ in range(100):
             await raw.publish(block, subject=control)
         await mallory_conn.request_delivery({})  # handled after all of the above
+    assert not [entry for entry in harness.log.entries if entry["event"] == "nats-server connection error"]
+
+
+async def test_connection_errors_do_not_flood_log(harness: BrokerHarness) -> None:
+    core, finished = harness.broker.supervisor.running().conns.core, asyncio.Event()
+
+    async def fail(message: Msg) -> None:
+        if message.data:
+            raise ValueError(message.data)
+        finished.set()
+
+    await core.subscribe("failing", cb=fail)
+    for data in (*[b"x" * 10_000] * 100, b""):
+        await core.publish("failing", data)
+    await finished.wait()
     errors = [entry for entry in harness.log.entries if entry["event"] == "nats-server connection error"]
     assert 0 < len(errors) < 100
     assert max(len(str(entry)) for entry in errors) < 1000

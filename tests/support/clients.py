@@ -6,8 +6,11 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from yarl import URL
+
 from tests.support.builders import identity
 from tests.support.directories import read_tree
+from tests.support.internals import context_of
 from unibus import Client, Message, Room, connect
 from unibus.client.identities.bootstrap import create_bus
 from unibus.client.messages import Position, RejectedFrame
@@ -45,6 +48,14 @@ class BusEndpoint:
     def bytes_on_disk(self) -> bytes:
         """Return the concatenated contents of the data directory."""
         return b"\0".join(read_tree(self.data_dir).values())
+
+
+async def nats_url(client: Client) -> URL:
+    """Connect to NATS if necessary, and return the URL in use."""
+    async with asyncio.timeout(TIMEOUT):
+        url = (await context_of(client).connections.acquire()).nats.connected_url
+    assert url is not None
+    return URL(url.geturl())
 
 
 class Tail:

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.builders import identity
 from tests.support.cli import CliUser
-from tests.support.clients import TIMEOUT, BusEndpoint, tail
+from tests.support.clients import TIMEOUT, BusEndpoint, nats_url, tail
 from tests.support.daemon import Daemon, fork, run_until_exit
 from tests.support.internals import context_of
 from tests.support.nats_server import NatsServer, nats_server
@@ -23,7 +23,8 @@ from unibus import connect
 from unibus.client._admin.backup import fetch_backup
 from unibus.client._http.tls import create_tls_context
 from unibus.client.identities.bootstrap import create_bus
-from unibus.errors import LogRolledBackError
+from unibus.deploy.ports import free_ports
+from unibus.errors import LogRolledBackError, UnknownUserError
 
 DEFAULT_BIND = {"UNIBUS_NATS_BIND": "0.0.0.0:4250"}  # the default; overrides the helper's free port
 
@@ -92,6 +93,40 @@ async def test_messaging_through_the_cli(tmp_path: Path, data_dir: Path, externa
             assert [line.split()[-2:] for line in output.splitlines()] == [["hello", "bob"], ["hello", "ada"]]
         assert not (data_dir / "nats").exists()
         assert not (data_dir / "run").exists()
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("scheme", ["nats", "tls"])
+async def test_relay_survives_a_crash_and_ends_on_revocation(tmp_path: Path, data_dir: Path, scheme: str) -> None:
+    authority, home = LocalCA(tmp_path / "pki"), tmp_path / "operator"
+    chain, key = authority.server()
+    tls, flags = "", ["--nats-advertise", f":{free_ports(1)[0]}"]
+    if scheme == "tls":
+        tls = f'tls {{ cert_file: "{chain}", key_file: "{key}", handshake_first: true }}'
+        flags += ["--nats-ca", str(authority.ca), "--tls-cert", str(chain), "--tls-key", str(key)]
+    context = create_tls_context(authority.ca)
+    async with (
+        nats_server(home, configuration(home, await generate_config(tmp_path, data_dir), tls)) as server,
+        run_daemon(data_dir, f"{scheme}://127.0.0.1:{server.port}", *flags) as daemon,
+        asyncio.timeout(2 * TIMEOUT),
+    ):
+        url = f"{'https' if tls else 'http'}://127.0.0.1:{daemon.http_port}"
+        await create_bus(url, identity("ada"), BusEndpoint(url, data_dir).token, "ada", tls=context)
+        async with connect(url, identity("ada"), tls=context) as ada:
+            await ada.add_user("bob", identity("bob").card())
+            async with connect(url, identity("bob"), tls=context) as bob:
+                async with tail(room := await bob.create_room("ops")) as reader:
+                    await room.send("before")
+                    await server.kill()
+                    await server.start()
+                    await room.send("after")
+                    assert await reader.wait_for(2) == ["before", "after"]
+                assert (await nats_url(bob)).port == daemon.http_port
+                connection = await context_of(bob).connections.acquire()
+                await ada.revoke_user("bob")
+                await connection.closed.wait()
+                with pytest.raises(UnknownUserError):
+                    await context_of(bob).connections.acquire()
 
 
 async def test_recovers_from_a_server_crash(data_dir: Path, external: NatsServer) -> None:

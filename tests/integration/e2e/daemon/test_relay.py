@@ -16,14 +16,14 @@ import pytest_asyncio
 from yarl import URL
 
 from tests.support.builders import identity
-from tests.support.clients import TIMEOUT, BusEndpoint, tail
+from tests.support.clients import TIMEOUT, BusEndpoint, nats_url, tail
 from tests.support.daemon import Daemon, fork
 from tests.support.internals import context_of
 from tests.support.nats_server import nats_server
 from tests.support.pki import LocalCA
 from tests.support.processes import kill_nats_server
 from tests.support.proxies import Proxy, ProxyState
-from unibus import Client, connect
+from unibus import connect
 from unibus.client._http.tls import create_tls_context
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.bootstrap import create_bus
@@ -70,13 +70,6 @@ async def bus(tmp_path_factory: pytest.TempPathFactory, closed_port: int) -> Asy
 def forwarded(peer: str, client: str) -> aiohttp.ClientSession:
     headers = {"X-Forwarded-For": client, "X-Forwarded-Proto": "https"}
     return aiohttp.ClientSession(connector=aiohttp.TCPConnector(local_addr=(peer, 0)), headers=headers)
-
-
-async def transport_of(client: Client) -> str:
-    async with asyncio.timeout(TIMEOUT):
-        url = (await context_of(client).connections.acquire()).nats.connected_url
-    assert url is not None
-    return url.scheme
 
 
 async def rejected_login(bus: BusEndpoint, claimed: str) -> AuditEntry:
@@ -168,7 +161,7 @@ async def test_stock_clients_do_not_use_up_http_connections(bus: BusEndpoint) ->
 async def test_silent_port_is_bypassed_and_remembered(bus: BusEndpoint, closed_port: int, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", closed_port)):
         async with bus.connect_as("ada", tmp_path / "state") as ada:
-            assert await transport_of(ada) == "ws"
+            assert (await nats_url(ada)).scheme == "ws"
     assert TrustStore(tmp_path / "state").prefers_websocket(time.time())
 
 
@@ -178,7 +171,7 @@ async def test_foreign_server_on_the_nats_port(bus: BusEndpoint, closed_port: in
         forwarder = Proxy(foreign.port)
         forwarder.port = closed_port
         async with forwarder, bus.connect_as("ada") as ada:
-            assert await transport_of(ada) == "ws"
+            assert (await nats_url(ada)).scheme == "ws"
         assert forwarder.connections
 
 
@@ -225,5 +218,5 @@ async def test_tls_node_on_a_dual_stack_listener(tmp_path: Path, closed_port: in
         await create_bus(url, identity("ada"), BusEndpoint(url, daemon.data_dir).token, "ada", tls=tls)
         async with connect(url, identity("ada"), tls=tls) as ada:
             await (await ada.create_room("ops")).send("hello")
-            assert await transport_of(ada) == "wss"
+            assert (await nats_url(ada)).scheme == "wss"
             assert (await ada.audit_log())[-1].origin == "127.0.0.1"

@@ -15,8 +15,9 @@ from tests.system.deploy.hosts import Hosts
 
 PROGRAMS = Path(sys.executable).parent
 BUNDLE = "deploy/cluster/build/bundle"
+CLUSTER = ".venv/bin/unibus cluster"
 _FILES = (".gitignore", "LICENSE", "Makefile", "README.md", "pyproject.toml", "requirements.lock")
-_GENERATED = ("__pycache__", "*.egg-info", "build", "out", "secrets", "tls")
+_GENERATED = {"src": ("__pycache__", "*.egg-info"), "deploy": ("build", "nats-server", "out", "secrets", "tls")}
 
 
 def create_origin(path: Path) -> None:
@@ -24,8 +25,8 @@ def create_origin(path: Path) -> None:
     path.mkdir()
     for name in _FILES:
         shutil.copy(ROOT / name, path)
-    for name in ("src", "deploy"):
-        shutil.copytree(ROOT / name, path / name, ignore=shutil.ignore_patterns(*_GENERATED))
+    for name, generated in _GENERATED.items():
+        shutil.copytree(ROOT / name, path / name, ignore=shutil.ignore_patterns(*generated))
     git(path, "init", "--quiet")
     commit(path, "Initial commit")
 
@@ -83,6 +84,31 @@ class Operator:
         result = self.run(command)
         assert result.returncode == 1, f"{command}: {result.stdout}{result.stderr}"
         return result.stderr
+
+    def generate_files(self, *settings: str) -> None:
+        """Write a `nodes.env` with `settings` and all hosts, and generate the certificates and settings."""
+        rows = [
+            f"NODE={name} {address.public} {address.wireguard or '-'} root /opt/unibus"
+            for name, address in self.hosts.addresses.items()
+        ]
+        (self.base / "cluster/nodes.env").write_text("\n".join(["CLUSTER_NAME=trial", *settings, *rows]))
+        self.run_ok(f"{CLUSTER} certs && {CLUSTER} env")
+
+    def deploy_and_roll(self) -> None:
+        """Install on all hosts, start or restart them, and wait until they are healthy."""
+        self.run_ok(f"{CLUSTER} deploy --yes && {CLUSTER} roll --yes")
+        self.wait_healthy()
+
+    def create_bus(self, name: str, url: str) -> None:
+        """Create the bus on a host, and send a message to the new room `ops`. Later commands use `url`."""
+        self.environment |= {"UNIBUS_URL": url, "UNIBUS_CA": f"{self.base}/tls/ca.crt"}
+        token = self.hosts.run_on(name, "cat /var/lib/unibus/bootstrap-token").strip()
+        self.run_ok(f"echo {token} | .venv/bin/unibus init ada --token-file -")
+        self.run_ok(".venv/bin/unibus room create ops && .venv/bin/unibus send ops hello")
+
+    def read_first_message(self, url: str) -> str:
+        """Return the first message in `ops`, as the node at `url` serves it."""
+        return self.run_ok(f".venv/bin/unibus --url {url} tail ops --since start --count 1").stdout
 
     def wait_healthy(self) -> bool:
         """Wait up to a minute for `unibus posture` to pass."""

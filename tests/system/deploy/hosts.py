@@ -27,6 +27,7 @@ mount -t tmpfs tmpfs "$1"
 ip link set lo up
 ip link add bridge type bridge
 ip address add 10.88.0.254/32 dev bridge
+ip address add fd88::254/128 dev bridge nodad
 ip link set bridge up
 echo ready
 exec sleep infinity
@@ -41,9 +42,11 @@ ip link set "$name" master bridge up
 ip route add "$public" dev bridge
 ip -n "$name" link set lo up
 ip -n "$name" link set eth0 up
-ip -n "$name" address add "$public/32" dev eth0
-ip -n "$name" address add "$wireguard/32" dev eth0
-ip -n "$name" route add default dev eth0
+for address in $public $wireguard; do
+	ip -n "$name" address add "$address" dev eth0
+done
+ip -n "$name" -4 route add default dev eth0
+ip -n "$name" -6 route add default dev eth0
 echo $$ >"$cgroup/cgroup.procs"
 exec nsenter "--net=/run/netns/$name" unshare --mount --pid --uts --ipc --cgroup --fork --kill-child "$@"
 """
@@ -54,7 +57,7 @@ class HostAddresses(NamedTuple):
     """A host's IP addresses."""
 
     public: str
-    wireguard: str
+    wireguard: str = ""
 
 
 class Hosts:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.user_manager import wait_until
-from tests.system.deploy.checkout import Operator
+from tests.system.deploy.checkout import CLUSTER, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(600)]
@@ -22,7 +22,6 @@ INSTALLED = ("cluster.env", "cluster.pass", "current", "installed", "tls/route.k
 STATE = (
     "cd / && find /opt /srv /etc/systemd/system /var/lib -printf '%p %M %u %l %T@\\n' | sort && sha256sum /etc/passwd"
 )
-CLUSTER = ".venv/bin/unibus cluster"
 SHOW = "systemctl show membershipd-cluster --value --property"
 
 

@@ -30,15 +30,15 @@ class DoubleBuffer:
 
     def __init__(self, process: Callable[[list[bytes]], Awaitable[None]]) -> None:
         self._process = process
-        self._pieces: list[bytes] = []
+        self._blocks: list[bytes] = []
         self._buffered_bytes = 0
         self._task: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
 
-    async def write(self, piece: bytes) -> None:
-        """Buffer a piece, waiting if both buffers are full."""
-        self._pieces.append(piece)
-        self._buffered_bytes += len(piece)
+    async def write(self, block: bytes) -> None:
+        """Buffer a block, waiting if both buffers are full."""
+        self._blocks.append(block)
+        self._buffered_bytes += len(block)
         if self._buffered_bytes >= BATCH_BYTES:
             self._cancel_timer()
             await self._flush()
@@ -66,8 +66,8 @@ class DoubleBuffer:
         self._start_batch()
 
     def _start_batch(self) -> None:
-        pieces, self._pieces, self._buffered_bytes = self._pieces, [], 0
-        self._task = asyncio.ensure_future(self._process(pieces))
+        blocks, self._blocks, self._buffered_bytes = self._blocks, [], 0
+        self._task = asyncio.ensure_future(self._process(blocks))
 
     async def _wait_batch(self) -> None:
         if self._task is not None:

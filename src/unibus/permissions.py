@@ -44,7 +44,7 @@ class Access:
         return self.mode & (0o007 if self.volume_group else 0o077)
 
 
-def secret_problem(path: Path, access: Access, uid: int) -> str | None:
+def find_secret_problem(path: Path, access: Access, uid: int) -> str | None:
     """Return why user `uid` must not use a secret file and how to fix that, or None if it is safe."""
     quoted = shell_quote(path)
     mounted_for_root = uid == _ROOT and (access.read_only or access.mode == 0o440)
@@ -60,7 +60,7 @@ def secret_problem(path: Path, access: Access, uid: int) -> str | None:
     return f"can be read by others: have its owner run chmod o= {quoted}" if access.mode & 0o007 else None
 
 
-def directory_problem(path: Path, access: Access, uid: int) -> str | None:
+def find_directory_problem(path: Path, access: Access, uid: int) -> str | None:
     """Return why user `uid` must not use a data directory and how to fix that, or None if it is safe."""
     # Anyone with write access could plant a bootstrap token and become the first admin.
     granted_by_root = access.owner == _ROOT and uid != _ROOT
@@ -112,7 +112,7 @@ def read_secret(path: Path, label: str) -> bytes:
         if not is_pipe and not stat.S_ISREG(status.st_mode):
             raise KeyStoreError(f"{label} {path} is not a file")
         inherited = is_pipe and path.parent in {Path("/dev"), Path("/dev/fd")}  # macOS gives these mode 0660
-        if not inherited and (problem := secret_problem(path, inspect_access(path, status), os.geteuid())):
+        if not inherited and (problem := find_secret_problem(path, inspect_access(path, status), os.geteuid())):
             raise KeyStoreError(f"{label} {path} {problem}")
         os.set_blocking(file.fileno(), True)
         content = file.read(MAX_SECRET_BYTES)

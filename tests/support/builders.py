@@ -1,7 +1,7 @@
 """Deterministic identities, and builders for directory and room logs.
 
 The builders sign what an honest client would. Sealed keys are placeholders of the right length, which is enough because
-reducers and services never open them.
+record rules and services never open them.
 """
 
 from collections.abc import Iterable, Mapping

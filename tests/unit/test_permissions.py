@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from unibus.errors import KeyStoreError
-from unibus.permissions import Access, directory_problem, read_secret, secret_problem
+from unibus.permissions import Access, find_directory_problem, find_secret_problem, read_secret
 
 ROOT, ME, OTHER = 0, 1000, 998
 PATH = Path("path")
@@ -28,7 +28,7 @@ PATH = Path("path")
     ],
 )
 def test_safe_secret(uid: int, access: Access) -> None:
-    assert secret_problem(PATH, access, uid) is None
+    assert find_secret_problem(PATH, access, uid) is None
 
 
 @pytest.mark.parametrize(
@@ -46,22 +46,22 @@ def test_safe_secret(uid: int, access: Access) -> None:
     ],
 )
 def test_unsafe_secret(uid: int, access: Access, advice: str) -> None:
-    assert advice in str(secret_problem(PATH, access, uid))
+    assert advice in str(find_secret_problem(PATH, access, uid))
 
 
 @pytest.mark.parametrize("access", [Access(ME, 0o755), Access(ROOT, 0o770), Access(ME, 0o770, volume_group=True)])
 def test_safe_directory(access: Access) -> None:
-    assert directory_problem(PATH, access, ME) is None
+    assert find_directory_problem(PATH, access, ME) is None
 
 
 @pytest.mark.parametrize("access", [Access(ME, 0o770), Access(ROOT, 0o777), Access(ROOT, 0o777, volume_group=True)])
 def test_shared_directory_suggests_a_subdirectory(access: Access) -> None:
-    assert "path/bus" in str(directory_problem(PATH, access, ME))
+    assert "path/bus" in str(find_directory_problem(PATH, access, ME))
 
 
 @pytest.mark.parametrize("uid", [ROOT, ME])
 def test_foreign_directory_is_rejected_even_for_root(uid: int) -> None:
-    problem = directory_problem(PATH, Access(OTHER, 0o700), uid)
+    problem = find_directory_problem(PATH, Access(OTHER, 0o700), uid)
     assert problem == "belongs to another user (uid 998): run this as that user"
 
 

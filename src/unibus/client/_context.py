@@ -46,7 +46,9 @@ class ClientContext:
         self.identity = identity
         self.api = api
         self.finished_deliveries: deque[str] = deque(maxlen=1000)
-        """Tokens for new deliveries to replace. Otherwise each would count against the user's limit for a minute."""
+        """Tokens of deliveries that have ended. Each new delivery asks the server to replace one of them, which would
+        otherwise count against the user's limit until it expires after a minute.
+        """
         self.replica = LogReplica(api, trust_store, bus_id, identity.user)
         self.keyring = Keyring(api, identity, self.replica)
         self.flusher = StateFlusher(trust_store)
@@ -96,7 +98,7 @@ class ClientContext:
 
     def _on_fallback(self, address: NatsAddress) -> None:
         self._trust_store.record_fallback(time.time(), websocket=address.is_websocket)
-        with contextlib.suppress(UnibusError):  # only an optimization; saving verified state reports the error
+        with contextlib.suppress(UnibusError):  # losing this hint is harmless, and the next save reports the error
             self.flusher.mark_dirty()
 
     def _on_node_demoted(self, node: URL) -> None:

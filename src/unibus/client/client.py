@@ -21,7 +21,7 @@ from unibus.client._http.nodes import parse_urls, shareable_nodes
 from unibus.client._http.tls import read_certificates, resolve_tls_context
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.listing import MissingRoomHandler
-from unibus.client._logs.naming import find_user, pin_user, resolvable_by_name
+from unibus.client._logs.naming import find_resolvable_by_name, find_user, pin_user
 from unibus.client._room_session import RoomSession
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.identity_file import load_identity
@@ -312,7 +312,7 @@ class Client:
             The ids of the rooms that `room` finds by name. The others must be opened by id.
         """
         states = [room.state for room in rooms]
-        return await resolvable_by_name(
+        return await find_resolvable_by_name(
             states, self._context.flusher.trust_store.get_pinned_room, self._context.resolver.fetch
         )
 

@@ -278,7 +278,8 @@ class Room:
         return await self._signals.request(partial(self._resolve_member, handle), handle, to_bytes(data), timeout)
 
     async def _resolve_member(self, handle: str) -> str:
-        if self._context.connections.acquire_nowait(self.id) is not None:  # otherwise a rename may have been missed
+        # While disconnected, a handle's rename may have been missed, so use the local logs only if connected.
+        if self._context.connections.acquire_nowait(self.id) is not None:
             with suppress(NotFoundError):
                 return find_user(self._context.directory, handle, among=self.state.roles).user
         await self._log.catch_up()

@@ -7,7 +7,7 @@ from unibus.errors import InvalidInputError
 
 SERVICE = "membershipd-cluster.service"
 UNIT_PATH = f"/etc/systemd/system/{SERVICE}"
-STATE_PATH = "/var/lib/unibus"
+DATA_DIR = "/var/lib/unibus"
 
 FACTS_SCRIPT = f"""\
 set -eu
@@ -18,7 +18,7 @@ command -v python3 >/dev/null &&
 	python3 -c 'import sys; print("python", ".".join(map(str, sys.version_info[:2])))'
 python3 -c 'import ensurepip, venv' 2>/dev/null && echo "venv yes"
 echo "release $(basename "$(readlink "$path/current" || echo -)")"
-[ -d {STATE_PATH} ] && [ -n "$(ls -A {STATE_PATH})" ] && echo "data yes"
+[ -d {DATA_DIR} ] && [ -n "$(ls -A {DATA_DIR})" ] && echo "data yes"
 [ -f "$path/installed" ] && echo "installed $(stat -c %Y "$path/installed")"
 if [ -d /run/systemd/system ] && systemctl is-active --quiet {SERVICE}; then
 	echo "started $(date -d "$(systemctl show -P ActiveEnterTimestamp {SERVICE})" +%s)"
@@ -32,7 +32,7 @@ exit 0
 """Read-only. Takes the installation path, followed by the relative names of the files to hash."""
 
 _KINDS = "machine|python|venv|release|data|installed|started|sum"
-_LINE = re.compile(rf"({_KINDS}) ([A-Za-z0-9_.-]+)(?: ([A-Za-z0-9_./-]+))?")
+_LINE = re.compile(rf"(?P<kind>{_KINDS}) (?P<value>[A-Za-z0-9_.-]+)(?: (?P<name>[A-Za-z0-9_./-]+))?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ def parse_facts(text: str) -> HostFacts:
     digests: dict[str, str] = {}
     for line in text.splitlines():
         match = _LINE.fullmatch(line)
-        if match is None or (match[1] == "sum") is not bool(match[3]):
+        if match is None or (match["kind"] == "sum") != bool(match["name"]):  # only a sum names a file
             raise InvalidInputError(f"unexpected output from the host: {line[:80]!r}")
         kind, value, name = match.groups()
         if kind == "sum":

@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import PurePosixPath
 
 from unibus.crypto.nkeys import decode_public
-from unibus.deploy.host_facts import STATE_PATH
+from unibus.deploy.host_facts import DATA_DIR
 from unibus.errors import InvalidInputError
 from unibus.model.names import NODE
 
@@ -29,8 +29,8 @@ _SYSTEM_DIRS = frozenset(
     {"bin", "boot", "dev", "etc", "home", "lib", "lib64", "proc", "root", "run", "sbin", "sys", "tmp", "usr"}
 )
 """Top-level directories not to install into. The service's sandbox also hides `home` and `tmp`."""
-_FORBIDDEN_PARENTS = (STATE_PATH, "/var/tmp")  # noqa: S108 - a deny list
-"""The service could replace programs that root runs in the first, and cannot see the second."""
+_FORBIDDEN_PARENTS = (DATA_DIR, "/var/tmp")  # noqa: S108 - a deny list
+"""In the data directory, the service could replace programs that root runs. Its sandbox hides `/var/tmp`."""
 _PLACEHOLDER = re.compile(r"<[^<>\s]*>")
 _DEFAULT_PORTS = {"HTTP_PORT": 8470, "NATS_PORT": 4250, "ROUTE_PORT": 6250}
 _SETTINGS = frozenset({"CLUSTER_NAME", "KV_REPLICAS", "NATS_OPERATOR", *_DEFAULT_PORTS})

@@ -135,9 +135,8 @@ def _reason_to_wait(
     """Return why no running node may be stopped yet, or "" if it is safe."""
     if new_secret and len(done) < cluster.majority:
         return ""  # the restarted nodes cannot be healthy while they are a minority
-    partitioned = new_secret and len(done) < len(
-        cluster.nodes
-    )  # restarted nodes are degraded until all have the secret
+    # Until all nodes have the new secret, the restarted ones cannot reach the others and report as degraded.
+    partitioned = new_secret and len(done) < len(cluster.nodes)
     for name in done if partitioned else (node.name for node in cluster.nodes):
         state = health.get(name, HealthCheckResult())
         if not state.quorum or not (state.ok or partitioned):

@@ -1,4 +1,4 @@
-"""The body of each record type, and the table of all types. The reducers decide whether a record is allowed.
+"""The body of each record type, and the table of all types. `directory` and `room` decide what is allowed.
 
 All models are strict: an unknown type or field is an error, and never ignored.
 """

@@ -11,7 +11,7 @@ from unibus.errors import InvalidInputError
 
 HANDLE = re.compile(r"[a-z0-9][a-z0-9._-]{0,31}")
 ROOM_ID = re.compile(r"[a-z2-7]{26}")
-TOKEN = re.compile(r"[A-Za-z0-9_-]{22,43}")
+DELIVERY_TOKEN = re.compile(r"[A-Za-z0-9_-]{22,43}")
 NODE = re.compile(r"[a-z][a-z0-9-]{0,62}")
 """Matches node and cluster names."""
 MAX_ROOM_NAME = 64
@@ -39,13 +39,13 @@ def check_room_id(text: str) -> str:
     return text
 
 
-def check_token(text: str) -> str:
-    """Validate a delivery token and return it.
+def check_delivery_token(text: str) -> str:
+    """Validate and return a delivery token, the random name that a reader gives to its subscription to a room.
 
     Raises:
         InvalidInputError: It is not 128 to 256 bits in base64url.
     """
-    if not TOKEN.fullmatch(text):
+    if not DELIVERY_TOKEN.fullmatch(text):
         raise InvalidInputError("the token in a delivery request must be 22 to 43 characters of base64url")
     return text
 

@@ -12,7 +12,7 @@ from typing import Self
 MAX_NUMBER = 2**53 - 1
 """The largest integer that every JSON parser reads exactly."""
 NUMBERS_PER_SECOND = 1_000_000
-"""More than any bus stores, so that a number taken from the clock exceeds all earlier ones."""
+"""Numbers skip to the Unix time multiplied by this. No bus stores frames that fast, so it exceeds all earlier ones."""
 
 
 @dataclass(frozen=True, slots=True)

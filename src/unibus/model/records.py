@@ -6,8 +6,8 @@ A record is a compact JWS (`crypto.jws`) of typ `unibus-record+jws` whose payloa
      "dir": {"seq": n, "hash": h} or null, "type": t, "body": {…}}
 
 `bus` is null only in the record that creates the bus. `dir`, in room logs, is the newest directory head that the signer
-knew. `read_record` checks format and signatures, `check_chain` checks the position in the log, and the reducers
-(`directory`, `room`) check permissions. Records are always stored exactly as they were signed.
+knew. `read_record` checks format and signatures, `check_chain` checks the position in the log, and the packages
+`directory` and `room` check permissions. Records are always stored exactly as they were signed.
 """
 
 import base64

@@ -17,7 +17,7 @@ from typing import Self
 from unibus.errors import StartupError, StorageUnavailableError, describe_os_error
 from unibus.files import replace, sync, sync_tree, write_new
 from unibus.model.records import DIRECTORY
-from unibus.permissions import directory_problem, inspect_access
+from unibus.permissions import find_directory_problem, inspect_access
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobStore
@@ -71,7 +71,7 @@ def ensure_private_dir(path: Path) -> None:
         OSError: It cannot be created.
     """
     path.mkdir(parents=True, exist_ok=True, mode=0o700)
-    if problem := directory_problem(path, inspect_access(path, path.stat()), os.geteuid()):
+    if problem := find_directory_problem(path, inspect_access(path, path.stat()), os.geteuid()):
         raise StartupError(f"{path} {problem}")
 
 

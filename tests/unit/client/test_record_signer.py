@@ -151,5 +151,5 @@ def test_room_requires_initialized_bus(world: World) -> None:
 
 def test_room_record_names_directory_head(world: World) -> None:
     room = world.create_room()
-    assert world.rooms[room].directory == world.directory.head.sequence
-    assert VerifiedRoom(world.bus, room).directory == 0
+    assert world.rooms[room].directory_sequence == world.directory.head.sequence
+    assert VerifiedRoom(world.bus, room).directory_sequence == 0

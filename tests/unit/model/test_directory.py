@@ -1,4 +1,4 @@
-"""The directory reducer and its rules."""
+"""`Directory` and its rules."""
 
 from collections.abc import Callable
 

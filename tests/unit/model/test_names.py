@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from unibus.errors import InvalidInputError
-from unibus.model.names import check_handle, check_room_id, check_room_name, check_token
+from unibus.model.names import check_delivery_token, check_handle, check_room_id, check_room_name
 
 
 @pytest.mark.parametrize("text", ["a", "0", "ada", "ada.l-2_x", "a" * 32])
@@ -33,12 +33,12 @@ def test_invalid_room_id(text: str) -> None:
 @pytest.mark.parametrize("text", ["a" * 21, "a" * 44, "a" * 21 + ".", "a" * 21 + ">", "a" * 22 + "\n"])
 def test_invalid_token(text: str) -> None:
     with pytest.raises(InvalidInputError):
-        check_token(text)
+        check_delivery_token(text)
 
 
 @given(st.text(max_size=70))
 def test_valid_names_are_safe_in_subjects_and_paths(text: str) -> None:
-    for check in (check_handle, check_room_id, check_token):
+    for check in (check_handle, check_room_id, check_delivery_token):
         try:
             result = check(text)
         except InvalidInputError:

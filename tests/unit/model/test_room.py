@@ -1,4 +1,4 @@
-"""The room reducer and its rules."""
+"""`VerifiedRoom` and its rules."""
 
 from collections.abc import Callable
 
@@ -105,7 +105,7 @@ def test_roles_and_history(room: RoomBuilder) -> None:
     ]
     assert [state.role_at(user("dan"), n) for n in (0, 2, 3, 5, 6, 99)] == [None, None, "member", "member", None, None]
     assert state.role_at(user("rex"), 5) == "reader"
-    assert [state.departure(user(name)) for name in ("bob", "cyd", "dan", "zoe")] == [0, 0, 6, 0]
+    assert [state.departure_sequence(user(name)) for name in ("bob", "cyd", "dan", "zoe")] == [0, 0, 6, 0]
     assert state.role(user("eve"), directory) is None
     assert [state.epoch_at(n) for n in (0, 1, 5, 6, 7, 8)] == [0, 1, 1, 2, 3, 3]
 
@@ -143,7 +143,7 @@ def test_left_with_key(room: RoomBuilder) -> None:
     room.apply(room.sign("cyd", RoomLeave()))
     room.add("cyd")  # rejoins within the same epoch
     assert not room.state.rotation_due(room.builder.directory)
-    assert [n for n in range(18) if room.state.left_with_key(n)] == [9, 12, 15]
+    assert [n for n in range(18) if room.state.leaver_held_key(n)] == [9, 12, 15]
 
 
 def test_revocations_of_key_holders() -> None:
@@ -159,7 +159,7 @@ def test_revocations_of_key_holders() -> None:
     room.apply(room.sign_rotate())
     assert [user("cyd") in room.state.holders(epoch) for epoch in (1, 2, 3, 4)] == [True, True, True, False]
     cyd_revocation, bob_revocation = (dir_builder.directory.users[user(name)].revoked for name in ("cyd", "bob"))
-    assert room.state.revocations(dir_builder.directory) == [
+    assert room.state.holder_revocations(dir_builder.directory) == [
         *((2, bob_revocation), (3, cyd_revocation)),
         *((4, bob_revocation), (5, cyd_revocation)),
         *((6, bob_revocation), (7, cyd_revocation)),

@@ -1,4 +1,4 @@
-"""Stateful property test of the directory and room reducers against a simple reference model."""
+"""Stateful property test of `Directory` and `VerifiedRoom` against a simple reference model."""
 
 import copy
 from collections.abc import Callable
@@ -215,10 +215,10 @@ class MembershipMachine(RuleBasedStateMachine):
     def check_departed_holders(self) -> None:
         """Compare the departure and revocation history with a replay of the log."""
         directory, state = self.dir_builder.directory, self.room.state
-        replayed, revocations = VerifiedRoom(self.dir_builder.bus, self.room.id), state.revocations(directory)
+        replayed, revocations = VerifiedRoom(self.dir_builder.bus, self.room.id), state.holder_revocations(directory)
         for record in map(read_record, self.room.records):
             replayed.apply(record, directory)
-            assert state.left_with_key(record.sequence) == bool(replayed.holders() - set(replayed.roles))
+            assert state.leaver_held_key(record.sequence) == bool(replayed.holders() - set(replayed.roles))
             first = [None, *(first for since, first in revocations if since <= record.sequence)][-1]
             assert first == min(
                 filter(None, (directory.users[member].revoked for member in replayed.holders())), default=None

@@ -15,19 +15,19 @@ from unibus.platforms import WINDOWS, require_server_support
 @click.group("cluster")
 @click.option(
     "--dir",
-    "base",
+    "deploy_dir",
     type=click.Path(path_type=Path, file_okay=False),
     default=Path("deploy"),
     show_default=True,
     help="Directory that contains cluster/nodes.env and tls/.",
 )
 @click.pass_context
-def command(context: click.Context, base: Path) -> None:
+def command(context: click.Context, deploy_dir: Path) -> None:
     """Configure, deploy and restart the cluster described by cluster/nodes.env, or try one on this machine."""
     name = context.invoked_subcommand
     if name in {"local", "demo"} or (WINDOWS and name not in {"scale", "remove"}):
         require_server_support()
-    context.meta["unibus.deploy"] = base
+    context.meta["unibus.deploy"] = deploy_dir
 
 
 for subcommand in (nodes, certs, env, bundle, deploy, roll, scale, remove, local, demo):

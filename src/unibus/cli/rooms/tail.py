@@ -88,7 +88,8 @@ def command(
                         print_line(str(day := sent_day))
                     print_message(message, as_json=cli.json)
                     printed_count += 1
-                    if printed_count == count and durable is None:  # returning would leave the cursor one behind
+                    # A durable cursor records a message only when the iterator resumes, so it must not be abandoned.
+                    if printed_count == count and durable is None:
                         return
 
     run(run_until_stdout_closes(print_messages))

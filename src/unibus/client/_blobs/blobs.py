@@ -1,7 +1,7 @@
 """Uploads, downloads, lists and deletes the blobs of a room.
 
-A blob's key leaves the client only inside the encrypted manifest. The manifest is created after the last part is
-uploaded, with the room's current key, so a member who is removed during a long upload cannot read the blob.
+Each blob is encrypted with its own key, which leaves the client only inside the blob's manifest. The manifest is
+encrypted with the room's key after the last part is uploaded, so a member removed during the upload cannot read it.
 """
 
 import asyncio
@@ -72,7 +72,7 @@ class RoomBlobs:
         if media_type is not None:
             check_media_type(media_type)
         source = Path(source) if isinstance(source, str) else source
-        if not isinstance(source, Path) and not isinstance(getattr(source, "read", str)(0), bytes):
+        if not isinstance(source, Path) and not _is_binary_stream(source):
             type_name = type(source).__name__
             raise InvalidInputError(
                 f"source must be a path or a binary stream such as io.BytesIO(data), not {type_name}"
@@ -85,7 +85,8 @@ class RoomBlobs:
         async with _open_source(source, journal.key) as part_source:
             parts = PartBuilder(part_source, journal)
             if not await asyncio.to_thread(parts.matches_journal):
-                # The file changed since the last attempt. Its key must never encrypt different content.
+                # The file changed since the last attempt. Start over with a new blob key, because encrypting different
+                # content with the saved one would reuse nonces.
                 journal.discard()
                 return await self.put(source, name, media_type=media_type, resume=resume, progress=progress)
             blob = parts.id
@@ -123,11 +124,11 @@ class RoomBlobs:
                 try:
                     blobs.append(await self._verify(view, received_at))
                 except NotFoundError:
-                    if self._room.state.departure(self._context.user):
+                    if self._room.state.is_former_member(self._context.user):
                         raise
                     continue  # uploaded before this identity joined, and history is not shared
                 except VerificationError as error:
-                    on_rejected(RejectedFrame(self._room.id, 0, view.uploader, error))
+                    on_rejected(RejectedFrame(self._room.id, sequence=0, sender=view.uploader, error=error))
             if page.next is None:
                 return sorted(blobs, key=lambda blob: (blob.name, blob.id))
             if page.next <= after or not page.blobs:
@@ -155,10 +156,10 @@ class RoomBlobs:
                 raise ForbiddenError(
                     f"cannot upload a blob: room {state.name!r} is archived, or you have read-only access to it"
                 )
-            key = await self._room.current_key()
+            key = await self._room.get_current_key()
             while state.rotation_due(context.directory):  # checked last, with no await before the key is used
                 await self._room.rotate(only_if_due=True)
-                key = await self._room.current_key()
+                key = await self._room.get_current_key()
             sealed = seal_manifest(blob, manifest, context.identity.signing, key, state, context.directory, time.time())
             body = BlobComplete(manifest=b64u(sealed), id=blob).model_dump_json().encode()
             await self._send_completion(blob_path(self._room.id, upload, "/upload"), body)
@@ -172,8 +173,8 @@ class RoomBlobs:
                 async with api.stream("POST", target, body, JSON_HEADERS, timeout=PART_TIMEOUT):
                     return
             except UnibusError as error:
-                # Completion is idempotent, but retrying a rejection would hide its cause: a full disk discards the
-                # upload.
+                # Completion is idempotent, so a transient failure is retried. A rejection is not: if the disk was full,
+                # the server has discarded the upload, and a retry would only report "upload not found".
                 if not api.is_resumable(error):
                     raise
                 if not is_proxy_timeout(error):
@@ -186,7 +187,7 @@ class RoomBlobs:
         room = await decryptor.sync_to_epoch(epoch, received_at)
         if epoch not in room.epochs:
             frame = unb64u(view.manifest)
-            # raises the specific error
+            # The epoch is not in the log, so this raises: it tells a forged manifest from a record that is hidden.
             await decryptor.decrypt(frame, read_envelope(frame), manifest_purpose(view.id), received_at)
         try:
             content = open_manifest(view, await self._context.keyring.get_key(room, epoch), room)
@@ -199,6 +200,11 @@ class RoomBlobs:
 def _plaintext_progress(progress: TransferProgress) -> TransferProgress:
     """Wrap `progress` so that it receives plaintext sizes instead of ciphertext sizes."""
     return lambda done, size: progress(plaintext_size(done), plaintext_size(size))
+
+
+def _is_binary_stream(source: object) -> bool:
+    read = getattr(source, "read", None)
+    return read is not None and isinstance(read(0), bytes)
 
 
 def _blob_id(blob: Blob | str) -> str:

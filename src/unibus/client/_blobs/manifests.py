@@ -59,19 +59,20 @@ class Blob:
 
 
 def seal_manifest(
-    blob: str,
+    blob_id: str,
     manifest: BlobManifest,
-    signing: SigningKey,
-    key: bytes,
+    signing_key: SigningKey,
+    room_key: bytes,
     room: VerifiedRoom,
     directory: Directory,
     now: float,
 ) -> bytes:
-    """Encrypt and sign a manifest with the room's current `key`. `now` is in Unix seconds."""
+    """Encrypt and sign a manifest as a frame in a new session. `room_key` is current; `now` is in Unix seconds."""
     payload = manifest.model_dump_json(exclude_none=True).encode()
     content = FrameContent(int(now * 1000), room.head, directory.head, (payload,))
     ref = room.epoch_ref(room.epoch.number)
-    return seal_frame(signing, key, ref, secrets.token_bytes(16), 0, content, manifest_purpose(blob))
+    session, counter = secrets.token_bytes(16), 0
+    return seal_frame(signing_key, room_key, ref, session, counter, content, manifest_purpose(blob_id))
 
 
 def manifest_epoch(view: BlobView) -> int:
@@ -105,7 +106,7 @@ def open_manifest(view: BlobView, key: bytes, room: VerifiedRoom) -> FrameConten
 def validate_manifest(
     view: BlobView, content: FrameContent, directory: Directory, accept: Callable[[Envelope, FrameContent], None]
 ) -> Blob:
-    """Validate a decrypted manifest. `accept` applies the frame rules and raises on a violation.
+    """Validate a decrypted manifest. `accept` checks it like a message (see `FrameValidator`), and may raise.
 
     Raises:
         BlobInvalidError: The manifest is malformed, or its size differs from the server's.

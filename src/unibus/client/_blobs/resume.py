@@ -1,7 +1,7 @@
 """The journal that makes an upload resumable: its key, its name and the hash of each part.
 
-A key must never encrypt two different contents. A part is therefore recorded before it is sent, and only identical
-bytes are sent in its place. A journal file (mode 0600, directory 0700) is as secret as the blob itself.
+A key must never encrypt two different contents, which would reuse nonces. So a part's hash is recorded before it is
+sent, and a retry must match it. A journal file (mode 0600, directory 0700) is as secret as the blob itself.
 """
 
 import contextlib

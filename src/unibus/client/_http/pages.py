@@ -14,7 +14,7 @@ from unibus.tasks import cancel_tasks, map_in_threads
 
 @dataclass(frozen=True, slots=True)
 class LogPage:
-    """Parsed records and the head that the server reports. A parse error takes the last position."""
+    """Parsed records and the head that the server reports. `records` ends at the first parse error, if any."""
 
     records: Sequence[Record | UnibusError]
     head: Head

@@ -1,4 +1,4 @@
-"""Caches the nonces that nodes issue. Signing a request with one saves the node a write.
+"""Caches the nonces that nodes issue. With one, a node can detect replays in memory, without a disk write.
 
 A nonce is untrusted input that goes into a signature, so its format is checked strictly. Entries expire, because a
 nonce from before a restart costs an extra request. The cache is bounded, because servers can advertise any addresses.

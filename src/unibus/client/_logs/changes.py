@@ -212,7 +212,7 @@ class LogWriter:
         await retry_on_conflict(attempt)
 
     async def _confirm(self, change: SignedChange) -> None:
-        """Read the record back. A false acknowledgement could keep a former member's key in use."""
+        """Read the record back. If the server only pretended to store a removal, the old key would stay in use."""
         record = read_record(change.record)
         try:
             in_log = await self._is_in_log(change)

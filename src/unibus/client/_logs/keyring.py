@@ -1,4 +1,8 @@
-"""Caches room keys in memory. Every key is checked against its commitment in the room's signed log."""
+"""Caches room keys in memory. Every key is checked against its commitment in the room's signed log.
+
+With shared history, each epoch has a *link*: the previous epoch's key, encrypted with its own. A new member follows the
+links to get the older keys.
+"""
 
 from contextlib import suppress
 from copy import copy
@@ -80,7 +84,8 @@ class Keyring:
             raise copy(error)
         key = await self._load(room, epoch)
         if key is None and self._is_withheld(room, self._source_epoch(room, epoch)) and self._api.nodes.can_fail_over:
-            # This node may lag behind the one that served the log. Switch to a node that has caught up.
+            # This node may lag behind the one that served the log. Requesting the log up to our head fails over to a
+            # node that has caught up.
             await self._api.get_records(room_log(room.id), room.head.sequence, room.head.sequence)
             key = await self._load(room, epoch)
         if key is not None:

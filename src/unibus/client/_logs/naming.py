@@ -139,7 +139,7 @@ async def resolve_room_name(
     return room
 
 
-async def resolvable_by_name(
+async def find_resolvable_by_name(
     rooms: Sequence[VerifiedRoom], get_pinned_id: Callable[[str], str | None], fetch: RoomFetcher
 ) -> set[str]:
     """Return the ids of the rooms whose names resolve to them. `rooms` must be the complete list."""

@@ -5,13 +5,15 @@ Trust rules:
 1. Logs only grow. A log that is shorter on every node raises `LogRolledBackError`; one that differs from a verified
    head raises `LogForkedError`. A known room that disappears raises `RoomMissingError`, because even a former member
    may read the log up to their departure.
-2. The daemon's reducers check each record's signature, position and permissions (`LogInvalidError`).
+2. Each record's signature, position and permissions are checked by the same code as in the daemon (`LogInvalidError`).
 3. Records are applied whole and in order, up to the first invalid one.
 4. Verified heads are saved in the `TrustStore` before the caller acts on them.
-5. A user whose revocation was settled at a room's last sync cannot extend that log, whichever directory head their
-   record names. Revocations settle after a grace period, because an honest last record may be in flight.
-6. A log in use only accepts records that lead to the head verified by other processes of this identity. After a
-   verification failure, nothing is encrypted until a sync succeeds (`is_suspect`).
+5. A revoked user cannot extend a room's log by naming a directory head from before the revocation. Their last honest
+   record may still be in flight, so this applies once the revocation is *settled* (its grace period is over) and the
+   room has been synced since.
+6. Other processes of this identity may have verified a newer head. If other tasks already read a log's state, new
+   records are applied only once they are known to lead to that head. After a verification failure, nothing is encrypted
+   until a sync succeeds (`is_suspect`).
 7. Announced records follow the same rules. If one cannot be applied, the log is fetched instead.
 
 A writer can send any number of frames that refer to nonexistent records. Syncs triggered by frames therefore go through
@@ -47,8 +49,8 @@ from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_record, ro
 from unibus.model.room import VerifiedRoom
 
 MIN_SYNC_INTERVAL = 0.1
-"""Seconds between a sync that found nothing and the next frame-triggered one. A member could cause as many requests
-by appending records.
+"""Seconds between a sync that found nothing and the next one that a frame triggers. Syncs that find records are not
+throttled, because a member has to append a record to cause each one.
 """
 
 
@@ -142,7 +144,7 @@ class LogReplica:
                     await self._sync_room(room)
                 self._last_room_sync[room] = number
         state = self.rooms[room]
-        if state.departure(self.user):
+        if state.is_former_member(self.user):
             raise NotFoundError(f"you are no longer in the room {state.name!r}")
         return state
 
@@ -183,8 +185,8 @@ class LogReplica:
             return
         checkpoint = self._load_checkpoint(log)
         settled_revocation = self._trust_store.revocation.settled_at(time.time())
-        # Rule 5 depends on where the log ends, which only a fetch shows. Once a record refers to the revocation, the
-        # reducer enforces it.
+        # Rule 5 needs to know where the log ended when the revocation settled, and only a fetch shows that. A record
+        # that names the revocation needs no fetch: `VerifiedRoom.check` then rejects a revoked signer by itself.
         if any(
             record.directory is not None and record.directory.sequence < settled_revocation for record in new_records
         ):
@@ -210,7 +212,8 @@ class LogReplica:
     async def sync_until(self, log: str, condition: Callable[[], bool], received_at: float | None = None) -> None:
         """Sync `log` from one node after another until it has what a frame refers to.
 
-        The sender may be lying, so each node is tried once and is not demoted for lacking the records.
+        The records may not exist, as the sender may be lying. So each node is tried only once, and one that lacks them
+        is not treated as faulty.
 
         Args:
             log: The log's name.
@@ -341,7 +344,7 @@ class LogReplica:
             self._trust_store.record_revocation(state.last_revocation, time.time())
         else:
             is_member = self.user in state.roles
-            if is_member:  # a former member cannot see later records, which appear if they are added again
+            if is_member:  # a former member sees only part of the log, so their sync does not show where it ends
                 self._trust_store.record_settled_revocation(log, settled_revocation)
             self._trust_store.record_room(state.id, state.head.sequence, state.name if is_member else None)
         self._trust_store.save()

@@ -41,11 +41,11 @@ class RoomLog:
         """Sync the directory and this room's log."""
         await self._replica.catch_up(self.id)
 
-    async def current_key(self) -> bytes:
+    async def get_current_key(self) -> bytes:
         """Return the key to encrypt with, unless an owner has seen a different log (see `ForkEvidence`).
 
-        An invalid key never triggers a rotation. Otherwise any member, or the server, could make the others sign
-        records endlessly, each of which would cut later members off from the history.
+        An invalid key never triggers a rotation. Otherwise any member, or the server, could make the others rotate
+        endlessly. Such a rotation also cannot link to the previous key, so later members would lose the history.
         """
         state = self.state
         if (error := self._replica.fork_error(state)) is not None:
@@ -72,7 +72,7 @@ class RoomLog:
         """Add a member and seal the room key to them."""
 
         async def build() -> SignedChange:
-            key = await self.current_key()
+            key = await self.get_current_key()
             return self._writer.signer().add(self.state, self._replica.directory, key, user(), role)
 
         await self._writer.append(build, room_log(self.id))
@@ -83,7 +83,7 @@ class RoomLog:
         async def build() -> SignedChange:
             if user() == self._replica.user:
                 return self._sign(RoomLeave(successor=None))
-            key = await self._outgoing_key()
+            key = await self._get_key_to_link()
             return self._writer.signer().remove(self.state, self._replica.directory, key, user())
 
         await self._writer.append(build, room_log(self.id))
@@ -94,7 +94,7 @@ class RoomLog:
         async def build() -> SignedChange | None:
             if only_if_due and not self.state.rotation_due(self._replica.directory):
                 return None
-            key = await self._outgoing_key()
+            key = await self._get_key_to_link()
             return self._writer.signer().rotate(self.state, self._replica.directory, key)
 
         await self._writer.append(build, room_log(self.id))
@@ -102,12 +102,12 @@ class RoomLog:
     def _sign(self, body: StrictModel) -> SignedChange:
         return self._writer.signer().sign_room_record(self.state, self._replica.directory, body)
 
-    async def _outgoing_key(self) -> bytes:
+    async def _get_key_to_link(self) -> bytes:
         """Return the key that the next epoch links back to."""
         try:
             return await self._keyring.get_current_key(self.state)
         except SealedKeyInvalidError as error:
-            # Sealing an invalid key to an owner must not protect a member from removal. The price is a broken link:
-            # later members cannot read the earlier history, so the error is logged.
+            # A member could seal an invalid key to the owner to avoid being removed, so continue with a random one. The
+            # new epoch's link is then broken and later members cannot read the earlier history, so log the error.
             log_rejection(RejectedFrame(self.id, 0, None, copy(error)))
             return secrets.token_bytes(KEY_BYTES)

@@ -118,14 +118,16 @@ class Dialer:
             for task in running:
                 if not task.cancelled() and task.exception() is None:
                     await task.result().close()
-        # A verification error stops reconnection and a timeout skips the access check, so any other error comes first.
+        # The caller stops reconnecting after a verification error, and does not check for a revocation after a timeout.
+        # Raise one of those only if no address failed in another way.
         raise min(
             self._errors.values(), key=lambda error: (isinstance(error, VerificationError), is_overload_error(error))
         )
 
     async def _attempt(self, address: NatsAddress) -> BrokerConnection:
         connection = await self._connect(address, lambda: self._challenged.add(address))
-        if "nonce" not in connection.nats.server_info:  # with forwarded ports, the number may belong to another server
+        # Our servers always send a nonce. Behind port forwarding, the advertised port may lead to an unrelated server.
+        if "nonce" not in connection.nats.server_info:
             await connection.close()
             raise ConnectionError("this nats-server does not belong to a bus; check the daemon's --nats-advertise")
         return connection

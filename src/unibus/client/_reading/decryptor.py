@@ -1,9 +1,10 @@
 """Verifies and decrypts a room's frames, fetching the keys and records that they refer to.
 
-Messages and signals use separate instances, because their replay checks are separate. Errors from `decrypt` and
-`accept` concern the frame; errors from `catch_up` concern the server.
+Messages and signals use separate instances, because their replay checks are separate. `FRAME_ERRORS` from `decrypt`,
+and errors from `accept`, mean that one frame is bad. Errors from `catch_up` mean that the server is at fault.
 
-`received_at` is a frame's arrival time (`time.monotonic`), if known. A log that was synced later is not fetched again.
+`received_at` is a frame's arrival time (`time.monotonic`), if known. A log that was synced after that time already has
+every record that the frame can refer to, so it is not fetched again.
 """
 
 from unibus.client._context import ClientContext
@@ -76,11 +77,11 @@ class FrameDecryptor:
         try:
             key = await self._keyring.get_key(room, envelope.epoch)
         except NotFoundError:
-            if room.departure(self._replica.user):
+            if room.is_former_member(self._replica.user):
                 raise  # we left the room after the frame arrived
             return None
         if pairwise:
-            key = self._keyring.derive_pair_key(key, await self._sealing_key(envelope.sender, received_at))
+            key = self._keyring.derive_pair_key(key, await self._get_sealing_key(envelope.sender, received_at))
         try:
             return open_frame(frame, envelope, key, room.epoch_ref(envelope.epoch), purpose)
         except FrameDecryptionError as error:
@@ -128,7 +129,7 @@ class FrameDecryptor:
         if self._flusher.trust_store.fork_evidence.add(room, self._replica.directory, sender, claim):
             self._flusher.mark_dirty()  # persist it for processes that only send
 
-    async def _sealing_key(self, user: str, received_at: float | None) -> bytes:
+    async def _get_sealing_key(self, user: str, received_at: float | None) -> bytes:
         users = self._replica.directory.users
         await self._replica.sync_until(DIRECTORY, lambda: user in users, received_at)
         if user not in users:

@@ -1,4 +1,4 @@
-"""State machine for a delivery, which is fed by a JetStream push consumer (headers as in ADR-8).
+"""State machine for a delivery: one reader's subscription to a room, fed by a JetStream push consumer.
 
 The consumer pushes a room's frames in stream order, without acknowledgements, along with heartbeats and flow control
 requests. A flow control request is replied to once everything before it is processed. After a gap in the consumer

@@ -1,7 +1,8 @@
 """Reads a page of a room's history.
 
-The server cannot count encrypted messages, so it goes back by frames. If those hold too few messages, a longer range is
-read. A page always comes from one forward pass, so it gets the same order, gap and replay checks as any other read.
+The server cannot see how many messages an encrypted frame holds, so it rewinds by a number of frames. If those hold too
+few messages, the read starts again further back. A page thus always comes from one forward pass, and gets the same
+order, gap and replay checks as any other read.
 """
 
 from collections import deque

@@ -109,8 +109,9 @@ class RoomReader:
         self._token: str | None = None  # identifies the latest delivery
         self._received_at = 0.0  # arrival time of the current frame
         self._last_discontinuity = 0
-        self._denials = 0  # since a delivery last opened or the room's log grew
-        self._reported_links: set[object] = set()  # epochs; one broken link can affect millions of frames
+        self._denials = 0  # denied delivery requests since a delivery last opened or the room's log grew
+        # Epochs whose broken link to the previous key was reported. One link can affect millions of frames.
+        self._reported_links: set[object] = set()
         self._denied_at: Head | None = None
         self._failure: UnibusError | None = None
         self._end_sequence: int | None = None  # the room's last frame when reading began, if not following
@@ -144,7 +145,7 @@ class RoomReader:
                         first_offset = since.offset + 1 if since is not None and frame.sequence == since.sequence else 0
                         yield await self._process_with_retry(frame, first_offset)
                         remaining = frame.pending if remaining is None else min(remaining - 1, frame.pending)
-                    # A lagging replica has nothing pending before the end that the leader reported.
+                    # A lagging replica reports nothing pending too early, so also wait for the leader's last frame.
                     if not self._follow and remaining <= 0 and frame.sequence >= (self._end_sequence or 0):
                         return
         finally:
@@ -189,7 +190,7 @@ class RoomReader:
                 await asyncio.sleep(next(backoff))
 
     def _report_discontinuities(self, state: DeliveryState) -> None:
-        """Tell a reader that continues from a position, once, about each data loss that it will read past."""
+        """Report each restore or data loss ahead of the reader, once, if it resumes from an earlier position."""
         resumed = self.started_after is not None or (isinstance(self._since, Position) and self._since != START)
         for _, number in state.numbering.discontinuities:
             if resumed and number > max(state.last_sequence, self._last_discontinuity):

@@ -7,9 +7,9 @@ A frame is accepted only if:
 2. The heads that it names are in this client's verified logs. Otherwise the logs have forked.
 3. The sender had write access at those heads and at the newest heads named by any earlier frame, so nobody can send
    after their removal became known. In an idle room, locally known heads count too (see `record_idle`). The timestamp
-   must also precede any removal, so a frame that names old heads must carry an old time, which applications can see.
-4. It uses the epoch that was current at its room head, and by its heads nobody with that key had left the room or
-   the bus. A sender who knows of a departure must rotate the key first.
+   must also precede the sender's removal: a removed member who names old heads must backdate the frame, which shows.
+4. It uses the epoch that was current at its room head, and the logs up to its heads show nobody with that key leaving
+   the room or the bus. A sender who knows of a departure must rotate the key first.
 """
 
 from bisect import bisect_right
@@ -86,12 +86,13 @@ class FrameValidator:
         self._from_start = False
         self._contiguous_after = 0
         self._replay_window = ReplayWindow()
-        # Sequences are untrusted: a live frame follows all earlier ones, whatever its sequence.
+        # The oldest heads at which write access is checked. A live reader starts from the newest that any run has seen,
+        # because looking them up by a frame's sequence would let the server choose older ones.
         self._room_floor, self._directory_floor = (0, 0) if live_after is None else self._replay_state.heads()
         self._last_sequence = 0
         # Remaining idle seconds, and the room and directory heads to enforce after them; see `record_idle`.
         self._pending_heads: tuple[float, tuple[int, int]] | None = None
-        self._revocations: list[tuple[int, int | None]] = []  # see `VerifiedRoom.revocations`
+        self._revocations: list[tuple[int, int | None]] = []  # see `VerifiedRoom.holder_revocations`
         self._revocations_key = (0, 0)  # room head and last revocation for which that list was computed
 
     def start(self, after: int) -> None:
@@ -114,8 +115,9 @@ class FrameValidator:
     def record_idle(self, seconds: float, room: VerifiedRoom, directory: Directory) -> bool:
         """Record idle time, and return whether newer heads are enforced from now on.
 
-        Otherwise a removed member, helped by the server, could send forever in a room where nobody else does. The
-        server's pending count is ignored, because it could always claim that more frames are coming.
+        Normally a removal is enforced once another member's frame names it. In a room where nobody else sends, a
+        removed member could go on forever with the server's help, so our own heads apply after `IDLE_GRACE_PERIOD`.
+        Idleness is measured locally, because the server could always claim that more frames are pending.
         """
         if self._pending_heads is None:
             current, enforced = (
@@ -226,15 +228,14 @@ class FrameValidator:
 
     def _key_is_exposed(self, room: VerifiedRoom, directory: Directory, content: FrameContent) -> bool:
         """Return whether a former member holds the room key, as of the heads that the frame names."""
+        # Keyed on our heads. Keyed on the frame's, a sender could force a recomputation for every frame.
         cache_key = (room.head.sequence, directory.last_revocation)
-        if (
-            self._revocations_key != cache_key
-        ):  # not keyed on the frame's heads, which would let senders defeat the cache
-            self._revocations_key, self._revocations = cache_key, room.revocations(directory)
+        if self._revocations_key != cache_key:
+            self._revocations_key, self._revocations = cache_key, room.holder_revocations(directory)
         room_sequence = content.room_head.sequence
         index = bisect_right(self._revocations, room_sequence, key=itemgetter(0))
         revocation = self._revocations[index - 1][1] if index else None
-        return room.left_with_key(room_sequence) or (
+        return room.leaver_held_key(room_sequence) or (
             revocation is not None and revocation <= content.directory_head.sequence
         )
 

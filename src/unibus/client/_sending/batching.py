@@ -135,7 +135,8 @@ class Batcher:
     def take_expired(self, now: float, cutoff: float) -> Batch | None:
         """Stamp new groups with `now`, and dequeue those stamped at or before `cutoff`.
 
-        Later messages start a new group. This avoids reading the clock for every message.
+        Groups are stamped here, on a timer, because reading the clock for every message would be slow. Later messages
+        start a new group, so that they do not inherit an older stamp.
         """
         self._open_group = None
         for group in reversed(self._groups):

@@ -196,7 +196,8 @@ class Outbox:
             in_flight = self._in_flight = self._in_flight or self._seal_next(seal)
             if in_flight is None or not in_flight.due:
                 return
-            if isinstance(in_flight.rejection, ForbiddenError):  # and the refreshed logs gave no better reason
+            # The logs were synced after this rejection. Had they shown the reason, `_prepare` would have raised it.
+            if isinstance(in_flight.rejection, ForbiddenError):
                 raise self._error_for(in_flight)
             if self._clock() - in_flight.sealed_at_ms > RETRY_WINDOW_MS:
                 self._finish(in_flight, self._error_for(in_flight))

@@ -118,7 +118,7 @@ class FrameSealer:
             if room.state.rotation_due(directory):
                 await room.rotate(only_if_due=True)
                 continue
-            key = await room.current_key()
+            key = await room.get_current_key()
             # Membership may have changed while the key was being fetched.
             if (room.state.head, directory.head) == heads and generation == self._stale_generation:
                 return self._build_seal(key, heads)

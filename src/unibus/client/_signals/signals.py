@@ -1,8 +1,8 @@
 """Sends, verifies and dispatches a room's signals, requests and replies.
 
-Signals use the same keys, signatures and rules as messages, but are bound to their recipient, and only that recipient
-can decrypt a direct signal. Because they have no history, a signal must also be recent, and its sender must have write
-access now.
+A signal is a frame that is not stored. It uses the same keys, signatures and rules as a message, but its signature also
+covers the recipient, and only that recipient can decrypt a direct signal. Signals are never read back later, so one
+must also be recent, and its sender must have write access now.
 """
 
 import asyncio

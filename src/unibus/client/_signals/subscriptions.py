@@ -52,7 +52,7 @@ class SignalSubscriptions:
         self._needed = asyncio.Event()
         self.inbox: DroppingQueue[Msg] = DroppingQueue(MAX_QUEUED_FRAMES)
         self.reply_prefix = f"{inbox_prefix(context.user)}.{b64u(secrets.token_bytes(16))}"
-        """Subject prefix for no-responders notices. Recipients of requests see it, so it has no other use."""
+        """Subject prefix for no-responders notices. A request's recipient sees it, so nothing else may rely on it."""
 
     @contextmanager
     def keep_subscribed(self) -> Generator[None, None, None]:
@@ -61,7 +61,7 @@ class SignalSubscriptions:
         Raises:
             LimitReachedError: The client is subscribed to too many rooms.
         """
-        # Without pinning, subscribed rooms would endlessly displace each other from the connection.
+        # A connection covers a limited number of rooms. Unpinned, subscribed rooms would keep displacing each other.
         self._context.connections.pin_room(self._room.id)
         self._ref_count += 1
         self._needed.set()

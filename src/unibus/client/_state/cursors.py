@@ -13,7 +13,7 @@ from unibus.files import replace
 from unibus.model.numbering import MAX_NUMBER
 
 SAVE_DELAY = 0.2  # seconds of progress that a killed process may repeat
-LOCK_TIMEOUT = 1.0  # seconds; an abandoned iterator releases its lock only when asyncio finalizes it
+LOCK_TIMEOUT = 1.0  # seconds; after a `break`, the previous reader holds the lock until asyncio finalizes its iterator
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
 log = logging.getLogger("unibus.client")
@@ -71,7 +71,7 @@ class DurableCursor:
         self.position = position
         if self._timer is None:
             self._timer = self._loop.call_later(SAVE_DELAY, self._save_in_background)
-        elif self._loop.time() >= self._timer.when():  # the caller blocks the event loop, or the last save failed
+        elif self._loop.time() >= self._timer.when():  # overdue: the caller blocks the event loop, or a save failed
             self._save()
 
     def _save_in_background(self) -> None:

@@ -51,5 +51,5 @@ class StateFlusher:
         self._saved_at = self._loop.time()
         try:
             self.trust_store.save()
-        except UnibusError as error:  # readers get the error with a later frame
+        except UnibusError as error:  # the state stays dirty, so a later `mark_dirty` raises this to its reader
             log.warning("cannot save the client state: %s", error.message)

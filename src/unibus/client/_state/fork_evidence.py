@@ -1,8 +1,9 @@
 """Records which room owners have seen a different log than this client.
 
-A server could hide a removal from one member, so that the removed user can keep reading that member's messages. Any
-frame from an honest sender who knows of the removal exposes this, so sending stops once an owner's frame contradicts
-the local log. Only owners have this effect: they could archive the room anyway, so lying gains them nothing.
+A server could hide a removal from one member, who would then keep using a key that the removed user has. Every frame
+names its sender's log heads and key epoch, so a frame from someone who knows of the removal contradicts that member's
+log. Sending stops once an owner's frame does so. Other members' frames do not count, or any of them could block the
+room by lying. An owner could archive the room anyway.
 
 The evidence is persisted in the trust store, so it also protects later processes and those that only send.
 """
@@ -56,7 +57,10 @@ def _hash(head: Head | None) -> str | None:
 
 
 class ForkEvidence:
-    """The most advanced claim per room and owner. The server could satisfy an earlier one and hide the rest."""
+    """The claim with the highest log position, per room and owner.
+
+    Keeping an earlier one would let the server resolve it by revealing the log only that far, and hide the rest.
+    """
 
     def __init__(self) -> None:
         self._entries: dict[tuple[str, str], ForkClaim | LogPosition] = {}

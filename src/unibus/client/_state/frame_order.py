@@ -36,7 +36,10 @@ class Gap:
 
 
 class OrderTracker:
-    """One reader's session cursors, in bounded memory. `evicted_senders` have lost at least one cursor."""
+    """One reader's session cursors, in bounded memory.
+
+    For `evicted_senders` a cursor was dropped, so an unknown session of theirs is not necessarily a new one.
+    """
 
     def __init__(self) -> None:
         self._sessions: PerSenderLRU[SessionCursor] = PerSenderLRU(MAX_SESSIONS)

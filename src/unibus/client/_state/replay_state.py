@@ -1,17 +1,18 @@
 """Replay protection that persists across the runs and processes of one identity.
 
-Stream sequences are not authenticated, so a server could deliver an old frame under a new sequence to a reader that
-restarts or resumes from an earlier position. To detect that, each room records:
+A sender signs each frame with a *session* (a random id for a series of its frames) and a *counter* (the frame's number
+in that series). The *sequence*, the frame's place in the stream, is assigned by the server and is not signed. A server
+could therefore deliver an old frame under a new sequence to a reader that restarts. To detect that, each room records:
 
 1. The delivered counters of each session, and the sequences of the latest ones. A frame may reappear only at the same
    sequence, and before all later frames of its session.
-2. For each sender, the latest signed timestamp and highest sequence of their evicted sessions. A frame of an unknown
-   session with an earlier timestamp and a higher sequence is a replay.
+2. For each sender, a *floor*: the latest timestamp and highest sequence of the sessions that were evicted from (1). A
+   frame of an unknown session that was sent before the floor but is stored after it is a replay.
 3. Which log heads, and therefore removals, were known from which sequence on (see `FrameValidator`).
 4. The latest range that was read without gaps, so a resuming reader knows the next counters (see `frame_order`).
 
-History can thus be read again at any time and from any position. Only a live reader rejects every frame that was
-delivered before it started.
+History can thus be read again at any time and from any position. Only a *live* reader, which asked for new messages
+alone, rejects every frame that was delivered before it started.
 """
 
 from bisect import bisect_left
@@ -52,7 +53,7 @@ class SessionWindow:
     bitmap: int
     sequences: dict[int, int]
 
-    def has(self, counter: int) -> bool:
+    def is_seen_or_expired(self, counter: int) -> bool:
         """Return whether `counter` was delivered or is older than the window."""
         distance = self.max_counter - counter
         return distance >= COUNTER_WINDOW or (distance >= 0 and bool(self.bitmap >> distance & 1))
@@ -73,7 +74,7 @@ class SessionWindow:
         return (self.max_counter - distance for distance in range(COUNTER_WINDOW) if self.bitmap >> distance & 1)
 
     def sequence_deltas(self, since: int) -> Iterator[int]:
-        """Yield each frame's distance below `sequence`, newest first, through the first frame before `since`."""
+        """Yield `self.sequence` minus each frame's sequence, newest first. Stop after the first one below `since`."""
         for counter in self.counters:
             if counter not in self.sequences:
                 return
@@ -87,7 +88,7 @@ class SessionWindow:
         if shift >= 0:
             self.bitmap = (self.bitmap << shift | other.bitmap) & _MASK if shift < COUNTER_WINDOW else other.bitmap
             self.max_counter = other.max_counter
-        elif -shift < COUNTER_WINDOW:  # a sender could otherwise make the shift allocate 512 MiB
+        elif -shift < COUNTER_WINDOW:  # counters are untrusted, and shifting by 2**32 would build a 512 MiB integer
             self.bitmap = (self.bitmap | other.bitmap << -shift) & _MASK
         self.sequence, self.sent_at = max(self.sequence, other.sequence), max(self.sent_at, other.sent_at)
         for counter, sequence in other.sequences.items():
@@ -102,22 +103,26 @@ class ReplayState:
     def __init__(self) -> None:
         self.last_sequence = 0
         self._contiguous = (0, 0)  # (start, end] of the sequences delivered without gaps
-        self._heads: list[tuple[int, int, int]] = []  # a sequence, and the newest heads named up to it
+        # (stream sequence, room head, directory head): the newest record numbers known at that sequence, ascending.
+        self._heads: list[tuple[int, int, int]] = []
         self._sessions: dict[tuple[str, bytes], SessionWindow] = {}
         self._floors: dict[str, tuple[int, int]] = {}  # latest timestamp and sequence of evicted sessions
 
     def check(self, envelope: Envelope, sent_at: int, sequence: int, live_after: int | None) -> None:
-        """Check a frame against those delivered earlier. `live_after` is None when reading history.
+        """Check a frame against those delivered earlier.
+
+        `live_after` is the highest sequence received before a live reader started, or None when reading history.
 
         Raises:
             FrameReplayedError: The frame is a replay.
         """
         sender, session, counter = envelope.sender, envelope.session, envelope.counter
         window = self._sessions.get((sender, session))
-        # A live frame follows all earlier ones, whatever sequence the server gives it.
+        # A new frame belongs after everything received before. If the server gives it an older sequence, treat it as
+        # the newest anyway, so that a replay cannot pass as a rereading of history.
         effective_sequence = inf if live_after is not None and sequence <= live_after else sequence
         if window is not None:
-            if window.has(counter) and not window.may_appear_at(counter, effective_sequence):
+            if window.is_seen_or_expired(counter) and not window.may_appear_at(counter, effective_sequence):
                 raise FrameReplayedError(
                     f"frame {counter} from {sender[:12]}… was already delivered at another position"
                 )
@@ -166,7 +171,7 @@ class ReplayState:
         self._contiguous = (max(self._contiguous[0], sequence), max(self._contiguous[1], sequence))
 
     def get_cursor(self, envelope: Envelope, sequence: int) -> SessionCursor | None:
-        """Return the cursor of the frame's session just before `sequence`, if any run has established it."""
+        """Return how far the frame's session had got before `sequence`, or None if what was read does not prove it."""
         start, end = self._contiguous
         if sequence <= end:
             return None
@@ -187,7 +192,11 @@ class ReplayState:
         self.mark_contiguous(*other._contiguous)  # noqa: SLF001 - same class
 
     def dump(self) -> dict[str, object]:
-        """Serialize for `load_replay_state`."""
+        """Serialize for `load_replay_state`.
+
+        A session is a list of its id, four fields of its `SessionWindow`, and then its frames' sequences. To keep the
+        file small, those are saved as distances below the highest one, and only about `MAX_SAVED_SEQUENCES` per sender.
+        """
         sequences: dict[str, list[int]] = {}
         for (sender, _), window in self._sessions.items():
             sequences.setdefault(sender, []).extend(window.sequences.values())
@@ -219,7 +228,8 @@ class ReplayState:
             return
         self._sessions[key] = update
         if len(self._sessions) > MAX_SESSIONS:
-            # Evict like `PerSenderLRU`, but by timestamp: rereading and merging make the access order meaningless.
+            # Evict from the sender with the most sessions, like `PerSenderLRU`. Pick the oldest by timestamp, because
+            # rereading history and merging also touch old sessions.
             session_counts = Counter(sender for sender, _ in self._sessions)
             evicted_key = min(self._sessions, key=lambda item: (-session_counts[item[0]], self._sessions[item].sent_at))
             session = self._sessions.pop(evicted_key)

@@ -21,9 +21,9 @@ from unibus.model.names import check_room_id
 
 LOCK_TIMEOUT = 5.0
 REVOCATION_GRACE_PERIOD = 10.0
-"""Seconds until a revocation is settled. Until then, the user's last messages may still arrive."""
+"""Seconds until a revocation is *settled*: until then, a room record that the user signed just before may arrive."""
 FALLBACK_TTL = 3600
-"""Seconds for which the WebSocket is preferred after the NATS port failed. A laptop may change networks."""
+"""Seconds for which the WebSocket is preferred after the NATS port failed. It expires, as networks change."""
 
 
 class KnownRevocation(NamedTuple):

@@ -1,4 +1,4 @@
-"""The directory reducer, which derives the bus's users from the directory log on both daemon and client.
+"""Derives the bus's users and invites by checking and applying the records of the directory, the log of users.
 
 The first record creates the bus and its first admin. Only active admins add, invite and revoke others or change roles;
 users may revoke and rename themselves. An invitee signs their own join record. An identity can be added only once, a
@@ -22,7 +22,7 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
-from unibus.model.directory.rules import check_directory
+from unibus.model.directory.rules import check_directory_record
 from unibus.model.directory.state import DirectoryState, Invite, User
 from unibus.model.records import DIRECTORY, Record, check_chain
 
@@ -47,7 +47,7 @@ class Directory(DirectoryState):
         check_chain(record, self.bus, DIRECTORY, self.head)
         if record.directory is not None:
             raise MalformedRecordError("a directory record must not reference a directory head")
-        check_directory(self, record)
+        check_directory_record(self, record)
 
     def apply(self, record: Record) -> None:
         """Apply a record that has passed `check`."""
@@ -64,10 +64,10 @@ class Directory(DirectoryState):
             case UserRevoke(user=user):
                 self.users[user] = replace(self.users[user], revoked=record.sequence)
                 self.last_revocation, self.revoked[user] = record.sequence, record.at
-                self._revoke_invites_by(user)
+                self._withdraw_invites_by(user)
             case UserRole(user=user, role=role):
                 self.users[user] = replace(self.users[user], role=role)
-                self._revoke_invites_by(user)
+                self._withdraw_invites_by(user)
             case UserRename(user=user, handle=handle):
                 self._handles[handle] = user
                 self.users[user] = replace(self.users[user], handle=handle)
@@ -81,8 +81,8 @@ class Directory(DirectoryState):
             self.latest_admin_time = max(self.latest_admin_time, record.at)
         self._heads.append(record.head)
 
-    def _revoke_invites_by(self, user: str) -> None:
-        """Revoke the invites created by `user`. They stay revoked even if the user becomes an admin again."""
+    def _withdraw_invites_by(self, user: str) -> None:
+        """Withdraw the invites created by `user`. They stay withdrawn even if the user becomes an admin again."""
         invites = {key: invite for key, invite in self.invites.items() if invite.inviter == user}
         self.invites |= {key: replace(invite, withdrawn=True) for key, invite in invites.items()}
 

@@ -38,7 +38,7 @@ def get_usable_invite(state: DirectoryState, invite_key: str, at: int) -> Invite
     Raises:
         InviteUnknownError: It does not exist.
         InviteUsedError: It has been redeemed.
-        InviteRevokedError: It has been revoked.
+        InviteRevokedError: It was withdrawn.
         InviteExpiredError: It has expired.
     """
     invite = state.invites.get(invite_key)
@@ -48,7 +48,7 @@ def get_usable_invite(state: DirectoryState, invite_key: str, at: int) -> Invite
         raise InviteUsedError("this invite was already used: ask for a new one")
     if invite.withdrawn:
         raise InviteRevokedError("this invite was withdrawn: ask for a new one")
-    # A later admin record proves expiry, whatever time the invitee claims.
+    # The invitee chooses `at` and could backdate it. But if an admin's record is dated after the expiry, it has passed.
     if max(at, state.latest_admin_time - CLOCK_TOLERANCE) > invite.expires:
         raise InviteExpiredError("this invite has expired: ask for a new one")
     return invite
@@ -136,7 +136,7 @@ def _check_invite(state: DirectoryState, record: Record, body: InviteCreate) -> 
 
 def _check_withdraw(state: DirectoryState, record: Record, body: InviteWithdraw) -> None:
     _require_admin(state, record, "withdraw invites")
-    get_usable_invite(state, body.invite, 0)
+    get_usable_invite(state, body.invite, at=0)  # only earlier records, not this one's time, can show it expired
 
 
 def _check_join(state: DirectoryState, record: Record, body: UserJoin) -> None:
@@ -166,7 +166,7 @@ RULES: Mapping[type[StrictModel], Callable[[DirectoryState, Record, Any], None]]
 }
 
 
-def check_directory(state: DirectoryState, record: Record) -> None:
+def check_directory_record(state: DirectoryState, record: Record) -> None:
     """Check the rules for a record that is already known to extend the log's head."""
     body = record.body
     if isinstance(body, BusCreate) != (record.sequence == 1):

@@ -1,4 +1,4 @@
-"""The room reducer, which derives members and key epochs from a room's log and the directory.
+"""Derives a room's members and key epochs by checking and applying the records of its log.
 
 The first record creates the room and makes its signer the owner. Only owners add and remove members, change roles,
 rename and archive. Any member may leave, and any writer may start an epoch. One owner always remains; if all owners are
@@ -29,7 +29,7 @@ from unibus.model.bodies import (
 )
 from unibus.model.directory import Directory
 from unibus.model.records import Record, check_chain, room_log
-from unibus.model.room.rules import check_room
+from unibus.model.room.rules import check_room_record
 from unibus.model.room.state import WRITERS, EpochState, RoomState
 
 __all__ = ["WRITERS", "EpochState", "VerifiedRoom", "check_recipients"]
@@ -50,7 +50,7 @@ class VerifiedRoom(RoomState):
             ForbiddenError: The signer lacks permission.
             ConstraintError: It violates a room rule.
         """
-        check_room(self, record, directory, self._check_position(record, directory))
+        check_room_record(self, record, directory, self._check_position(record, directory))
 
     def _check_position(self, record: Record, directory: Directory) -> Head:
         check_chain(record, self.bus, room_log(self.id), self.head)
@@ -59,7 +59,7 @@ class VerifiedRoom(RoomState):
             raise MalformedRecordError("a room record must reference a directory head")
         if directory.head_at(directory_head.sequence) != directory_head:
             raise LogForkedError("this record references a directory head that is not in the known directory")
-        if directory_head.sequence < self.directory:
+        if directory_head.sequence < self.directory_sequence:
             raise ConstraintError("a room record cannot reference an older directory head than its predecessor")
         if not directory.active_at(record.signer, directory_head.sequence):
             raise UnknownUserError("the signer of this record was not on the bus")
@@ -92,7 +92,7 @@ class VerifiedRoom(RoomState):
         signer = directory.users[record.signer].user  # share one string between records to save memory
         self._update_key_holders(getattr(body, "epoch", None), recipients, sequence, signer)
         self._heads.append(record.head)
-        self.directory = record.directory.sequence if record.directory else self.directory
+        self.directory_sequence = record.directory.sequence if record.directory else self.directory_sequence
 
     def _update_key_holders(self, epoch: Epoch | None, recipients: frozenset[str], sequence: int, signer: str) -> None:
         new_holders = recipients - self._holders
@@ -111,6 +111,7 @@ class VerifiedRoom(RoomState):
                 self._key_intervals[user].append(sequence)
             self._holders = set(recipients)
             self._departed_holders.clear()
+        # The list has an odd length exactly while a former member holds the key.
         if bool(self._departed_holders) != len(self._departure_intervals) % 2:
             self._departure_intervals.append(sequence)
         for user in new_holders:

@@ -49,13 +49,17 @@ class RuleContext:
     def require_owner(self, action: str) -> None:
         """Raise `ForbiddenError` unless the signer is an owner."""
         if self.state.roles.get(self.signer) != "owner":
-            hint = "" if self.has_other_owner("") else ", and none is left: become one with `unibus room role`"
+            hint = "" if self.has_owner() else ", and none is left: become one with `unibus room role`"
             raise ForbiddenError(f"only an owner can {action}{hint}")
 
     def require_member(self, user: str) -> None:
         """Raise ConstraintError unless `user` is in the room."""
         if user not in self.state.roles:
             raise ConstraintError(f"{self.directory.handle_of(user)} is not in the room")
+
+    def has_owner(self) -> bool:
+        """Return whether the room has an active owner."""
+        return any(role == "owner" and self.is_active(member) for member, role in self.state.roles.items())
 
     def has_other_owner(self, user: str) -> bool:
         """Return whether the room has an active owner other than `user`."""
@@ -112,7 +116,7 @@ def _check_remove(context: RuleContext, body: RoomRemove) -> None:
     context.require_owner("remove members")
     context.require_member(body.user)
     if body.user == context.signer:
-        # The signer generates the next key and would still know it. This also guarantees that an owner remains.
+        # The signer generates the next key, so would still know it. As only owners remove, this also keeps one owner.
         raise ConstraintError("you cannot remove yourself; leave the room instead")
     context.require_next_epoch(body.epoch)
 
@@ -139,7 +143,7 @@ def _check_leave(context: RuleContext, body: RoomLeave) -> None:
 
 
 def _check_set_role(context: RuleContext, body: RoomSetRole) -> None:
-    if not context.has_other_owner("") and context.state.roles.get(context.signer) == "member":
+    if not context.has_owner() and context.state.roles.get(context.signer) == "member":
         # Every owner has been revoked, so a writer may promote themselves.
         if (body.user, body.role) != (context.signer, "owner"):
             raise ForbiddenError(
@@ -180,7 +184,7 @@ RULES: Mapping[type[StrictModel], Callable[[RuleContext, Any], None]] = {
 }
 
 
-def check_room(state: RoomState, record: Record, directory: Directory, directory_head: Head) -> None:
+def check_room_record(state: RoomState, record: Record, directory: Directory, directory_head: Head) -> None:
     """Check the rules for a record that is already known to extend the head and to have an active signer."""
     body = record.body
     if isinstance(body, RoomCreate) != (record.sequence == 1):

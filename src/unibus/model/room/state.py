@@ -40,8 +40,8 @@ class RoomState:
         self.roles: dict[str, RoomRole] = {}
         self.added_at: dict[str, int] = {}  # Unix time at which each user last became a member
         self.epochs: dict[int, EpochState] = {}
-        self.directory = 0
-        self.created = 0
+        self.directory_sequence = 0  # of the directory head that the last record references
+        self.created = 0  # Unix seconds
         self.archived = 0
         self._heads = LogHeads()
         self._holders: set[str] = set()
@@ -69,12 +69,16 @@ class RoomState:
         index = bisect_right(changes, sequence, key=lambda change: change[0])
         return changes[index - 1][1] if index else None
 
-    def departure(self, user: str) -> int:
+    def departure_sequence(self, user: str) -> int:
         """Return the sequence at which `user` left or was removed, or 0 if they are not a former member."""
         sequence, role = self._role_changes.get(user, [(0, None)])[-1]
         return sequence if role is None else 0
 
-    def left_with_key(self, sequence: int) -> bool:
+    def is_former_member(self, user: str) -> bool:
+        """Return whether `user` left or was removed, and has not been added again."""
+        return self.departure_sequence(user) > 0
+
+    def leaver_held_key(self, sequence: int) -> bool:
         """Return whether, after record `sequence`, a member who had left still held the current key."""
         return bisect_right(self._departure_intervals, sequence) % 2 == 1
 
@@ -114,7 +118,7 @@ class RoomState:
         """Return the users who hold the key of epoch `number`, by default the current one."""
         return self._holders if number is None else {user for user in self._key_intervals if self.has_key(user, number)}
 
-    def revocations(self, directory: Directory) -> list[tuple[int, int | None]]:
+    def holder_revocations(self, directory: Directory) -> list[tuple[int, int | None]]:
         """List the points in the room's log at which a revoked user gained or lost the current key.
 
         Returns:
@@ -132,6 +136,7 @@ class RoomState:
         )
         boundaries = sorted({record for _, *span in spans for record in span})
         first_revocation: dict[int, int | None] = dict.fromkeys(boundaries)
+        # Spans are sorted by revocation, so the first to cover a boundary is the earliest. Later ones must skip it.
         for revoked, since, until in spans:
             covered = slice(bisect_left(boundaries, since), bisect_left(boundaries, until))
             first_revocation |= dict.fromkeys(boundaries[covered], revoked)

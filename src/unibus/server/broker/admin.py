@@ -59,7 +59,7 @@ class StreamAdmin:
     async def import_snapshot(self, path: Path, state: StreamState) -> None:
         """Replace the unused stream with the snapshot at `path`."""
         session = self._supervisor.writable()
-        async with session.monitor.paused:  # a stream that is being replaced would be reported as lost
+        async with session.monitor.poll_lock:  # a stream that is being replaced would be reported as lost
             await stream_import.import_snapshot(session.conns, self._options, path, state)
 
 

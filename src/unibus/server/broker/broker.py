@@ -220,7 +220,7 @@ class Broker:
         if session is None or session.scope.failed.done():
             return
         if self.private and self._options.cluster is None:
-            # A single embedded server knows every connection, and whoever connects later fetches what they missed.
+            # Skip offline users, who fetch the log when they connect. Only a single embedded server knows who they are.
             users = session.members.registry.connected(users)
         with contextlib.suppress(nats.errors.Error):  # the supervisor reports a broken connection
             for user, body in build_announcements(users, record, sealed, private=self.private):

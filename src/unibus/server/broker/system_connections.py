@@ -228,7 +228,7 @@ async def _connect(
         # Exceptions from our subscription handlers arrive here too.
         if isinstance(error, OSError) and not client.is_connected:
             return  # a failed reconnect; the supervisor reports a server that is down
-        suppressed = throttle.register(asyncio.get_running_loop().time())
+        suppressed = throttle.record_event(asyncio.get_running_loop().time())
         if suppressed is not None:
             text = repr(error)[:_MAX_ERROR_LENGTH]
             log.warning("nats-server connection error", error=text, suppressed=suppressed)

@@ -93,7 +93,7 @@ async def convert(
             async with _temporary_node(staging, nats_url, nats_server) as node:
                 if node.state.initialized and attempt is None:  # even a copy of this bus may lack recent revocations
                     raise ConstraintError(f"{destination} already has a bus: use a server with an empty store_dir")
-                messages = await _external_messages(path, node) if nats_url is not None else None
+                messages = await _get_external_messages(path, node) if nats_url is not None else None
                 async with read_source(path, nats_server=nats_server, clock=time.time, messages=messages) as source:
                     result = await transfer(
                         source, f"http://{_LOOPBACK}:{node.http_port}", node.state.bootstrap_token() or ""
@@ -128,7 +128,7 @@ def _check_convertible(path: Path, *, external: bool) -> None:
         raise StartupError(f"{path / OLD_MESSAGES_DIR} is left from an earlier conversion: move it away")
 
 
-async def _external_messages(path: Path, node: Node) -> MessageExporter | None:
+async def _get_external_messages(path: Path, node: Node) -> MessageExporter | None:
     """Return the external server's messages if the bus already keeps them there, or None if they are in `path`."""
     state = await node.broker.messages.state()
     if state.numbering.end(state.last) == 0 and (path / MESSAGES_DIR).exists():

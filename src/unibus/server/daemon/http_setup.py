@@ -87,8 +87,8 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
     # A proxy's connections carry many clients, who are limited per request instead.
     options = ListenerOptions(
         limits,
-        charge=lambda peer: None if peer in proxies else limiter.charge_address(peer),
-        key=lambda peer: None if peer in proxies else address_key(peer),
+        charge_address=lambda peer: None if peer in proxies else limiter.charge_address(peer),
+        connection_key=lambda peer: None if peer in proxies else address_key(peer),
         tls=tls,
         draining=lambda: state.peers.draining,
     )

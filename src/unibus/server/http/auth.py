@@ -6,7 +6,8 @@ The checks are ordered to cost and reveal as little as possible to unknown clien
 2. The signature over the method, URL and content digest.
 3. Whether the signer is a user. Checking this earlier would reveal who is on the bus.
 4. The body, which is read only now and must match the digest.
-5. The nonce claim. It comes last so that only users can create claims and nobody can use up another's nonce.
+5. The *claim*, which records the request's nonce as used. It comes last so that only users can create claims and nobody
+   can use up another's nonce.
 
 `authenticate_stream` claims the nonce before reading the body. Requests with a server nonce are claimed in memory (see
 `nonces`), others in the shared store. Unsigned parts of a request are only ever used to reject it.
@@ -198,7 +199,7 @@ class Authenticator:
         return body
 
     async def _buffer_body(self, request: web.BaseRequest, limit: int, user: str) -> bytes:
-        # The nonce is claimed after the body, so one signature can start any number of uploads.
+        # Limit the bytes in flight: the nonce is claimed after the body, so one signature can start many uploads.
         size = min(limit, limit if request.content_length is None else request.content_length)
         if self._in_flight_bytes[user] + size > self._max_in_flight_bytes:
             raise RateLimitedError("too many request bytes in flight; wait for earlier requests", retry_after=1.0)

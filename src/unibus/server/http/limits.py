@@ -18,9 +18,9 @@ MAX_IN_FLIGHT_BYTES = 64 * 2**20
 class HttpLimits:
     """Sizes in bytes, times in seconds, rates in requests per second. A rate of 0 means no limit."""
 
-    target: int = 4096  # path and query
-    header: int = 8192  # a header's name or value
-    headers: int = 64
+    max_target_bytes: int = 4096  # path and query
+    max_header_bytes: int = 8192  # a header's name or value
+    max_headers: int = 64
     record_body: int = 131_072
     in_flight_bytes: int = MAX_IN_FLIGHT_BYTES
     body_timeout: float = BODY_TIMEOUT

@@ -40,20 +40,20 @@ class ListenerOptions:
 
     Attributes:
         limits: Size, time and connection limits.
-        charge: Counts a handshake or an invalid request against an address, and raises if it is over its limit.
+        charge_address: Counts a handshake or an invalid request against an address's rate limit; raises if exceeded.
         tls: The server's TLS context, or None for plain HTTP.
         draining: While this returns True, each connection is closed after its next response.
         clock: Monotonic time in seconds.
-        key: Maps an address to the group whose connection limit it shares.
+        connection_key: Maps an address to the group whose connection limit it shares.
         shutdown_timeout: Seconds that requests in progress get to finish at shutdown.
     """
 
     limits: HttpLimits
-    charge: Callable[[str | None], None]
+    charge_address: Callable[[str | None], None]
     tls: ssl.SSLContext | None = None
     draining: Callable[[], bool] = lambda: False
     clock: Callable[[], float] = time.monotonic
-    key: Callable[[str | None], str | None] = address_key
+    connection_key: Callable[[str | None], str | None] = address_key
     shutdown_timeout: float = 5.0
 
 
@@ -108,7 +108,7 @@ class Listener:
 
     def log_rejection(self, event: str, **fields: object) -> None:
         """Log a rejected handshake or request, at a limited rate because anyone can cause one."""
-        suppressed = self._log_limit.register(self.options.clock())
+        suppressed = self._log_limit.record_event(self.options.clock())
         if suppressed is not None:
             self._log.info(event, **fields, suppressed=suppressed)
 
@@ -121,7 +121,11 @@ async def _connection_middleware(request: web.Request, handler: Handler) -> web.
 
 
 class HttpConnection(web.RequestHandler, PendingConnection):
-    """One client connection. If it is `over_limit`, it may send one request promptly, and gets a 503."""
+    """One client connection.
+
+    A connection that is `over_limit` exceeds the connection limit. It stays open for `linger_seconds`, just long enough
+    to answer its first request with 503.
+    """
 
     def __init__(self, server: web.Server, listener: Listener) -> None:
         limits = listener.options.limits
@@ -131,9 +135,9 @@ class HttpConnection(web.RequestHandler, PendingConnection):
             keepalive_timeout=limits.idle_timeout,
             lingering_time=limits.linger_seconds,
             read_bufsize=READ_BUFFER_BYTES,
-            max_line_size=limits.target,
-            max_field_size=limits.header,
-            max_headers=limits.headers,
+            max_line_size=limits.max_target_bytes,
+            max_field_size=limits.max_header_bytes,
+            max_headers=limits.max_headers,
             auto_decompress=False,
             access_log=None,  # type: ignore[arg-type]  # None disables the access log; aiohttp's types omit that
         )
@@ -148,13 +152,15 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         self._over_limit_timer: asyncio.TimerHandle | None = None
         self._request_body: StreamReader | None = None
         self._read_ahead = 0
-        self._max_read_ahead = limits.target + limits.headers * limits.header + 2 * READ_BUFFER_BYTES
+        self._max_read_ahead = (
+            limits.max_target_bytes + limits.max_headers * limits.max_header_bytes + 2 * READ_BUFFER_BYTES
+        )
 
     def accept(self, transport: asyncio.BaseTransport) -> bool:
         """See `PendingConnection.accept`."""
         peer = _peer(transport)
         try:
-            self._options.charge(peer)
+            self._options.charge_address(peer)
         except RateLimitedError:
             self._listener.log_rejection("handshake rate limited", peer=peer)
             return False
@@ -162,15 +168,15 @@ class HttpConnection(web.RequestHandler, PendingConnection):
 
     def _register(self, transport: asyncio.BaseTransport) -> bool:
         self._registered = True
-        admission = self._listener.connections.admit(self, self._options.key(_peer(transport)))
+        admission = self._listener.connections.admit(self, self._options.connection_key(_peer(transport)))
         self.over_limit = admission is not Admission.ACCEPT
         _set_send_timeout(transport, self._options.limits.idle_timeout)
         if admission is Admission.DROP:
             self.release()
         return admission is not Admission.DROP
 
-    def handshaking(self, handshake: asyncio.Task[None]) -> None:
-        """See `PendingConnection.handshaking`."""
+    def set_handshake(self, handshake: asyncio.Task[None]) -> None:
+        """See `PendingConnection.set_handshake`."""
         self._handshake = handshake
 
     def release(self) -> None:
@@ -199,8 +205,8 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         self._request_body = None
         if self._over_limit_timer is not None:
             self._over_limit_timer.cancel()
-        # Given an error, aiohttp raises it in a blocked write, in a reference cycle that keeps the response in memory.
-        # Without one, that write returns and the next one fails.
+        # Hide the error from aiohttp. It would raise it in a blocked write, creating a reference cycle that keeps the
+        # response in memory. With None, the blocked write returns and the next write fails.
         super().connection_lost(None)
 
     async def shutdown(self, timeout: float | None = 15.0) -> None:
@@ -226,9 +232,10 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         self._read_ahead = 0
 
     def data_received(self, data: bytes) -> None:
-        """Parse input, unless too much has arrived that neither started a request nor extended its body.
+        """Parse input, or discard it once too many bytes have arrived without progress.
 
-        After a parse error aiohttp queues another error for every read, each with a copy of the data.
+        Progress means that a request started or its body grew. This bounds memory after a parse error, when aiohttp
+        queues another error for every read, each with a copy of the data.
         """
         if data and self._read_ahead > self._max_read_ahead and not self._detached:
             self._discard_input = True
@@ -265,7 +272,7 @@ class HttpConnection(web.RequestHandler, PendingConnection):
     def _reject(self, request: web.BaseRequest, status: int, error: BaseException | None) -> web.Response:
         if not self.over_limit:
             try:
-                self._options.charge(request.remote)
+                self._options.charge_address(request.remote)
             except RateLimitedError as rate_limited:
                 return problem_response(rate_limited)
         self._listener.log_rejection(
@@ -279,7 +286,7 @@ class HttpConnection(web.RequestHandler, PendingConnection):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Send the response. From here on the connection can be evicted, so that slow readers block no new clients."""
+        """Send the response. The connection may now be evicted, or clients that read slowly could hold every slot."""
         if isinstance(resp, web.HTTPError):
             resp = self.handle_error(request, resp.status, resp)
         if not request.content.is_eof() and request.content_length is None:
@@ -298,12 +305,12 @@ class HttpConnection(web.RequestHandler, PendingConnection):
 def _parse_error_response(status: int, error: BaseException | None, limits: HttpLimits) -> web.Response:
     # aiohttp has no separate exception types for these. If it changes their arguments, the response is a plain 400.
     match error:
-        case LineTooLong(args=(_, limits.target, _)):
-            return problem_response(UriTooLongError(f"the request target exceeds {limits.target} bytes"))
+        case LineTooLong(args=(_, limits.max_target_bytes, _)):
+            return problem_response(UriTooLongError(f"the request target exceeds {limits.max_target_bytes} bytes"))
         case LineTooLong():
-            return problem_response(HeadersTooLargeError(f"a header exceeds {limits.header} bytes"))
+            return problem_response(HeadersTooLargeError(f"a header exceeds {limits.max_header_bytes} bytes"))
         case BadHttpMessage() if error.message.startswith("Too many headers"):
-            return problem_response(HeadersTooLargeError(f"the request has more than {limits.headers} headers"))
+            return problem_response(HeadersTooLargeError(f"the request has more than {limits.max_headers} headers"))
     return plain_response(status, "malformed HTTP/1.1 request")
 
 

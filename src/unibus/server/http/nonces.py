@@ -1,8 +1,8 @@
 """Server nonces (RFC 9449 section 8) and in-memory replay protection.
 
 A request with a server nonce is accepted only by the process that issued the nonce, and only while it remembers all
-requests made with it. Replays therefore fail even after a restart or on another node, without any disk write. A server
-nonce must never outlive its claims.
+requests made with it (their *claims*). Replays therefore fail even after a restart or on another node, without any disk
+write. A server nonce must become invalid before its claims are forgotten.
 """
 
 from collections.abc import Callable

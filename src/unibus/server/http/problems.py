@@ -142,14 +142,14 @@ class _FailureLog:
         """Log an expected error, unless there were too many of the same kind."""
         if isinstance(error, TooManyConnectionsError):
             return  # anyone can cause this, so it is only counted in /metrics
-        suppressed = self._throttles[error.code].register(now)
+        suppressed = self._throttles[error.code].record_event(now)
         if suppressed is not None:
             fields = {"method": request.method, "path": request.path, "error": error.message}
             self._log.warning("request failed", **fields, suppressed=suppressed)
 
     def log_unexpected(self, request: web.Request, now: float) -> UnibusError:
         """Log the exception being handled and return the error for the client."""
-        suppressed = self._throttles[UnibusError.code].register(now)
+        suppressed = self._throttles[UnibusError.code].record_event(now)
         if suppressed is None:  # a client that can trigger the bug must not fill the disk
             return UnibusError("internal server error; the server log has earlier occurrences")
         incident_id = self._new_incident_id()

@@ -23,7 +23,7 @@ class PendingConnection(asyncio.Protocol):
         """Count the connection and return whether it may start the handshake."""
 
     @abstractmethod
-    def handshaking(self, handshake: asyncio.Task[None]) -> None:
+    def set_handshake(self, handshake: asyncio.Task[None]) -> None:
         """Store the handshake task. Cancelling it closes the connection."""
 
     @abstractmethod
@@ -44,7 +44,7 @@ class TlsAcceptor(asyncio.Protocol):
             handshake = asyncio.create_task(self._handshake(sock), name="handshake")
             self._handshakes.add(handshake)
             handshake.add_done_callback(self._handshakes.discard)
-            self._connection.handshaking(handshake)
+            self._connection.set_handshake(handshake)
         else:
             self._connection.release()
         transport.close()  # the duplicate keeps the socket open

@@ -1,7 +1,7 @@
 """Deletion of the messages and blobs of abandoned rooms, whose members have all been revoked.
 
 Such a room can never be read again, because revocation is permanent and only members can add members. Its records are
-kept. Not even an admin can purge a room with an active member, or learn here whether a room exists.
+kept. Not even an admin can purge a room with an active member, or use a purge to learn whether a room exists.
 """
 
 from collections.abc import Callable
@@ -62,7 +62,7 @@ class AbandonedRoomPurger:
         self._authorizer.require_admin(actor)
         await self._catch_up()
         self._authorizer.require_admin(actor)
-        if await self._abandoned_since(check_room_id(room)) is None:
+        if await self._find_abandonment_time(check_room_id(room)) is None:
             raise NotFoundError("the room does not exist or still has active members")
         await self._purge_rooms({room}, actor)
 
@@ -75,8 +75,8 @@ class AbandonedRoomPurger:
         """
         await self._catch_up()
         cutoff, due = self._clock() - self._grace, set()
-        for room in await self._candidates():
-            since = await self._abandoned_since(room)
+        for room in await self._find_candidates():
+            since = await self._find_abandonment_time(room)
             if since is not None and since <= cutoff:
                 due.add(room)
         if due:
@@ -90,20 +90,20 @@ class AbandonedRoomPurger:
         await self._cache.refresh()
         self._cache.check_current()
 
-    async def _candidates(self) -> set[str]:
+    async def _find_candidates(self) -> set[str]:
         """Find the rooms that have only revoked members according to the index, to avoid reading every log."""
         directory = self._cache.directory
         rooms: set[str] = set()
         for user in [user for user in directory.users if not directory.is_active(user)]:
-            rooms.update(await self._rooms_of(user))
+            rooms.update(await self._list_rooms_of(user))
         rooms -= self._purged
         for user in [user for user in directory.users if directory.is_active(user)]:
             if not rooms:
                 break
-            rooms.difference_update(await self._rooms_of(user))
+            rooms.difference_update(await self._list_rooms_of(user))
         return rooms
 
-    async def _rooms_of(self, user: str) -> list[str]:
+    async def _list_rooms_of(self, user: str) -> list[str]:
         prefix = after = member_index_key(user)
         rooms: list[str] = []
         while page := await self._store.index_entries(prefix, after, PAGE_SIZE):
@@ -111,7 +111,7 @@ class AbandonedRoomPurger:
             after = page[-1][0]
         return rooms
 
-    async def _abandoned_since(self, room: str) -> int | None:
+    async def _find_abandonment_time(self, room: str) -> int | None:
         """Return the Unix time of the last member's revocation, or None if the room is missing or not abandoned.
 
         This reads the room's log, which unlike the index is authoritative.

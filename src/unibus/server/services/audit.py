@@ -133,7 +133,8 @@ class AuditLog:
     async def record_clock_correction(self) -> None:
         """Append an entry if the last one is dated in the future. Call this only when the clock is trusted.
 
-        A restore requires the clock to be past the last entry, so a future entry on an idle node would block restores.
+        A restore refuses to run while the clock is before the backup's last audit entry. On an idle node, one entry
+        written by a clock that ran ahead would stay the last, and block restores until that date.
         """
         last = await self._store.last(self._log)
         ahead = read_entry(last.position, last.value).at - self._clock() if last is not None else 0.0

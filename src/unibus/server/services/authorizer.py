@@ -1,7 +1,7 @@
 """Authorization of reads and NATS connections.
 
-Log writes are authorized by the reducers instead, because clients must repeat those checks. A missing room and a room
-that the caller is not in give the same error, so room IDs cannot be probed.
+Log writes are authorized by the record rules in `model` instead, because clients must repeat those checks. A missing
+room and a room that the caller is not in give the same error, so room IDs cannot be probed.
 """
 
 from collections.abc import Sequence
@@ -90,7 +90,7 @@ class Authorizer:
             raise NotFoundError("no such room, or you are not a member")
         return state
 
-    async def room_head(self, actor: str, room: str) -> Head:
+    async def get_readable_head(self, actor: str, room: str) -> Head:
         """Return the last head of a room's log that `actor` may read.
 
         Former members can read up to their departure. Otherwise they could not tell removal from data loss.
@@ -104,7 +104,7 @@ class Authorizer:
         state = await self._cache.room(check_room_id(room))
         if not self._cache.directory.is_active(actor):  # may have been revoked while the room was loading
             raise UnknownUserError
-        head = state.head if actor in state.roles else state.head_at(state.departure(actor))
+        head = state.head if actor in state.roles else state.head_at(state.departure_sequence(actor))
         if head is None:
             raise NotFoundError("no such room, or you are not a member")
         return head

@@ -22,9 +22,9 @@ MAX_PEERS = 8
 class BlobLimits:
     """Size limits in bytes: per blob, per user and for the whole bus."""
 
-    blob: int = 10 << 30
-    user: int = 10 << 30
-    total: int = 100 << 30
+    max_blob_bytes: int = 10 << 30
+    max_user_bytes: int = 10 << 30
+    max_total_bytes: int = 100 << 30
 
 
 class QuotaLedger:
@@ -60,23 +60,23 @@ class QuotaLedger:
             QuotaExceededError: The user's or the bus's quota would be exceeded.
             UploadConflictError: The upload was started with a different size.
         """
-        if size > self._limits.blob:
+        if size > self._limits.max_blob_bytes:
             raise TooLargeError(
-                f"the blob exceeds this bus's limit of {self._limits.blob} bytes: "
+                f"the blob exceeds this bus's limit of {self._limits.max_blob_bytes} bytes: "
                 "split it, or ask the operator to raise --blob-max",
-                limit=self._limits.blob,
+                limit=self._limits.max_blob_bytes,
             )
         cost = size + BLOB_OVERHEAD
         if key in self._sizes:
             if self._sizes[key] != cost:
                 raise UploadConflictError("this upload was started with another size: abort it first", offset=0)
             return False
-        if self._by_owner[key.owner] + cost > self._limits.user:
-            remaining = max(0, self._limits.user - self._by_owner[key.owner])
+        if self._by_owner[key.owner] + cost > self._limits.max_user_bytes:
+            remaining = max(0, self._limits.max_user_bytes - self._by_owner[key.owner])
             raise QuotaExceededError(
                 f"blob quota exceeded ({remaining} bytes left): delete some of your blobs", remaining=remaining
             )
-        if self.total + cost > self._limits.total:
+        if self.total + cost > self._limits.max_total_bytes:
             raise QuotaExceededError("the bus's blob quota is exceeded: delete blobs, or ask the operator to raise it")
         self.track(key, size)
         return True
@@ -85,14 +85,19 @@ class QuotaLedger:
         """Reset the local reservation counters before a cluster-wide recount."""
         self._recent.clear()
 
-    def needs_recount(self, key: BlobKey) -> bool:
-        """Count a new local upload and return whether a cluster-wide recount is due.
-
-        It is due if a quota would be exceeded had every other node accepted as much since the last recount.
-        """
+    def record_local_upload(self, key: BlobKey) -> None:
+        """Count an upload that was just reserved on this node towards `needs_recount`."""
         self._recent[key.owner] += self._sizes[key]
-        remaining = self._limits.user - self._by_owner[key.owner], self._limits.total - self.total
-        return self._recent[key.owner] * MAX_PEERS > remaining[0] or self._recent.total() * MAX_PEERS > remaining[1]
+
+    def needs_recount(self, owner: str) -> bool:
+        """Return whether the usage must be read from the cluster again.
+
+        This node does not see the uploads that other nodes accepted since the last recount. It assumes that each of
+        `MAX_PEERS` nodes accepted as much as it did, and recounts if that would exceed a quota.
+        """
+        user_remaining = self._limits.max_user_bytes - self._by_owner[owner]
+        total_remaining = self._limits.max_total_bytes - self.total
+        return self._recent[owner] * MAX_PEERS > user_remaining or self._recent.total() * MAX_PEERS > total_remaining
 
     def release(self, key: BlobKey) -> None:
         """Release a blob's or upload's space. Idempotent."""

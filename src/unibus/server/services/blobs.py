@@ -97,8 +97,10 @@ class BlobService:
             is_new = self._ledger.reserve(key, size)
             try:
                 upload = await self._store.begin_upload(key, size)
-                if is_new and self._shared and self._ledger.needs_recount(key):
-                    await self._recheck_quota(key, size)
+                if is_new and self._shared:
+                    self._ledger.record_local_upload(key)
+                    if self._ledger.needs_recount(key.owner):
+                        await self._recheck_quota(key, size)
             except UnibusError:
                 await self._sync_ledger(key)
                 raise

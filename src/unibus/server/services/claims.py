@@ -1,4 +1,4 @@
-"""Single-use claims, such as request nonces, combined with a directory refresh."""
+"""Claims: names that can be taken only once in the whole cluster, such as request nonces."""
 
 from collections.abc import Callable
 
@@ -50,8 +50,8 @@ class ClaimService:
         if self._standalone:
             return True
         period = int(now // interval)
-        # The store rejects claims that expire before its pruning horizon, which is in the future if the clock was set
-        # back.
+        # The store rejects claims that expire by `pruned_until`, as it may have deleted them. That time lies in the
+        # future if the clock was set back, so make the claim outlast it.
         expires_at = max(int((period + 2) * interval), await self._store.pruned_until() + 1)
         return await self.claim(f"maintenance/{job}/{period}", expires_at)
 

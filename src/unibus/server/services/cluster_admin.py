@@ -14,8 +14,7 @@ from unibus.server.services.interfaces import ClusterControl
 class ClusterAdminService:
     """Authorizes and audits cluster changes.
 
-    `cluster` is None on a single node. `liveness` maps each node to whether it is up, and `forget` deletes a node's
-    heartbeat.
+    `cluster` is None on a single node. `liveness` maps each node to whether it is up.
     """
 
     def __init__(
@@ -24,13 +23,13 @@ class ClusterAdminService:
         audit: AuditLog,
         cluster: ClusterControl | None,
         liveness: Callable[[], Mapping[str, bool]],
-        forget: Callable[[str], Awaitable[None]],
+        delete_heartbeat: Callable[[str], Awaitable[None]],
     ) -> None:
         self._authorizer = authorizer
         self._audit = audit
         self._cluster = cluster
         self._liveness = liveness
-        self._forget = forget
+        self._delete_heartbeat = delete_heartbeat
 
     async def set_replicas(self, actor: str, replicas: int) -> None:
         """Set the replica count for all data.
@@ -59,7 +58,7 @@ class ClusterAdminService:
         if alive:
             raise ConstraintError(f"{node} is still running: stop it permanently, then retry after a few seconds")
         await cluster.remove_peer(node)
-        await self._forget(node)
+        await self._delete_heartbeat(node)
         await self._audit.record("cluster.remove", actor=actor, node=node)
 
     def _authorize(self, actor: str) -> ClusterControl:

@@ -1,7 +1,7 @@
 """Applies records appended by other nodes: updates the local state and disconnects users who lost access.
 
-The store reports all records in order, and the reducers verify them again on reading. Only the node that appended a
-record announces it.
+The store reports all records in order, and `StateCache` verifies them again on reading. Only the node that appended a
+record announces it to clients.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from unibus.server.store.interface import Store
 
 RETRY_INTERVAL = 0.5  # seconds
 MAX_TRACKED_RECORDS = 10_000
-"""Enough history, because peers request confirmation within seconds."""
+"""Peers ask whether a record is enforced within seconds of storing it, so older records need no tracking."""
 REPORT_TIMEOUT = 1.0
 """Seconds within which the store must report a stored record. It normally takes milliseconds."""
 
@@ -138,10 +138,10 @@ class RecordFollower:
             return  # no users are connected during a migration
         await self._cache.refresh()
         if revocation is not None:
-            actions = await self._actions_for(read_record(revocation))
+            actions = await self._compute_actions(read_record(revocation))
             await perform([action for action in actions if isinstance(action, Disconnect | RevokeRoom)], self._effects)
 
-    async def _actions_for(self, record: Record) -> Sequence[Action]:
+    async def _compute_actions(self, record: Record) -> Sequence[Action]:
         directory = self._cache.directory
         if record.log == DIRECTORY:
             return directory_actions(record, directory)

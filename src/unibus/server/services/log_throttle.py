@@ -32,8 +32,8 @@ class LogBudget:
         self._tokens -= 1
         return True
 
-    def register(self, now: float) -> int | None:
-        """Register an event. Return None to suppress it, or else the number suppressed since the last one logged."""
+    def record_event(self, now: float) -> int | None:
+        """Count an event. Return None to suppress it, or else the number suppressed since the last one logged."""
         if not self.try_acquire(now):
             self.suppressed += 1
             return None
@@ -61,8 +61,8 @@ class LogThrottle:
             budget.suppressed += 1
         return allowed
 
-    def register(self, actor: str | None, now: float) -> int | None:
-        """Register an event. Return None to suppress it, or else the number suppressed since the last one logged."""
+    def record_event(self, actor: str | None, now: float) -> int | None:
+        """Count an event. Return None to suppress it, or else the number suppressed since the last one logged."""
         return self.pop_suppressed(actor) if self.try_acquire(actor, now) else None
 
     def pop_suppressed(self, actor: str | None) -> int:

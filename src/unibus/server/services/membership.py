@@ -280,7 +280,7 @@ class MembershipService:
         self._limit_unprivileged(record, privileged=state.roles.get(record.signer) == "owner")
         index_entries = index_changes(record, state)
         with self._audit_entry(record) as entry:
-            await cache.append(record, state, attachments=sealed, index_entries=index_entries, extra_appends=(entry,))
+            await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
         self._staged.discard(record.log, record.sequence)
         return room_actions(record, state, cache.directory, sealed)
 

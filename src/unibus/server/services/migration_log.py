@@ -1,8 +1,8 @@
 """The log that records the start and the end of a migration into this store.
 
-No node serves in between, because the bus is incomplete. Nonces are not migrated. Instead, every request that the
-source could have accepted is rejected: those signed up to `MAX_CLOCK_SKEW` after it stopped, unless they carry a
-server nonce of the target.
+No node serves in between, because the bus is incomplete. Used request nonces are not migrated, so the target cannot
+tell which requests the source has already accepted. It rejects all that may have been: those signed up to
+`MAX_CLOCK_SKEW` after the source stopped, unless they carry a nonce that the target issued.
 """
 
 from typing import Literal

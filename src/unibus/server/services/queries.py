@@ -32,13 +32,15 @@ class QueryService:
     async def directory(self, actor: str, after: int, limit: int) -> RawLogPage:
         """Return a page of the directory. Requires an active user."""
         self._authorizer.require_user(actor)
-        return await self._page(DIRECTORY, after, limit, self._cache.directory.head)
+        return await self._read_page(DIRECTORY, after, limit, self._cache.directory.head)
 
     async def room(self, actor: str, room: str, after: int, limit: int) -> RawLogPage:
         """Return a page of a room's log. Former members can read up to their departure."""
-        return await self._page(room_log(room), after, limit, await self._authorizer.room_head(actor, room))
+        return await self._read_page(
+            room_log(room), after, limit, await self._authorizer.get_readable_head(actor, room)
+        )
 
-    async def _page(self, log: str, after: int, limit: int, head: Head) -> RawLogPage:
+    async def _read_page(self, log: str, after: int, limit: int, head: Head) -> RawLogPage:
         if after >= head.sequence:  # the common case: the client is up to date
             return RawLogPage([], head)
         entries = await self._store.entries(log, after, min(limit, head.sequence - after))
@@ -54,7 +56,7 @@ class QueryService:
         return key in self._cache.directory.invites
 
     def get_invite(self, invite: str, now: int) -> tuple[Invite, Head]:
-        """Return an invite and the directory head to join at. See `get_usable_invite` for the errors."""
+        """Return an invite and the directory head that the join record must extend. Raises as `get_usable_invite`."""
         directory = self._cache.directory
         entry = get_usable_invite(directory, invite, now)
         check_invite_after_restore(self._cache, invite)

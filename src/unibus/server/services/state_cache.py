@@ -1,6 +1,6 @@
 """The daemon's verified in-memory state: the whole directory and an LRU cache of rooms.
 
-It is built from stored records by the same reducers that clients use, so a tampered store fails to load. Services
+It is built from stored records with the same checks that clients apply, so a tampered store fails to load. Services
 change it only through `append`.
 """
 
@@ -36,11 +36,14 @@ class StateCache:
         self._loaded = False
         self.directory = Directory()
         self.restore_cutoff = 0
-        """Requests and invites dated up to this Unix time may predate the last restore. 0 if there was none."""
+        """Requests and invites dated up to this Unix time may have been used before the last restore, which lost the
+        evidence of that use. 0 if there was no restore.
+        """
         self._migration: MigrationEntry | None = None
-        self._migrations_read = self._migrations_reported = 0
+        # The migration log's length when it was last loaded, and the newest position that the store has announced.
+        self._migration_log_loaded = self._migration_log_latest = 0
         self._rooms: OrderedDict[str, VerifiedRoom] = OrderedDict()
-        self._watchers: Counter[str] = Counter()
+        self._watch_counts: Counter[str] = Counter()
         self._partial_rooms: dict[str, VerifiedRoom] = {}
         """Rooms whose loading was cancelled, kept so that the next caller can resume."""
         self._latest_positions: dict[str, int] = {}
@@ -56,8 +59,8 @@ class StateCache:
         """Register that the store has a new record, so that later reads catch up to it."""
         room = log.removeprefix(ROOM_PREFIX)
         if log == MIGRATION_LOG:
-            self._migrations_reported = position
-        elif log == DIRECTORY or room in self._rooms or room in self._watchers:
+            self._migration_log_latest = position
+        elif log == DIRECTORY or room in self._rooms or room in self._watch_counts:
             self._latest_positions[log] = position
 
     async def refresh(self) -> None:
@@ -74,8 +77,8 @@ class StateCache:
         while True:
             before, _ = await last_migration(self._store)
             await self._catch_up(DIRECTORY, self.directory)
-            self._migrations_read, self._migration = await last_migration(self._store)
-            if self._migrations_read == before:  # otherwise this may have read a partly migrated directory
+            self._migration_log_loaded, self._migration = await last_migration(self._store)
+            if self._migration_log_loaded == before:  # otherwise this may have read a partly migrated directory
                 break
         self._loaded = True
 
@@ -83,15 +86,15 @@ class StateCache:
     def migrating(self) -> bool:
         """Whether a migration into this store is in progress."""
         started = self._migration is not None and self._migration.stage == "started"
-        return started or self._migrations_reported > self._migrations_read
+        return started or self._migration_log_latest > self._migration_log_loaded
 
     @property
     def migration_cutoff(self) -> int:
-        """The Unix time up to which requests need a server nonce, as they may predate a migration."""
+        """The Unix time up to which requests need a server nonce, as the migration's source may have accepted them."""
         return self._migration.replay_cutoff if self._migration is not None else 0
 
     def check_loaded(self) -> None:
-        """Check that the store is up to date and has been loaded.
+        """Check that the store is up to date and has been loaded. Unlike `check_current`, this allows a migration.
 
         Raises:
             StorageUnavailableError: It is stale or still loading.
@@ -140,7 +143,8 @@ class StateCache:
 
     async def _load_room(self, room: str) -> None:
         if not self._loaded:
-            raise StorageUnavailableError(_STILL_LOADING)  # a peer's removal can arrive before the first load
+            # Reached when another node's record removes a member before this node has loaded the directory.
+            raise StorageUnavailableError(_STILL_LOADING)
         if self.directory.bus is None:
             raise NotFoundError("this bus has no users yet: its operator must run `unibus init`")
         # One loader at a time, each resuming where the last was cancelled. A large room takes longer to load than the
@@ -165,16 +169,16 @@ class StateCache:
 
     def _watch(self, room: str) -> None:
         """Track the room's new records until `_unwatch`, even while it is not cached."""
-        self._watchers[room] += 1
+        self._watch_counts[room] += 1
 
     def _unwatch(self, room: str) -> None:
-        self._watchers[room] -= 1
-        if not self._watchers[room]:
-            del self._watchers[room]
+        self._watch_counts[room] -= 1
+        if not self._watch_counts[room]:
+            del self._watch_counts[room]
         self._drop_position(room)
 
     def _drop_position(self, room: str) -> None:
-        if room not in self._rooms and room not in self._watchers:
+        if room not in self._rooms and room not in self._watch_counts:
             self._latest_positions.pop(room_log(room), None)
 
     def _cache_room(self, state: VerifiedRoom) -> None:
@@ -217,16 +221,16 @@ class StateCache:
         record: Record,
         room: VerifiedRoom | None,
         *,
-        attachments: Mapping[str, bytes] | None = None,
+        sealed_keys: Mapping[str, bytes] | None = None,
         index_entries: Mapping[str, bytes | None] | None = None,
         extra_appends: Sequence[Append] = (),
     ) -> None:
         """Store a checked record and apply it. The caller holds the log's lock and shields this from cancellation.
 
         Args:
-            record: The record, which has passed the reducer's `check`.
+            record: The record, which has passed `Directory.check` or `VerifiedRoom.check`.
             room: The room that it belongs to, or None for the directory.
-            attachments: Sealed keys by recipient.
+            sealed_keys: By recipient. The store keeps them as the entry's attachments.
             index_entries: Index changes.
             extra_appends: Entries for other logs, written in the same transaction.
 
@@ -237,7 +241,7 @@ class StateCache:
             self._watch(room.id)  # another node may append right after this record
         try:
             await self._store.append(
-                Append(record.log, record.sequence, record.raw, attachments or {}, index_entries or {}), *extra_appends
+                Append(record.log, record.sequence, record.raw, sealed_keys or {}, index_entries or {}), *extra_appends
             )
             # A store notification may have applied this record already.
             state = self.directory if room is None else room
@@ -246,12 +250,12 @@ class StateCache:
             if room is not None:
                 self._cache_room(room)
         except PositionConflictError as conflict:
-            raise await self._conflict(record.log, room, conflict) from conflict
+            raise await self._catch_up_after_conflict(record.log, room, conflict) from conflict
         finally:
             if room is not None:
                 self._unwatch(room.id)
 
-    async def _conflict(
+    async def _catch_up_after_conflict(
         self, log: str, room: VerifiedRoom | None, conflict: PositionConflictError
     ) -> HeadConflictError:
         await self._catch_up(log, self.directory if room is None else room)

@@ -1,7 +1,8 @@
 """The record store interface: append-only logs, attachments, an index, and single-use claims.
 
-The store knows nothing about rooms, users or keys. All engines pass the same conformance tests. A write is durable when
-the call returns, and atomic even if the caller is cancelled or the process is killed.
+An attachment is a named value that is stored with a log entry, and a claim is a name that can be taken only once. The
+store knows nothing about rooms, users or keys. All engines pass the same conformance tests. A write is durable when the
+call returns, and atomic even if the caller is cancelled or the process is killed.
 """
 
 from collections.abc import Mapping

@@ -33,7 +33,7 @@ from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobInfo, Upload
 
 OTHER = b64u(sha256(b"other").digest())
-LIMITS = BlobLimits(blob=1000, user=3 * BLOB_OVERHEAD, total=5 * BLOB_OVERHEAD)
+LIMITS = BlobLimits(max_blob_bytes=1000, max_user_bytes=3 * BLOB_OVERHEAD, max_total_bytes=5 * BLOB_OVERHEAD)
 
 
 class Clock:

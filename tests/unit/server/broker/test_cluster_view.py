@@ -8,7 +8,13 @@ from nats.js.api import ClusterInfo, PeerInfo, StreamConfig, StreamInfo, StreamS
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
-from unibus.server.broker.cluster.view import RoutePeer, build_status, parse_peers, quorum_problem, stream_problem
+from unibus.server.broker.cluster.view import (
+    RoutePeer,
+    build_status,
+    find_quorum_problem,
+    find_stream_problem,
+    parse_peers,
+)
 from unibus.server.broker.consumers.listing import ConsumerSettings, ListedConsumer, select_orphans
 from unibus.server.broker.consumers.registry import SERVER_ID_KEY
 from unibus.server.broker.process.posture import ClusterPosture
@@ -20,24 +26,24 @@ HEALTHY = ReplicationState(replicas=3, leader="two", behind=(), lag=0)
 
 
 def test_majority_with_leader_is_available() -> None:
-    assert quorum_problem(ROUTES, [TWO, THREE], 3) == quorum_problem(ROUTES, [TWO], 3) == ""
+    assert find_quorum_problem(ROUTES, [TWO, THREE], 3) == find_quorum_problem(ROUTES, [TWO], 3) == ""
 
 
 def test_quorum_problems_are_described() -> None:
-    assert quorum_problem(ROUTES, [], 3) == "waiting for the cluster: 1 of 3 nodes"
-    assert quorum_problem(replace(ROUTES, size=5), [TWO], 3) == "waiting for the cluster: 2 of 5 nodes"
-    assert quorum_problem(replace(ROUTES, size=0, leader=None), [], 3) == "waiting for the cluster: 1 of 3 nodes"
-    assert "electing a leader" in quorum_problem(replace(ROUTES, leader=None), [TWO], 3)
+    assert find_quorum_problem(ROUTES, [], 3) == "waiting for the cluster: 1 of 3 nodes"
+    assert find_quorum_problem(replace(ROUTES, size=5), [TWO], 3) == "waiting for the cluster: 2 of 5 nodes"
+    assert find_quorum_problem(replace(ROUTES, size=0, leader=None), [], 3) == "waiting for the cluster: 1 of 3 nodes"
+    assert "electing a leader" in find_quorum_problem(replace(ROUTES, leader=None), [TWO], 3)
 
 
 def test_isolated_leader_has_no_quorum() -> None:
-    assert quorum_problem(replace(ROUTES, leader="one"), [], 3) == "waiting for the cluster: 1 of 3 nodes"
+    assert find_quorum_problem(replace(ROUTES, leader="one"), [], 3) == "waiting for the cluster: 1 of 3 nodes"
 
 
 def test_messages_need_a_stream_with_a_leader() -> None:
-    assert stream_problem(HEALTHY) == ""
-    assert "does not exist" in stream_problem(None)
-    assert "too few of the 3" in stream_problem(replace(HEALTHY, leader=None))
+    assert find_stream_problem(HEALTHY) == ""
+    assert "does not exist" in find_stream_problem(None)
+    assert "too few of the 3" in find_stream_problem(replace(HEALTHY, leader=None))
 
 
 def test_a_server_with_many_routes_is_one_peer() -> None:

@@ -5,7 +5,13 @@ import json
 import pytest
 
 from unibus.server.broker.connections.traffic import MESSAGE_BURST, TrafficCounters, TrafficLimiter
-from unibus.server.broker.ingest.admission import BYTE_BURST, FLOOD_BURST, FRAME_BURST, SenderLimits, is_valid_reply
+from unibus.server.broker.ingest.admission import (
+    BYTE_BURST,
+    FLOOD_BURST,
+    FRAME_BURST,
+    SenderRateLimiter,
+    is_valid_reply_subject,
+)
 from unibus.server.broker.ingest.fair_queue import (
     NODE_IN_FLIGHT,
     NODE_PENDING,
@@ -26,8 +32,8 @@ def frame(user: str, data: bytes = b"") -> PendingFrame:
     "suffix", ["", ".", "X.a", ".*", ".>", ".a.*.b", "..a", ".a\rb", ".a\n", ".é", "." + "a" * 256]
 )
 def test_reply_must_be_a_literal_subject_in_the_senders_inbox(suffix: str) -> None:
-    assert is_valid_reply("_INBOX_U.a.b-_1", "U")
-    assert not is_valid_reply("_INBOX_U" + suffix, "U")
+    assert is_valid_reply_subject("_INBOX_U.a.b-_1", "U")
+    assert not is_valid_reply_subject("_INBOX_U" + suffix, "U")
 
 
 @pytest.mark.parametrize(
@@ -35,22 +41,22 @@ def test_reply_must_be_a_literal_subject_in_the_senders_inbox(suffix: str) -> No
     [(1, FRAME_BURST, "1500 frames per second"), (MIB, BYTE_BURST // MIB, "256 MiB per second")],
 )
 def test_rate_limit_is_per_user_and_names_itself(size: int, burst: int, limit: str) -> None:
-    limits = SenderLimits()
-    assert not any(limits.take("a", size, 0.0) for _ in range(burst))
-    rejection = limits.take("a", size, 0.0)
+    limits = SenderRateLimiter()
+    assert not any(limits.acquire("a", size, 0.0) for _ in range(burst))
+    rejection = limits.acquire("a", size, 0.0)
     assert rejection is not None
     error = json.loads(rejection.encode())["error"]
     assert (error["code"], error["type"]) == (429, "rate-limited")
     assert limit in error["description"]
-    assert limits.take("b", size, 0.0) is None
-    assert limits.take("a", size, error["retry_after"]) is None
+    assert limits.acquire("b", size, 0.0) is None
+    assert limits.acquire("a", size, error["retry_after"]) is None
 
 
 def test_large_rejected_frames_count_more_towards_a_flood() -> None:
-    limits = SenderLimits()
-    assert not any(limits.count_unstored("a", 1, 0.0) for _ in range(FLOOD_BURST))
-    assert limits.count_unstored("a", 1, 0.0)
-    assert any(limits.count_unstored("b", MIB, 0.0) for _ in range(FLOOD_BURST // 8))
+    limits = SenderRateLimiter()
+    assert all(limits.try_acquire_unstored("a", 1, 0.0) for _ in range(FLOOD_BURST))
+    assert not limits.try_acquire_unstored("a", 1, 0.0)
+    assert not all(limits.try_acquire_unstored("b", MIB, 0.0) for _ in range(FLOOD_BURST // 8))
 
 
 def test_ingested_frames_do_not_count_as_other_traffic() -> None:

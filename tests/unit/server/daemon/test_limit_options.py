@@ -21,16 +21,16 @@ FLAG_CASES = {
     "body_timeout": ("--body-timeout", "45.5", 45.5),
     "request_timeout": ("--request-timeout", "90", 90.0),
     "idle_timeout": ("--idle-timeout", "100", 100.0),
-    "headers": ("--max-headers", "100", 100),
-    "header": ("--max-header-size", "16K", 16 << 10),
-    "target": ("--max-target-size", "8192", 8192),
+    "max_headers": ("--max-headers", "100", 100),
+    "max_header_bytes": ("--max-header-size", "16K", 16 << 10),
+    "max_target_bytes": ("--max-target-size", "8192", 8192),
     "rate_per_user": ("--rate-per-user", "0", 0),
     "appends_per_user": ("--appends-per-user", "1", 1),
     "rate_per_address": ("--rate-per-address", "7", 7),
     "connections": ("--max-connections", "9", 9),
 }
 PROTOCOL_LIMITS = ["record_body", "in_flight_bytes", "body_timeout", "request_timeout", "idle_timeout"]
-PROTOCOL_LIMITS += ["headers", "header", "target"]
+PROTOCOL_LIMITS += ["max_headers", "max_header_bytes", "max_target_bytes"]
 
 
 def parse_limits(arguments: list[str], environment: dict[str, str] | None = None) -> tuple[int, HttpLimits | None, str]:

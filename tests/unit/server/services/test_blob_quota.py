@@ -14,7 +14,7 @@ def key(owner: str, blob: str = "x") -> BlobKey:
 
 
 def test_user_quota() -> None:
-    ledger = QuotaLedger(BlobLimits(blob=1000, user=2 * BLOB_COST, total=100 * BLOB_COST))
+    ledger = QuotaLedger(BlobLimits(max_blob_bytes=1000, max_user_bytes=2 * BLOB_COST, max_total_bytes=100 * BLOB_COST))
     assert ledger.reserve(key("ada", "1"), 1000)
     assert ledger.reserve(key("ada", "2"), 1000)
     with pytest.raises(QuotaExceededError, match=r"\(0 bytes left"):
@@ -26,7 +26,7 @@ def test_user_quota() -> None:
 
 
 def test_total_quota() -> None:
-    ledger = QuotaLedger(BlobLimits(blob=1000, user=2 * BLOB_COST, total=2 * BLOB_COST))
+    ledger = QuotaLedger(BlobLimits(max_blob_bytes=1000, max_user_bytes=2 * BLOB_COST, max_total_bytes=2 * BLOB_COST))
     ledger.reserve(key("ada"), 1000)
     ledger.reserve(key("bob"), 1000)
     with pytest.raises(QuotaExceededError, match="the bus"):
@@ -35,21 +35,21 @@ def test_total_quota() -> None:
 
 
 def test_repeated_reservation_counts_once() -> None:
-    ledger = QuotaLedger(BlobLimits(blob=1000, user=BLOB_COST, total=BLOB_COST))
+    ledger = QuotaLedger(BlobLimits(max_blob_bytes=1000, max_user_bytes=BLOB_COST, max_total_bytes=BLOB_COST))
     assert ledger.reserve(key("ada"), 1000)
     assert not ledger.reserve(key("ada"), 1000)
     assert ledger.total == BLOB_COST
 
 
 def test_blob_size_limit() -> None:
-    ledger = QuotaLedger(BlobLimits(blob=1000))
+    ledger = QuotaLedger(BlobLimits(max_blob_bytes=1000))
     with pytest.raises(TooLargeError, match="1000"):
         ledger.reserve(key("ada"), 1001)
     assert ledger.total == 0
 
 
 def test_existing_data_counts_above_quota() -> None:
-    ledger = QuotaLedger(BlobLimits(blob=1, user=1, total=1))
+    ledger = QuotaLedger(BlobLimits(max_blob_bytes=1, max_user_bytes=1, max_total_bytes=1))
     ledger.track(key("ada"), 1000)
     assert ledger.total == BLOB_COST
     with pytest.raises(QuotaExceededError, match=r"\(0 bytes left"):

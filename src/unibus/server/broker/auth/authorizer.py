@@ -39,7 +39,7 @@ class _Authenticator:
 
     def _verify(self, attempt: LoginAttempt, bus: str, now: float) -> str:
         address = address_key(attempt.host)
-        if address is not None and self._logins.acquire_or_delay(address, now):
+        if address is not None and self._logins.acquire_or_delay(address, now) > 0:
             raise RateLimitedError(
                 f"more than {LOGIN_RATE} logins per second from this address: try again in a few seconds"
             )
@@ -48,11 +48,11 @@ class _Authenticator:
     def _reauthenticate(self, attempt: LoginAttempt, bus: str, now: float) -> str:
         """Reauthenticate an open connection.
 
-        A failure means that the client sent another CONNECT. nats-server then reports neither that connection's end nor
-        its traffic, so the user is banned temporarily.
+        A failure means that the client sent another CONNECT. nats-server then closes the connection without reporting
+        its traffic, which would evade the traffic limits, so the user is banned temporarily.
         """
         try:
-            if self._reauths.acquire_or_delay(str(attempt.cid), now):
+            if self._reauths.acquire_or_delay(str(attempt.cid), now) > 0:
                 raise RateLimitedError("repeated CONNECT on one connection: open a new connection instead")
             return authenticate(attempt, bus)
         except UnibusError:

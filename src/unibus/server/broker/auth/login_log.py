@@ -39,7 +39,7 @@ class LoginLog:
 
     def write(self, level: Literal["info", "warning"], event: str, **fields: str) -> None:
         """Log an event, unless the limit for its `host` field or the overall limit is reached."""
-        suppressed = self._limiter.register(address_key(fields.get("host")), self._monotonic())
+        suppressed = self._limiter.record_event(address_key(fields.get("host")), self._monotonic())
         if suppressed is not None:
             getattr(self.logger, level)(event, **fields, suppressed=suppressed)
 

@@ -123,8 +123,8 @@ class OperatorProxy:
             replicas = new_config["num_replicas"]
             if replicas in {audited_replicas, config.get("num_replicas")}:
                 return await self._forward(call, new_config)
-            # Audit first, because the store may reject writes while it is being replicated. Then read the configuration
-            # again.
+            # Audit before the change, because the store may reject writes while its new replicas catch up. The
+            # configuration may change during that write, so the loop reads it again.
             await self._audit(message, stream, int(str(replicas)))
             audited_replicas = replicas
 

@@ -77,11 +77,11 @@ class ClusterMonitor:
             )
         peers = view.parse_peers(await self._conns.request_server(f"{posture.server_id}.ROUTEZ"))
         streams: dict[str, ReplicationState] = {}
-        reason = view.quorum_problem(routes, peers, len(self._cluster.peers) + 1)
+        reason = view.find_quorum_problem(routes, peers, len(self._cluster.peers) + 1)
         try:
             if not reason:
                 streams = await self._fetch_streams()
-                reason = view.stream_problem(streams.get(STREAM))
+                reason = view.find_stream_problem(streams.get(STREAM))
             if not reason and self._loss_checked:
                 await self._loss_detector.update(self._conns)
             elif not reason:
@@ -109,7 +109,9 @@ class ClusterMonitor:
     async def _fetch_streams(self) -> dict[str, ReplicationState]:
         if not self._stream_created:
             options = self._options
-            await rooms_stream.ensure(self._conns, options.max_payload, self._cluster.replicas, bounded=options.records)
+            await rooms_stream.ensure(
+                self._conns, options.max_payload, self._cluster.replicas, keep_max_bytes=options.records
+            )
             self._stream_created = True
         streams = {}
         for name in (STREAM, RECORDS_STREAM, BLOBS_STREAM):

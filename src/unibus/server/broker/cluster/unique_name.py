@@ -15,7 +15,9 @@ from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 0.5
 _LIVE_SAMPLES = 4
-"""Distinct message counts that prove a route alive. After a power failure, peers keep a node's dead routes for 20 s."""
+"""A route counts as alive once its message counter has shown this many values. That it exists proves nothing: after a
+power failure, peers keep this node's own dead routes for 20 s.
+"""
 
 
 class Route(BaseModel):
@@ -31,7 +33,7 @@ class _Routez(BaseModel):
     routes: list[Route] = []
 
 
-def older_duplicates(routes: Sequence[Route], server_id: str, name: str) -> list[Route]:
+def select_older_duplicates(routes: Sequence[Route], server_id: str, name: str) -> list[Route]:
     """Select a peer's routes to other servers called `name` that connected before `server_id` did."""
     own_route_ids = [route.rid for route in routes if route.remote_id == server_id]
     return [route for route in routes if route.remote_name == name and all(route.rid < rid for rid in own_route_ids)]
@@ -55,7 +57,7 @@ async def ensure_unique_name(conns: SystemConnections, server_id: str, name: str
             peers = {route.remote_id for route in await _read_routes(conns, server_id)}
             unique = bool(peers)
             for peer in peers:
-                for route in older_duplicates(await _read_routes(conns, peer), server_id, name):
+                for route in select_older_duplicates(await _read_routes(conns, peer), server_id, name):
                     unique = False
                     message_counts[peer, route.rid].add(route.in_msgs)
             if unique:

@@ -49,7 +49,7 @@ def parse_peers(response: Mapping[str, object]) -> tuple[RoutePeer, ...]:
     return tuple(peers[name] for name in sorted(peers))
 
 
-def quorum_problem(routes: ClusterPosture, peers: Sequence[RoutePeer], configured_size: int) -> str:
+def find_quorum_problem(routes: ClusterPosture, peers: Sequence[RoutePeer], configured_size: int) -> str:
     """Return why the cluster has no quorum, or "" if it has one. `configured_size` includes this server."""
     size, online = max(routes.size, configured_size), len(peers) + 1
     # An isolated leader takes seconds to step down, but its routes close sooner.
@@ -60,7 +60,7 @@ def quorum_problem(routes: ClusterPosture, peers: Sequence[RoutePeer], configure
     return ""
 
 
-def stream_problem(messages: ReplicationState | None) -> str:
+def find_stream_problem(messages: ReplicationState | None) -> str:
     """Return why messages cannot be stored, or "" if they can. `messages` is None if there is no stream."""
     if messages is None:
         return "waiting for the cluster: the message stream does not exist yet"

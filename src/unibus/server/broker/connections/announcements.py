@@ -17,7 +17,7 @@ def build_announcements(
     On a `private` bus it includes the record and the user's sealed key, so that users do not all fetch them at once.
     """
     event: dict[str, object] = {"log": record.log, "sequence": record.sequence, "hash": record.head.hash}
-    if private and not record.padded:  # padding would let a signer send 64 KB to thousands of users
+    if private and not record.padded:  # a record padded with whitespace could send 64 KB to thousands of users
         event["record"] = record.raw.decode("ascii")
     body = dump_json(event)
     for user in users:

@@ -1,7 +1,7 @@
 """The storage quota: when space is low, users who recently stored more than is still free may store no more.
 
-One user can thus take at most half of the remaining space. Usage is counted (`stream.sender_usage`) only while space is
-low, and each node decides independently. No frame is ever deleted.
+A user is stopped when their usage equals the free space, so they can take at most half of what was left. Usage is
+counted (`stream.sender_usage`) only while space is low, and each node decides independently. No frame is ever deleted.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ QUOTA_EXCEEDED = "disk space is low and some users have exceeded their message q
 LOW_SPACE_DIVISOR = 10
 """Space is low when less than a tenth of the capacity is free."""
 LOW_SPACE_BYTES = 1 << 30
-"""Space is also low below this size, which one user can send in four seconds, unless over half is free."""
+"""Space is also low below this many free bytes, which one user can send in four seconds. At most half the capacity."""
 _IDLE_POLL_FACTOR = 5
 """Polling is this many times slower while nobody is connected."""
 

@@ -37,8 +37,8 @@ HIGH_MEMORY_BYTES = 2 * MAX_USER_MEMORY
 MAX_CACHED_SUBJECTS = 640
 """Publish subjects that nats-server caches per connection: 512 for routing and 128 for permissions.
 
-Each may be as long as a protocol line, or 10 GB for 1,000 connections. Most are short, but their length is not
-reported.
+Each may be as long as a protocol line, which adds up to 10 GB for 1,000 connections. Their length is not reported and
+most are short, so they are counted only above `HIGH_MEMORY_BYTES`.
 """
 _SLOW_CONSUMER_BYTES = 1 << 20
 """Pending bytes at which a connection counts as slow."""
@@ -86,7 +86,8 @@ class TrafficLimiter:
         size = max(0, counters.bytes - previous.bytes) - exempt.bytes
         bucket.messages += max(0, messages)
         bucket.bytes += max(0, size)
-        if messages < 0 or size < 0:  # the rest came over another connection, or after these counters were read
+        # Carry over unused exemptions: those frames came over another connection, or after these counters were read.
+        if messages < 0 or size < 0:
             self._exempt[user] = TrafficCounters(max(0, -messages), max(0, -size))
 
     def exempt(self, user: str, size: int) -> None:

@@ -12,14 +12,14 @@ from pydantic import BaseModel, ValidationError
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model import subjects
-from unibus.model.names import TOKEN
+from unibus.model.names import DELIVERY_TOKEN
 from unibus.model.subjects import STREAM
 from unibus.server.broker.consumers.registry import SERVER_ID_KEY
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import RevokedAccess
 
 LIST_TIMEOUT = 10.0
-"""nats-server itself waits four seconds for unresponsive servers."""
+"""Seconds. Must exceed the four seconds that nats-server itself waits for unresponsive servers."""
 _MAX_CONCURRENT_DELETES = 64
 _PAGE_OVERLAP = 64
 """Pages are addressed by offset, so without an overlap a deletion between two requests would hide a name."""
@@ -99,7 +99,7 @@ async def list_consumers(conns: SystemConnections) -> tuple[list[ListedConsumer]
             raise BrokerUnavailableError("invalid CONSUMER.LIST response from nats-server") from error
         entries, missing = page.consumers or [], page.missing or []
         consumers += entries
-        unresponsive |= {name for name in missing if TOKEN.fullmatch(name)}
+        unresponsive |= {name for name in missing if DELIVERY_TOKEN.fullmatch(name)}
         offset += len(entries) + len(missing)
         if not (entries or missing) or offset >= page.total:
             return consumers, sorted(unresponsive)

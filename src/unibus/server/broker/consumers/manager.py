@@ -1,8 +1,8 @@
 """Opens and closes deliveries: a member requests one, the policy authorizes it, and a consumer is created.
 
 Members cannot use the JetStream API, so all reading starts here. A consumer is deleted again if its reader loses access
-while it is being created. Deletion fails during a leader election or a reload; until it succeeds, the reader cannot log
-in.
+while it is being created. Deletion can fail during a leader election or a reload. The consumer would then keep
+delivering, so its reader cannot log in until a retry succeeds.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from unibus.server.broker.process.posture import fetch_leader
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
-from unibus.server.broker.stream.frame_sizes import last_before
+from unibus.server.broker.stream.frame_sizes import find_last_before
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.broker.workers import WorkerPool
 from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook
@@ -40,11 +40,11 @@ MAX_USER_REQUESTS = 64
 MAX_CONCURRENT_REQUESTS = 2 * MAX_USER_REQUESTS
 """Higher than the limit per user, so that one user cannot block the others."""
 OPEN_RATE, OPEN_BURST = 20, 2000
-"""Per second and user, because creating a consumer delays writes. The burst is twice a user's delivery limit."""
+"""Deliveries that a user may open per second, and in a burst. Limited because creating a consumer delays writes."""
 REWIND_COST = 4
-"""Extra tokens for the temporary consumers of a typical rewind."""
+"""Extra deliveries that a rewind counts as, for the temporary consumers that it typically creates."""
 MAX_CONCURRENT_SEEKS = 4
-"""At most one per user. A seek loads a frame of up to 1 MB and may create several temporary consumers."""
+"""Searches for a delivery's start, at most one per user. Each loads a frame of up to 1 MB and creates consumers."""
 _MAX_SEEK_TIME = 2**33  # Unix seconds; nats-server's timestamps overflow soon after
 _MAX_TRACKED_USERS = 10_000
 DELETE_TIMEOUT = 2.0
@@ -143,7 +143,7 @@ class ConsumerManager:
         if (
             self._workers.full
             or self._in_flight[user] >= MAX_USER_REQUESTS
-            or self._open_rates.acquire_or_delay(user, now)
+            or self._open_rates.acquire_or_delay(user, now) > 0
         ):
             # Readers retry this error automatically.
             await reply(dump_json(to_error_reply(BrokerUnavailableError("too many delivery requests: try again"))))
@@ -179,7 +179,7 @@ class ConsumerManager:
         try:
             return await self._create_consumer(request)
         except BaseException as error:
-            # Distinguish a rejection or concurrent revocation from a timeout.
+            # The reader has lost access if `revoke` removed the delivery meanwhile, or if this is not a broker failure.
             revoked = self._registry.remove(delivery.token) is None or not isinstance(error, BrokerUnavailableError)
             await self._delete(delivery, revoked=revoked)
             raise
@@ -208,7 +208,7 @@ class ConsumerManager:
             raise BrokerUnavailableError("the message stream is missing: restore a backup")
         if after < last:  # damage on disk cannot affect a reader who wants only new messages
             await self._check_replica(consumer_host(info))
-        # Access may have been revoked meanwhile, either in the registry or so far only in the policy.
+        # Access may have been revoked meanwhile. Ask the policy too, because it knows before `revoke` is called.
         self._check_open(delivery)
         await self._authorize(delivery)
         return {"after": after, **response}
@@ -222,7 +222,7 @@ class ConsumerManager:
         conns, room = self._conns, request.delivery.room
         last = await seek.find_last(conns, room)
         if request.time is not None:
-            after = numbering.number(await last_before(conns, room, min(request.time / 1000, _MAX_SEEK_TIME)))
+            after = numbering.number(await find_last_before(conns, room, min(request.time / 1000, _MAX_SEEK_TIME)))
         if request.rewind is not None:
             self._open_rates.charge(request.delivery.user, REWIND_COST, asyncio.get_running_loop().time())
             start = await seek.rewind_from(conns, room, numbering.sequence(after), last, request.rewind)

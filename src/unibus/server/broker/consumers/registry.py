@@ -7,7 +7,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from unibus.crypto.encoding import load_json
 from unibus.errors import InvalidInputError, LimitReachedError
 from unibus.model import subjects
-from unibus.model.names import check_room_id, check_token
+from unibus.model.names import check_delivery_token, check_room_id
 
 MAX_DELIVERIES_PER_USER = 1000
 HEARTBEAT_INTERVAL = 2
@@ -78,7 +78,7 @@ def parse_request(user: str, data: bytes) -> DeliveryRequest:
         request = _RequestBody.model_validate(load_json(data))
     except ValidationError as error:
         raise InvalidInputError('invalid delivery request: expected {"room": …, "token": …, "after": …}') from error
-    delivery = Delivery(user, check_room_id(request.room), check_token(request.token))
+    delivery = Delivery(user, check_room_id(request.room), check_delivery_token(request.token))
     return DeliveryRequest(delivery, request.after, request.replaces, request.time, request.rewind, request.last)
 
 

@@ -11,7 +11,7 @@ import nats.errors
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.consumers.registry import Rewind
-from unibus.server.broker.stream.frame_sizes import FrameSize, count_after, frames_after
+from unibus.server.broker.stream.frame_sizes import FrameSize, count_after, scan_frames_after
 from unibus.server.broker.system_connections import SystemConnections
 
 MAX_MEASURED_FRAMES = 1_000
@@ -46,7 +46,7 @@ async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, 
     if not 1 < total <= MAX_MEASURED_FRAMES:
         return start
     try:
-        frames = await frames_after(conns, room, start, limit=total)
+        frames = await scan_frames_after(conns, room, start, limit=total)
     except (nats.errors.Error, TimeoutError, OSError) as error:
         raise BrokerUnavailableError(f"cannot scan the history of room {room}: try again") from error
     return trim_start([frame for frame in frames if frame.sequence <= end], rewind) or start

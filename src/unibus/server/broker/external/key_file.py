@@ -17,7 +17,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from unibus.crypto.nkeys import SigningKey, decode_seed, encode_seed
 from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
 from unibus.files import sync, write_new
-from unibus.permissions import inspect_access, secret_problem
+from unibus.permissions import find_secret_problem, inspect_access
 from unibus.server.broker.settings.keys import BrokerKeys
 
 KEY_FILE_NAME = "bus-keys"
@@ -74,7 +74,7 @@ def _read(path: Path) -> bytes:
         stats = os.fstat(fd)
         if not stat.S_ISREG(stats.st_mode) or stats.st_uid not in {0, os.geteuid()}:
             raise KeyStoreError(f"{path} is not a regular file owned by you: run as its owner, or chown it")
-        if problem := secret_problem(path, inspect_access(path, stats), os.geteuid()):
+        if problem := find_secret_problem(path, inspect_access(path, stats), os.geteuid()):
             raise KeyStoreError(f"{path} {problem}")
         return file.read(_MAX_FILE_BYTES)
 

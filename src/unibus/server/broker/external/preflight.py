@@ -81,7 +81,7 @@ class _UserInfoResponse(BaseModel):
     data: _User
 
 
-def info_problem(info: Mapping[str, object], *, secure: bool) -> str | None:
+def find_info_problem(info: Mapping[str, object], *, secure: bool) -> str | None:
     """Return the problem that a server's INFO reveals, or None. `secure` is whether the connection uses TLS."""
     version = str(info["version"])
     numbers = tuple(int(part) for part in version.partition("-")[0].split(".") if part.isdigit())

@@ -73,7 +73,7 @@ class ExternalServer:
     async def wait_ready(self) -> ServerEndpoint:
         """Check the server's INFO and return its endpoint."""
         info = await self._read_info()
-        if problem := preflight.info_problem(info, secure=self._external.secure):
+        if problem := preflight.find_info_problem(info, secure=self._external.secure):
             raise BrokerUnavailableError(f"the nats-server at {self._external.address} {problem}")
         return ServerEndpoint(self._external.address, self._tls, str(info["server_name"]), preflight.CONFIG_HINT)
 

@@ -21,9 +21,9 @@ FRAME_RATE, FRAME_BURST = 1_500, 10_000
 BYTE_RATE = 256 << 20
 BYTE_BURST = 5 * BYTE_RATE
 FLOOD_RATE, FLOOD_BURST = 2_500, 4_000
-"""Rejected frames and control requests per second beyond which a user is disconnected.
+"""Rejected frames and delivery requests per second beyond which a user is disconnected.
 
-A client that honours `RETRY_AFTER` in all 500 rooms of a connection stays below this.
+A well-behaved client stays below this: a connection covers at most 500 rooms, and each retries once per `RETRY_AFTER`.
 """
 RETRY_AFTER = 0.25
 """Seconds that a rate-limited sender should wait."""
@@ -32,7 +32,7 @@ HEADER_BYTES = 64
 MAX_REPLY_LENGTH = 256
 _FLOOD_UNIT_BYTES = 128 << 10
 _MAX_TRACKED_USERS = 10_000
-_TOKEN = re.compile(r"[\w-]{1,64}", re.ASCII)
+_SUBJECT_TOKEN = re.compile(r"[\w-]{1,64}", re.ASCII)
 _LITERAL_SUBJECT = re.compile(r"[\w-]+(?:\.[\w-]+)+", re.ASCII)
 
 
@@ -70,22 +70,22 @@ def over_quota(error: QuotaExceededError) -> Rejection:
     return Rejection(507, error.code, error.message)
 
 
-def is_valid_reply(reply: str, user: str | None) -> bool:
-    """Return whether `reply` is absent or a literal subject in the inbox of `user`; None allows any inbox."""
+def is_valid_reply_subject(reply: str, user: str | None) -> bool:
+    """Return whether `reply` is empty or a subject without wildcards in the inbox of `user`; None allows any inbox."""
     if not reply:
         return True
     prefix = "_INBOX" if user is None else f"{inbox_prefix(user)}."
     return len(reply) <= MAX_REPLY_LENGTH and reply.startswith(prefix) and bool(_LITERAL_SUBJECT.fullmatch(reply))
 
 
-def is_valid_token(token: str) -> bool:
-    """Return whether `token` is safe in a subject. Without enforced permissions, a client can put anything there."""
-    return bool(_TOKEN.fullmatch(token))
+def is_valid_subject_token(token: str) -> bool:
+    """Return whether `token` is safe between two dots of a NATS subject. Unless auth is enforced, it is unchecked."""
+    return bool(_SUBJECT_TOKEN.fullmatch(token))
 
 
 def check_frame(room: str, size: int, max_payload: int) -> Rejection | None:
-    """Check the room token and the size in bytes of a frame."""
-    if not is_valid_token(room):
+    """Check the room id from a frame's subject, and the frame's size in bytes."""
+    if not is_valid_subject_token(room):
         return Rejection(400, InvalidInputError.code, "invalid room id in the subject")
     if size > (limit := max_payload - HEADER_BYTES):
         return Rejection(413, TooLargeError.code, f"frame of {size} bytes exceeds the limit of {limit} bytes")
@@ -99,7 +99,7 @@ def deduplication_id(subject: str, frame: bytes) -> str:
     return b64u(digest.digest()[:24])
 
 
-class SenderLimits:
+class SenderRateLimiter:
     """Token buckets per user. Sizes are in bytes, and `now` is in seconds of a monotonic clock."""
 
     def __init__(self) -> None:
@@ -107,14 +107,14 @@ class SenderLimits:
         self._kibibytes = TokenBuckets(BYTE_RATE >> 10, BYTE_BURST >> 10, _MAX_TRACKED_USERS)
         self._unstored = TokenBuckets(FLOOD_RATE, FLOOD_BURST, _MAX_TRACKED_USERS)
 
-    def take(self, user: str, size: int, now: float) -> Rejection | None:
+    def acquire(self, user: str, size: int, now: float) -> Rejection | None:
         """Take the tokens for one frame, or return the limit that it exceeds."""
-        if self._frames.acquire_or_delay(user, now):
+        if self._frames.acquire_or_delay(user, now) > 0:
             return rate_limited(f"{FRAME_RATE} frames per second per user")
-        if self._kibibytes.acquire_or_delay(user, now, size >> 10):
+        if self._kibibytes.acquire_or_delay(user, now, size >> 10) > 0:
             return rate_limited(f"{BYTE_RATE >> 20} MiB per second per user")
         return None
 
-    def count_unstored(self, user: str, size: int, now: float) -> bool:
-        """Count a rejected frame or a control request, and return whether `user` is flooding."""
-        return self._unstored.acquire_or_delay(user, now, 1 + size // _FLOOD_UNIT_BYTES) > 0
+    def try_acquire_unstored(self, user: str, size: int, now: float) -> bool:
+        """Take the tokens for a rejected frame or a delivery request. Return False if `user` is flooding."""
+        return self._unstored.acquire_or_delay(user, now, 1 + size // _FLOOD_UNIT_BYTES) == 0

@@ -23,7 +23,7 @@ from unibus.server.broker.connections.quota import MessageQuota
 from unibus.server.broker.consumers.manager import ConsumerManager
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.ingest import admission
-from unibus.server.broker.ingest.admission import Rejection, SenderLimits, unavailable
+from unibus.server.broker.ingest.admission import Rejection, SenderRateLimiter, unavailable
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.fair_queue import NODE_IN_FLIGHT, FairQueue, PendingFrame
 from unibus.server.broker.settings.cluster import node_local
@@ -70,7 +70,7 @@ class IngestService:
         self._consumers = consumers
         self._quota = quota
         self._enforced = context.options.mode is BusAuth.ENFORCE
-        self._limits = SenderLimits()
+        self._limits = SenderRateLimiter()
         self._queue = FairQueue()
         self._order_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._workers = WorkerPool("ingest", NODE_IN_FLIGHT.frames, context.log)
@@ -139,11 +139,11 @@ class IngestService:
 
     def _ignores(self, user: str) -> bool:
         return self._closed or not (
-            user in self._connections.users if self._enforced else admission.is_valid_token(user)
+            user in self._connections.users if self._enforced else admission.is_valid_subject_token(user)
         )
 
     def _accepts_reply(self, user: str, reply: str) -> bool:
-        return admission.is_valid_reply(reply, user if self._enforced else None)
+        return admission.is_valid_reply_subject(reply, user if self._enforced else None)
 
     async def _count_unstored(self, user: str, message: Msg) -> None:
         """Ban a user who floods: rejecting their messages costs CPU time that other users need.
@@ -151,12 +151,12 @@ class IngestService:
         A busy daemon may never reach the flood rate, so the number of unhandled messages counts as well.
         """
         if user in self._connections.users and (
-            self._limits.count_unstored(user, len(message.data), time.monotonic())
+            not self._limits.try_acquire_unstored(user, len(message.data), time.monotonic())
             or self._connections.backlog(user) > admission.FLOOD_BURST
         ):
             self._connections.release(user)
             self._workers.run(self._ban(user))
-        await asyncio.sleep(0)  # nats-py would handle this user's whole backlog before any other task runs
+        await asyncio.sleep(0)  # otherwise nats-py handles this user's whole backlog before any other task runs
 
     async def _ban(self, user: str) -> None:
         with contextlib.suppress(BrokerUnavailableError):  # the traffic monitor tries again
@@ -167,7 +167,7 @@ class IngestService:
             return rejection
         if self._quota is not None and (error := self._quota.exceeded.get(frame.user)):
             return admission.over_quota(error)
-        if self._enforced and (rejection := self._limits.take(frame.user, len(frame.data), frame.received_at)):
+        if self._enforced and (rejection := self._limits.acquire(frame.user, len(frame.data), frame.received_at)):
             return rejection
         return self._queue.put(frame)
 

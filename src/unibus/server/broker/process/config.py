@@ -82,8 +82,8 @@ def access_settings(keys: BrokerKeys, node: str | None = None, operators: Sequen
     if operators:
         exports.append({"service": operators_subject(node), "accounts": [OPERATOR_ACCOUNT]})
     return {
-        # A slow subscriber misses messages from three quarters of `MAX_PENDING` on, instead of stalling publishers
-        # or being disconnected. That also protects the ingest service's connections from a flood.
+        # Once three quarters of `MAX_PENDING` are waiting for a slow subscriber, its messages are dropped. By default
+        # publishers would stall, or it would be disconnected. This also protects the ingest service from a flood.
         "no_fast_producer_stall": True,
         "system_account": "SYS",
         "accounts": {

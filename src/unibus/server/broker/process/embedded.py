@@ -19,7 +19,7 @@ from unibus.server.broker.process.write_errors import wait_for_write_error
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import wait_for_certificate
-from unibus.server.broker.stream.disk import encode_limit, measure_limit, space_problem
+from unibus.server.broker.stream.disk import encode_limit, measure_limit, describe_space_problem
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.tasks import cancel_tasks
 
@@ -116,13 +116,13 @@ class EmbeddedServer:
 
     def storage_problem(self) -> str:
         """Describe a full disk or a failed write."""
-        if (problem := space_problem(self._options.store_dir)) or not self._write_error:
+        if (problem := describe_space_problem(self._options.store_dir)) or not self._write_error:
             return problem
         return f"nats-server cannot store messages: {self._write_error}"
 
     def needs_restart(self) -> bool:
         """Return whether a write has failed and the disk has space again."""
-        return bool(self._write_error) and not space_problem(self._options.store_dir)
+        return bool(self._write_error) and not describe_space_problem(self._options.store_dir)
 
     async def drain(self) -> bool:
         """Enter lame duck mode, in which the server also hands over leadership and stops storing messages."""

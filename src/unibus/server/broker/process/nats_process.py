@@ -159,8 +159,8 @@ class NatsProcess:
         """
         now = asyncio.get_running_loop().time()
         if client := _CLIENT_PREFIX.match(text):
-            suppressed = self._client_throttle.register(address_key(client[1]), now)
+            suppressed = self._client_throttle.record_event(address_key(client[1]), now)
         else:
-            suppressed = self._server_throttle.register(re.sub(r"\d", "", text)[:_THROTTLE_PREFIX_LENGTH], now)
+            suppressed = self._server_throttle.record_event(re.sub(r"\d", "", text)[:_THROTTLE_PREFIX_LENGTH], now)
         if suppressed is not None:
             self._log.warning("nats-server", line=text[:_MAX_LOGGED_LENGTH], suppressed=suppressed)

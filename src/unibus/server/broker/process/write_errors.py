@@ -48,7 +48,7 @@ async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions)
     while True:
         await asyncio.sleep(POLL_INTERVAL)
         # In a cluster, HEALTHZ skips streams with one replica, so assume that a full disk has stopped them.
-        if out_of_storage.is_set() or (options.cluster is not None and disk.space_problem(options.store_dir)):
+        if out_of_storage.is_set() or (options.cluster is not None and disk.describe_space_problem(options.store_dir)):
             return _DISK_FULL
         with contextlib.suppress(BrokerUnavailableError):  # an unresponsive server is the supervisor's concern
             health = await conns.query(_Healthz, "PING.HEALTHZ", request)

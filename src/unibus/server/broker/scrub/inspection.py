@@ -117,12 +117,12 @@ async def inspect(conns: SystemConnections, stream: StreamPlacement, server: str
     """
     offline = {follower.name for follower in stream.cluster.replicas if follower.offline}
     replica = _Replica(conns, stream, server)
-    end = (await replica.counters()).last_seq
+    end = (await replica.fetch_counters()).last_seq
     peers = []
     for name in set(stream.members) - offline - {server}:
         with contextlib.suppress(BrokerUnavailableError):
             peer = _Replica(conns, stream, name)
-            last = (await peer.counters()).last_seq
+            last = (await peer.fetch_counters()).last_seq
             await replica.catch_up_with(peer)
             peers.append(peer)
             end = max(end, last)
@@ -151,13 +151,13 @@ class _Replica:
     def _unavailable(self, problem: str) -> BrokerUnavailableError:
         return BrokerUnavailableError(f"{self.stream.name} on {self.server} {problem}")
 
-    async def counters(self) -> ReplicaState:
+    async def fetch_counters(self) -> ReplicaState:
         state = (await fetch_jsz(self.conns, self.server)).replicas.get(self.stream.name)
         if state is None:
             raise self._unavailable("is not loaded")
         return state
 
-    async def raft_node(self) -> _RaftNode:
+    async def fetch_raft_node(self) -> _RaftNode:
         group = self.stream.cluster.raft_group
         request = {"server_name": self.server, "exact_match": True, "account": _ACCOUNT, "group": group}
         report = await self.conns.query(_Raftz, "PING.RAFTZ", request)
@@ -167,10 +167,10 @@ class _Replica:
         return node
 
     async def catch_up_with(self, other: "_Replica") -> None:
-        target = (await other.raft_node()).committed
+        target = (await other.fetch_raft_node()).committed
         try:
             async with asyncio.timeout(_CATCH_UP_TIMEOUT):
-                while (await self.raft_node()).applied < target:  # noqa: ASYNC110 - the server has no event for this
+                while (await self.fetch_raft_node()).applied < target:  # noqa: ASYNC110 - the server has no event for this
                     await asyncio.sleep(_POLL_INTERVAL)
         except TimeoutError as error:
             raise self._unavailable("is catching up") from error
@@ -178,7 +178,7 @@ class _Replica:
     async def scan(self, end: int) -> tuple[SequenceSet, int]:
         """Return the readable sequences up to `end`, and how many messages the server counts but cannot read."""
         readable, delivered = SequenceSet(), 0
-        before = await self.counters()
+        before = await self.fetch_counters()
         if not before.messages:
             return readable, 0
         async with self._consumer() as consumer:
@@ -197,7 +197,7 @@ class _Replica:
                     # Each server expires messages by its own clock, so replicas may disagree about these.
                     if sequence.stream <= end and "Nats-TTL" not in (message.headers or {}):
                         readable.add(sequence.stream)
-        deleted_meanwhile = (await self.counters()).deleted - before.deleted
+        deleted_meanwhile = (await self.fetch_counters()).deleted - before.deleted
         return readable, max(0, before.messages - deleted_meanwhile - delivered)
 
     async def _fetch(self, consumer: str) -> list[Msg]:
@@ -241,17 +241,17 @@ class _Replica:
                 num_replicas=1,
                 inactive_threshold=_CONSUMER_IDLE_TIMEOUT,
             )
-            placed_here = self._hosts(await js.add_consumer(stream, config))
+            placed_here = self._is_host_of(await js.add_consumer(stream, config))
             if placed_here:
                 yield name  # after an error the consumer expires by itself
-                if not self._hosts(await js.consumer_info(stream, name)):
+                if not self._is_host_of(await js.consumer_info(stream, name)):
                     raise self._unavailable("was moved during the scrub")
             await js.delete_consumer(stream, name)
             if placed_here:
                 return
         raise self._unavailable("accepts no consumer")
 
-    def _hosts(self, consumer: ConsumerInfo) -> bool:
+    def _is_host_of(self, consumer: ConsumerInfo) -> bool:
         return not self.stream.cluster.replicas or (
             consumer.cluster is not None and consumer.cluster.leader == self.server
         )

@@ -50,8 +50,8 @@ async def evacuate(conns: SystemConnections, streams: Sequence[StreamPlacement],
 async def rejoin(conns: SystemConnections, stream: StreamPlacement, cluster: str) -> None:
     """Bring an under-replicated stream back to its configured number of replicas.
 
-    JetStream keeps an evacuated server out until the stream is placed anew, which setting a placement triggers. The
-    placement is cleared first in case an interrupted attempt left it behind.
+    JetStream adds an evacuated server back only when it chooses the stream's servers again, which it does when the
+    `placement` setting changes. So one is set and removed again, after clearing any that an interrupted attempt left.
     """
     for placement in (None, {"cluster": cluster}, None):
         config = await conns.js.stream_config(stream.name)

@@ -1,4 +1,4 @@
-"""Scrubs this node's replicas at start and periodically, keeps readers off damaged ones, and has them rebuilt.
+"""Scrubs (reads in full) this node's replicas periodically, keeps readers off damaged ones, and has them rebuilt.
 
 Each daemon is the authority on its own replicas and reports their status to the others on request. Nothing is
 persisted: after a restart a replica is unverified until it has been read again.
@@ -128,7 +128,7 @@ class Scrubber:
         Raises:
             BrokerUnavailableError: A stream has no leader.
         """
-        streams = [stream for stream in await self._streams() if stream.cluster.replicas]
+        streams = [stream for stream in await self._fetch_streams() if stream.cluster.replicas]
         results = [await self._verify(stream, server) for stream in streams for server in stream.members]
         results += [status for status in self.replicas if status.state == "rebuilding"]
         return [status for status in results if status.state != "intact"]
@@ -143,7 +143,7 @@ class Scrubber:
         Raises:
             BrokerUnavailableError: A leader's replica is not intact, or a leader changed during the block.
         """
-        streams = [stream for stream in await self._streams() if stream.cluster.replicas]
+        streams = [stream for stream in await self._fetch_streams() if stream.cluster.replicas]
         for stream in streams:
             if allow_message_loss and stream.name == STREAM and not self._alternatives(stream, stream.cluster.leader):
                 continue
@@ -151,7 +151,7 @@ class Scrubber:
             if status.state != "intact":
                 raise BrokerUnavailableError(f"cannot back up while {status} (see /healthz)")
         yield
-        leaders = {stream.name: stream.cluster.leader for stream in await self._streams()}
+        leaders = {stream.name: stream.cluster.leader for stream in await self._fetch_streams()}
         if any(leaders.get(stream.name) != stream.cluster.leader for stream in streams):
             raise BrokerUnavailableError("a stream changed its leader during the backup: try again")
 
@@ -252,7 +252,7 @@ class Scrubber:
         self._local_report.evacuating = True
         try:
             await self._check_can_rebuild()
-            streams = await self._streams()
+            streams = await self._fetch_streams()
             await rebuild.evacuate(self._conns, streams, self._server)
         except BrokerUnavailableError as error:
             self._rebuild_error = f"the replicas on {self._server} cannot be rebuilt yet: {error.message}"
@@ -267,7 +267,7 @@ class Scrubber:
             self._local_report.evacuating = False
 
     async def _check_can_rebuild(self) -> None:
-        streams = await self._streams()
+        streams = await self._fetch_streams()
         for stream in streams:
             if not self._alternatives(stream, self._server):
                 raise BrokerUnavailableError(f"no other replica of {stream.name} is intact: restore a backup")
@@ -284,7 +284,7 @@ class Scrubber:
         damaged = {status.node for status in self.replicas if status.damaged and status.content == content}
         return [member for member in stream.members if member != server and member not in damaged]
 
-    async def _streams(self) -> list[StreamPlacement]:
+    async def _fetch_streams(self) -> list[StreamPlacement]:
         return [stream for name in CONTENTS if (stream := await describe(self._conns, name, self._server))]
 
     def _state(self, name: str) -> ReplicaState | None:
@@ -302,7 +302,7 @@ class Scrubber:
         while True:
             await asyncio.sleep(_MEMBERSHIP_INTERVAL)
             with contextlib.suppress(BrokerUnavailableError):
-                for stream in await self._streams():
+                for stream in await self._fetch_streams():
                     state, member = self._state(stream.name), self._server in stream.members
                     joined = member and state is None
                     left = not member and stream.under_replicated and state != "rebuilding"

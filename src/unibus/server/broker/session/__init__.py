@@ -1,1 +1,1 @@
-"""A session is one run of nats-server and the services attached to it. The supervisor replaces it when it fails."""
+"""A server session is one run of nats-server and the services attached to it. It is replaced when it fails."""

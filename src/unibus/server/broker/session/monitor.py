@@ -13,8 +13,8 @@ from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 5.0
 UNRESPONSIVE_TIMEOUT = 60.0
-"""Seconds for which VARZ may time out, for example during a login storm. A hung server is detected much sooner,
-because its connections to the daemon break.
+"""Seconds of consecutive poll timeouts after which the server is restarted. Long, because a busy server is slow to
+answer during a login storm. A hung one is detected much sooner, because its connections to the daemon break.
 """
 _RELOAD_POLL_INTERVAL = 0.05
 
@@ -25,7 +25,7 @@ class ServerMonitor:
 
     Attributes:
         expected_digest: The digest of the configuration that the daemon wrote; None for an external server.
-        paused: Hold this lock during work that polling would mistake for a fault.
+        poll_lock: Hold it to pause polling, during work that polling would mistake for a fault.
     """
 
     context: SessionContext
@@ -34,7 +34,7 @@ class ServerMonitor:
     posture: ServerPosture
     expected_digest: str | None
     cluster: ClusterMonitor | None
-    paused: asyncio.Lock = field(default_factory=asyncio.Lock)
+    poll_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
     def config_matches(self) -> bool:
@@ -51,7 +51,7 @@ class ServerMonitor:
         return self.cluster.peers if self.cluster is not None else ()
 
     def memory_bytes(self) -> int:
-        """Return the server's memory use; 0 for an external server, which may have other work."""
+        """Return the server's memory use; 0 for an external server, whose memory other applications share."""
         return self.posture.memory if self.context.options.external is None else 0
 
     async def refresh(self) -> ServerPosture:
@@ -83,11 +83,11 @@ class ServerMonitor:
             if self.cluster is None:
                 await asyncio.sleep(POLL_INTERVAL)
             try:
-                async with self.paused:
+                async with self.poll_lock:
                     await self._poll(on_consumer_deleted)
             except BrokerUnavailableError as error:
                 now = self.context.monotonic()
-                # Count from the first failure, not from the last success: an import may have paused polling.
+                # Count from the first failure, not the last success: a migration can pause polling for minutes.
                 failing_since = now if failing_since is None else failing_since
                 if not isinstance(error.__cause__, TimeoutError) or now - failing_since > UNRESPONSIVE_TIMEOUT:
                     raise

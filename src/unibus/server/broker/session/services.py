@@ -98,7 +98,7 @@ class ServerSession:
             BrokerUnavailableError: The reload failed.
         """
         server = self.context.server
-        async with self.monitor.paused:  # JetStream does not respond during a reload
+        async with self.monitor.poll_lock:  # JetStream does not respond during a reload
             before = await self.monitor.refresh()
             await self.scope.guard(server.reload_certificates())
             self.endpoint = await server.wait_ready()
@@ -185,7 +185,9 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: Serve
 
 async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: SystemConnections) -> None:
     options = context.options
-    await rooms_stream.ensure(conns, options.max_payload, bounded=options.records or options.external is not None)
+    await rooms_stream.ensure(
+        conns, options.max_payload, keep_max_bytes=options.records or options.external is not None
+    )
     await context.loss_detector.check_at_start(conns)
     scope.spawn(context.loss_detector.follow(conns), "high-water mark")
 

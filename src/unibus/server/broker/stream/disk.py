@@ -4,7 +4,8 @@ nats-server's default limit is three quarters of the space free at startup, whic
 already stores.
 
 In a cluster, nats-server stores the records too, and reaching its own limit would leave every stream without a leader.
-So it gets an unreachable limit that encodes the real one, which the daemon enforces (see `reserve`).
+So it is given the real limit plus a huge offset. Any daemon can read that back and subtract the offset, and enforces
+the real limit itself (see `reserve`).
 """
 
 import os
@@ -21,7 +22,7 @@ MIN_FREE_BYTES = 16 * 2**20
 _UNREACHABLE_OFFSET = 1 << 60
 
 
-def space_problem(directory: Path) -> str:
+def describe_space_problem(directory: Path) -> str:
     """Describe the problem if the disk under `directory` is full; otherwise return an empty string.
 
     nats-server does not check this, and after a failed write it stores nothing until it is restarted.

@@ -34,7 +34,7 @@ class FrameSize(NamedTuple):
     sender: str
 
 
-async def frames_after(
+async def scan_frames_after(
     conns: SystemConnections, room: str, after: int, time_limit: float = math.inf, limit: int | None = None
 ) -> list[FrameSize]:
     """Read up to `limit` or `MAX_SCAN_FRAMES` frames of `room` (`*` for all rooms) after the sequence `after`.
@@ -74,7 +74,7 @@ async def count_after(conns: SystemConnections, room: str, after: int) -> int:
         return pending
 
 
-async def last_before(conns: SystemConnections, room: str, timestamp: float) -> int:
+async def find_last_before(conns: SystemConnections, room: str, timestamp: float) -> int:
     """Return the sequence before the first frame of `room` (`*` for all) stored at or after a Unix `timestamp`.
 
     Raises:

@@ -51,9 +51,8 @@ def next_checkpoint(checkpoint: StreamCheckpoint, state: StreamState) -> StreamC
 def _describe_loss(checkpoint: StreamCheckpoint, state: StreamState) -> str | None:
     if state.last < checkpoint.last:
         return f"{_LOST}: the store ends at sequence {state.last}, expected at least {checkpoint.last}"
-    added = (
-        state.last - checkpoint.last if checkpoint.last else 0
-    )  # an unused stream may be replaced by an imported one
+    # A stream that was never used may have been replaced by an imported one, whose sequences have gaps.
+    added = state.last - checkpoint.last if checkpoint.last else 0
     if checkpoint.messages is not None and state.messages < checkpoint.messages + added:
         return f"{_LOST}: the store has {state.messages} frames, expected {checkpoint.messages + added}"
     return None
@@ -79,8 +78,9 @@ class LossDetector:
     def __init__(
         self, data_dir: Path, log: FilteringBoundLogger, *, clustered: bool = False, superseded: bool = False
     ) -> None:
-        self._superseded = superseded  # an external server replaces messages in the data directory, as after a restore
-        self._clustered = clustered  # other nodes of a cluster purge messages without notice
+        # The data directory has messages, but an external server is now used. Its empty stream counts as a restore.
+        self._superseded = superseded
+        self._clustered = clustered  # other nodes purge without notice, so a lower message count proves no loss
         self._path = data_dir / CHECKPOINT_FILE
         self._log = log
         self._checkpoint = StreamCheckpoint()

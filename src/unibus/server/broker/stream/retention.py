@@ -14,7 +14,7 @@ import nats.errors
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
-from unibus.server.broker.stream.frame_sizes import FrameSize, frames_after, last_before
+from unibus.server.broker.stream.frame_sizes import FrameSize, find_last_before, scan_frames_after
 from unibus.server.broker.system_connections import SystemConnections
 
 
@@ -68,25 +68,25 @@ class RetentionEnforcer:
         """
         async with self._locks.setdefault(room, asyncio.Lock()):
             try:
-                end = await last_before(self._conns, room, now - max_age) if max_age is not None else 0
+                end = await find_last_before(self._conns, room, now - max_age) if max_age is not None else 0
                 if max_bytes is not None:
-                    end = max(end, await self._size_cutoff(room, max_bytes, end))
+                    end = max(end, await self._find_size_cutoff(room, max_bytes, end))
             except (nats.errors.Error, TimeoutError, OSError) as error:
                 raise BrokerUnavailableError(f"cannot scan room {room} for retention: {error}") from error
             if end:
                 async with self._purging():
                     await self._conns.js.purge(STREAM, room_messages(room), before=end + 1)
 
-    async def _size_cutoff(self, room: str, max_bytes: int, end: int) -> int:
+    async def _find_size_cutoff(self, room: str, max_bytes: int, end: int) -> int:
         """Return the last sequence to purge to fit `max_bytes`, given that frames up to `end` are purged anyway."""
         usage = self._usage.get(room, RoomUsage())
         if usage.last <= end:
             usage = RoomUsage(last=end)
-        usage = usage.add(await frames_after(self._conns, room, usage.last))
+        usage = usage.add(await scan_frames_after(self._conns, room, usage.last))
         cutoff = 0
         if usage.first and (usage.first <= end or usage.size > max_bytes):
             # None means that frames were purged elsewhere, so counting starts over.
-            usage = usage.drop(await frames_after(self._conns, room, 0), max_bytes, end) or RoomUsage()
+            usage = usage.drop(await scan_frames_after(self._conns, room, 0), max_bytes, end) or RoomUsage()
             cutoff = max(0, usage.first - 1)
         self._usage[room] = usage
         return cutoff

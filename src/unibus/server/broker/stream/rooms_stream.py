@@ -59,14 +59,14 @@ def differs(config: Mapping[str, object], settings: Mapping[str, object]) -> boo
     return any(config.get(name, False) != value for name, value in settings.items())
 
 
-async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, *, bounded: bool) -> None:
+async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, *, keep_max_bytes: bool) -> None:
     """Create the stream, or update its settings.
 
     Args:
         conns: The daemon's connections to the server.
         max_payload: The largest frame, in bytes.
         replicas: Applies only to a new stream, because operators may have raised it since.
-        bounded: Preserve `max_bytes`, which `reserve` or an external server's operator manages.
+        keep_max_bytes: Preserve `max_bytes`, which `reserve` or an external server's operator manages.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
@@ -76,7 +76,7 @@ async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, 
         await conns.js.add_stream(build_config(max_payload, replicas))
         return
     settings = build_config(max_payload, config.get("num_replicas", 1))
-    if bounded:
+    if keep_max_bytes:
         settings["max_bytes"] = config.get("max_bytes", -1)
     if differs(config, settings):
         await conns.js.update_stream({**settings, "metadata": config.get("metadata")})

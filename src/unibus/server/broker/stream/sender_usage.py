@@ -7,7 +7,7 @@ against a user.
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
-from unibus.server.broker.stream.frame_sizes import FrameSize, frames_after, last_before
+from unibus.server.broker.stream.frame_sizes import FrameSize, find_last_before, scan_frames_after
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
@@ -44,7 +44,7 @@ class _UsageScan:
     async def backfill(self, conns: SystemConnections) -> None:
         """Read some of the old frames."""
         if not self.complete:
-            frames = await frames_after(conns, "*", self._position, _BACKFILL_SECONDS)
+            frames = await scan_frames_after(conns, "*", self._position, _BACKFILL_SECONDS)
             self._add(frame for frame in frames if frame.sequence <= self._end)
             self._position = frames[-1].sequence if frames else self._end
 
@@ -76,14 +76,14 @@ class SenderUsage:
     async def measure(self, state: StreamState, rescan_bytes: int) -> Mapping[str, int]:
         """Advance the scan and return a lower bound on each user's stored bytes.
 
-        Counting starts over daily, and when more than `rescan_bytes` were deleted. Errors are those of `frames_after`.
+        Counting starts over daily, and when more than `rescan_bytes` were deleted. Raises as `scan_frames_after`.
         """
         if not self._scans:
             await self._start_scan(state)
             self._last = state.last
         if self._last < state.last:
             new_frames = [
-                frame for frame in await frames_after(self._conns, "*", self._last) if frame.sequence <= state.last
+                frame for frame in await scan_frames_after(self._conns, "*", self._last) if frame.sequence <= state.last
             ]
             for scan in self._scans:
                 scan.add(new_frames)
@@ -96,9 +96,9 @@ class SenderUsage:
         caught_up = scan.complete and len(self._scans) == 1 and self._last == state.last
         if caught_up and (deleted_bytes > rescan_bytes or self._clock() - scan.started_at > _RESCAN_INTERVAL):
             await self._start_scan(state)
-        # The senders of deleted frames are unknown until the next scan, so credit every user.
+        # Whose frames were deleted is unknown until the next scan, so subtract all deleted bytes from every user.
         return {user: size - deleted_bytes for user, size in scan.bytes_by_user.items()}
 
     async def _start_scan(self, state: StreamState) -> None:
         now = self._clock()
-        self._scans.append(_UsageScan(await last_before(self._conns, "*", now - USAGE_WINDOW), state, now))
+        self._scans.append(_UsageScan(await find_last_before(self._conns, "*", now - USAGE_WINDOW), state, now))

@@ -236,15 +236,15 @@ class LimitFlags(_Section):
     idle_timeout: Annotated[
         float, Flag("Timeout for idle connections.", click.FloatRange(_LIMITS.idle_timeout, _MAX_TIMEOUT_SECONDS))
     ] = _LIMITS.idle_timeout
-    max_headers: Annotated[int, Flag("Maximum headers per request.", click.IntRange(_LIMITS.headers, 1000))] = (
-        _LIMITS.headers
+    max_headers: Annotated[int, Flag("Maximum headers per request.", click.IntRange(_LIMITS.max_headers, 1000))] = (
+        _LIMITS.max_headers
     )
     max_header_size: Annotated[
-        int, Flag("Maximum size of a header name or value.", SizeRange(_LIMITS.header, _MAX_LINE_BYTES))
-    ] = _LIMITS.header
+        int, Flag("Maximum size of a header name or value.", SizeRange(_LIMITS.max_header_bytes, _MAX_LINE_BYTES))
+    ] = _LIMITS.max_header_bytes
     max_target_size: Annotated[
-        int, Flag("Maximum size of a request's path and query.", SizeRange(_LIMITS.target, _MAX_LINE_BYTES))
-    ] = _LIMITS.target
+        int, Flag("Maximum size of a request's path and query.", SizeRange(_LIMITS.max_target_bytes, _MAX_LINE_BYTES))
+    ] = _LIMITS.max_target_bytes
 
 
 class Flags(LimitFlags, ClusterFlags, ProxyFlags, ExternalNatsFlags, EmbeddedNatsFlags, NodeFlags):

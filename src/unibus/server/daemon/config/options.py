@@ -114,9 +114,9 @@ def resolve(flags: Flags) -> Options:
         nats_server=flags.nats_server,
         node_name=check_node_name(flags.node_name),
         blobs=BlobLimits(
-            blob=_parse_size_flag(flags.blob_max, "--blob-max"),
-            user=_parse_size_flag(flags.blob_quota_user, "--blob-quota-user"),
-            total=_parse_size_flag(flags.blob_quota_total, "--blob-quota-total"),
+            max_blob_bytes=_parse_size_flag(flags.blob_max, "--blob-max"),
+            max_user_bytes=_parse_size_flag(flags.blob_quota_user, "--blob-quota-user"),
+            max_total_bytes=_parse_size_flag(flags.blob_quota_total, "--blob-quota-total"),
         ),
         limits=_limits(flags),
         tls=_tls(flags.tls_cert, flags.tls_key, flags.tls_ca),
@@ -147,9 +147,9 @@ def _limits(flags: LimitFlags) -> HttpLimits:
         body_timeout=flags.body_timeout,
         request_timeout=flags.request_timeout,
         idle_timeout=flags.idle_timeout,
-        headers=flags.max_headers,
-        header=flags.max_header_size,
-        target=flags.max_target_size,
+        max_headers=flags.max_headers,
+        max_header_bytes=flags.max_header_size,
+        max_target_bytes=flags.max_target_size,
     )
 
 

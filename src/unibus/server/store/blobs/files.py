@@ -97,9 +97,8 @@ class FileBlobStore:
 
     def __init__(self, layout: BlobLayout) -> None:
         self._layout = layout
-        self._active: WeakValueDictionary[BlobKey, _ActiveUpload] = (
-            WeakValueDictionary()
-        )  # kept alive by active requests
+        # An entry lives as long as a request or `_recent` refers to it.
+        self._active: WeakValueDictionary[BlobKey, _ActiveUpload] = WeakValueDictionary()
         self._recent: OrderedDict[BlobKey, _ActiveUpload] = OrderedDict()
         self._create_lock = asyncio.Lock()
         self._read_budget = ReadBudget()

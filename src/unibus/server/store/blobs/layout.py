@@ -43,7 +43,7 @@ class BlobLayout:
         self._root = path
         self._blobs, self._uploads, self._trash = (path / name for name in ("committed", "uploads", "trash"))
         self._index = path / "index"
-        # Entries are added after their blob and removed before it, so a crash never looks like a loss.
+        # Index entries are added after their blob and removed before it, so a crash never looks like a loss.
         self._index_lock = threading.Lock()
 
     def prepare(self) -> None:

@@ -1,6 +1,6 @@
-"""Claims in the KV engine: create-only keys that nats-server deletes some time after they expire.
+"""Claims (names that can be taken only once) in the KV engine: create-only keys that nats-server deletes after expiry.
 
-A claim that may have been deleted early must never succeed again; see `clock`.
+If a claim's key may have been deleted before its expiry, taking that name again must still fail; see `clock`.
 """
 
 import asyncio

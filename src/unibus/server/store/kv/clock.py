@@ -1,8 +1,8 @@
 """Protects claims against clock rollback.
 
-A claim's TTL is computed from the claiming node's clock. If that clock runs ahead and is later corrected, the claim may
-be deleted before it expires and could be replayed. The bucket therefore stores the latest time at which any node made a
-claim. When a node's clock is far behind that time, all claims up to that time are rejected.
+A claim's TTL is computed from the claiming node's clock. If that clock runs ahead, the TTL is too short: once the clock
+is corrected, the claim is gone but not yet expired, and could be replayed. The bucket therefore stores the latest time
+at which any node made a claim. When a node's clock is far behind that time, claims that expire by then are rejected.
 """
 
 from dataclasses import dataclass, field
@@ -13,7 +13,7 @@ TTL_MARGIN = 600
 UPDATE_INTERVAL = 60
 """Seconds by which the stored time may lag, which avoids a write per claim."""
 ROLLBACK_THRESHOLD = TTL_MARGIN - 2 * UPDATE_INTERVAL
-"""A clock this many seconds behind the stored time counts as rolled back. Less cannot delete a claim early."""
+"""A clock this many seconds behind the stored time counts as rolled back. `TTL_MARGIN` covers any smaller step."""
 
 
 class ClaimClock(NamedTuple):

@@ -206,7 +206,7 @@ class BucketFollower:
                 raise StorageUnavailableError(
                     f"the cluster lacks records of {append.log} before position {position}: restore a backup"
                 ) from None
-            # Nodes only create keys, so someone else is using the cluster's credentials.
+            # Nodes never overwrite a key, so someone else must be using the cluster's credentials.
             self._log.error(
                 "record was overwritten in the cluster; keeping the original",
                 log=append.log,

@@ -1,7 +1,7 @@
 """Pauses writes while the cluster is unresponsive, to limit what a partitioned leader must roll back.
 
-Such a leader accepts writes until it notices the partition. nats-server then rolls them back one by one, taking up to 2
-s each, and the replica is unavailable meanwhile. Heartbeats must bypass the gate, because they detect recovery.
+Such a leader accepts writes until it notices the partition. nats-server then rolls them back one by one, taking up to
+2 s each, and the replica is unavailable meanwhile. Heartbeats must bypass the gate, because they detect recovery.
 """
 
 import asyncio
@@ -42,6 +42,7 @@ class WriteGate:
         try:
             yield
         except (TimeoutError, asyncio.CancelledError):
+            # If the only write was abandoned before a stall was detected, nothing is awaited any more: reset the timer.
             responsive = self._in_flight == 1 and not self.paused
             raise
         finally:

@@ -1,8 +1,8 @@
 """Garbage-collects the parts of large entries whose writer died before committing the entry.
 
 A part that is or will be referenced must never be deleted. A writer stores parts in order, the last one atomically with
-the entry. The sweeper first fences the writer off by creating the next part's key. It then reads the stream up to that
-fence to check whether the entry was committed first.
+the entry. The sweeper first creates the next part's key itself. This *fence* makes the writer's next write conflict, if
+it is still alive. The sweeper then reads the stream up to the fence to check whether the entry was committed first.
 """
 
 import asyncio

@@ -1,8 +1,9 @@
 """Tracks the replica's applied sequence and its read lease.
 
-If a write that this node started at time T is acknowledged and applied locally, the replica has everything acknowledged
-before T. That renews the lease from T; an acknowledgement alone does not. Callers pass times in seconds from one
-monotonic clock.
+The read lease is the time for which the replica may serve reads without new proof that it is current. Writes are
+applied in order, so once a write that this node started at time T is applied locally, the replica has everything that
+was acknowledged before T. That renews the lease from T; an acknowledgement alone does not. Callers pass times in
+seconds from one monotonic clock.
 """
 
 import asyncio

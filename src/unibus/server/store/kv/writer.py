@@ -192,7 +192,7 @@ class KvWriter:
         return [(waiter, assign_positions(waiter.item.appends, lengths)) for waiter in appends]
 
     async def _write_parts(self, packed: _EntryMessage) -> None:
-        """Store all parts but the last, which is committed with the entry so that a sweep can fence us off."""
+        """Store all parts but the last, which goes with the entry: a sweep's fence (see `parts`) then fails both."""
         for number, part in enumerate(packed.entry.parts[:-1]):
             async with cluster_request("timed out writing a large record to the cluster: try again"):
                 if await self._node.bucket.create([NewKey(part_key(packed.tag, number), part)]) is None:

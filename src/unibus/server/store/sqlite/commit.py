@@ -21,7 +21,7 @@ from unibus.server.store.sqlite.plan import (
     resolve_claims,
 )
 
-# Larger than most writes, because a page or two often still fits on a full disk.
+# Size of the test write that checks whether a full disk has recovered. A page or two often fits even if it has not.
 PROBE_BYTES = 256 * 1024
 _ROWS_PER_INSERT = 64
 

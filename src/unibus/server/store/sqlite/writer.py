@@ -1,6 +1,7 @@
 """Group commit for the SQLite engine: all queued writes share one transaction and one disk sync.
 
-Every caller gets a result, never before the commit, and one write's failure never fails another.
+A write returns only after its transaction is committed. No caller is left waiting, and one failed write does not fail
+the others in its transaction.
 """
 
 import asyncio
@@ -52,7 +53,9 @@ class SqliteWriter:
         self._task.add_done_callback(self._fail_pending)
 
     async def write(self, write: Write) -> int:
-        """Commit a write and return the number of items written. Atomic even if the caller is cancelled.
+        """Commit a write and return the number of items written.
+
+        If the caller is cancelled, the write is either committed whole or not at all.
 
         Raises:
             PositionConflictError: An entry is not the next one in its log.

@@ -34,7 +34,7 @@ async def test_externally_managed_limit_is_preserved(tmp_path: Path, bounded: bo
         try:
             conns = SystemConnections(client, client, client, asyncio.get_running_loop().create_future(), ())
             await conns.js.request(f"STREAM.CREATE.{STREAM}", {**SETTINGS, "max_bytes": 1 << 30, "max_msgs": 5})
-            await rooms_stream.ensure(conns, 1 << 20, bounded=bounded)
+            await rooms_stream.ensure(conns, 1 << 20, keep_max_bytes=bounded)
             config = (await client.jetstream().stream_info(STREAM)).config
             assert (config.max_bytes, config.max_msgs) == (max_bytes, -1)
         finally:

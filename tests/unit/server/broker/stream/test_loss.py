@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.broker.harness import LogRecorder
-from unibus.server.broker.stream.disk import space_problem
+from unibus.server.broker.stream.disk import describe_space_problem
 from unibus.server.broker.stream.loss import LossDetector, StreamCheckpoint, describe_unreadable, next_checkpoint
 from unibus.server.services.interfaces import StreamState
 
@@ -51,8 +51,10 @@ def test_frames_purged_during_a_snapshot_are_not_unreadable() -> None:
 
 
 def test_disk_space_check(tmp_path: Path) -> None:
-    assert space_problem(tmp_path) == ""
-    assert space_problem(tmp_path / "nowhere") == "cannot check the disk for messages: no such file or directory"
+    assert describe_space_problem(tmp_path) == ""
+    assert (
+        describe_space_problem(tmp_path / "nowhere") == "cannot check the disk for messages: no such file or directory"
+    )
 
 
 def test_no_frame_is_acknowledged_once_a_sequence_is_reused(tmp_path: Path) -> None:

@@ -96,7 +96,7 @@ class BlobBucket:
             raise StorageUnavailableError("the cluster's blob listing is out of date: try again")
         return listing
 
-    async def barrier(self) -> int:
+    async def write_barrier(self) -> int:
         """Write a marker and return its sequence. A leader that has it has all earlier acknowledged writes."""
         return await self.write(BucketWrite(self._subjects.barrier, b"", rollup=True))
 

@@ -1,8 +1,8 @@
 """The `BlobStore` of a cluster, backed by JetStream's object store.
 
 Any node can resume an upload. Every write is conditional on the sequence of the upload's state message (see `layout`),
-which fences off a superseded sender. Memory use is independent of blob size. A blob becomes visible only once it is
-complete and verified.
+the *fence*. A request takes over an upload by rewriting that message, which makes the previous sender's writes fail.
+Memory use is independent of blob size. A blob becomes visible only once it is complete and verified.
 """
 
 import asyncio
@@ -210,7 +210,7 @@ class ObjectBlobStore:
             upload = state.upload
             if upload.received != upload.size:
                 raise UploadConflictError(f"resume the upload at offset {upload.received}", offset=upload.received)
-            if await self._digest(state, sequence) != blob_key.blob:
+            if await self._compute_blob_id(state, sequence) != blob_key.blob:
                 await self.abort_upload(key)
                 raise DigestMismatchError("the uploaded data does not hash to the blob ID: upload it again")
             current, meta_sequence = await self._load_object(blob_key.scope, blob_key.blob)
@@ -244,7 +244,7 @@ class ObjectBlobStore:
         with contextlib.suppress(StorageUnavailableError):  # already committed; `scan` cleans up later
             await self._bucket.purge(upload_subject, last)
 
-    async def _digest(self, state: UploadState, sequence: int) -> str | None:
+    async def _compute_blob_id(self, state: UploadState, sequence: int) -> str | None:
         """Compute the blob ID from the stored data, or return None if chunks are missing or extra."""
         subject = self._subjects.chunks(state.nuid)
         listing = await self._bucket.list_subjects(subject, sequence)

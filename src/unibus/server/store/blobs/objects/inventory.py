@@ -27,12 +27,13 @@ _MAX_CONCURRENCY = 16
 
 async def scan_bucket(bucket: BlobBucket, subjects: BlobSubjects) -> tuple[Collection[Upload], Collection[BlobInfo]]:
     """Implement `BlobStore.scan`."""
-    barrier = await bucket.barrier()
-    # Order matters: if an upload finishes during the scan, its chunks are still referenced by a later listing.
+    barrier = await bucket.write_barrier()
+    # List chunks, then uploads, then blobs: an upload that finishes meanwhile then shows in one of the last two, so its
+    # chunks are not taken for orphans.
     chunks = await bucket.list_subjects(subjects.all("C"), barrier)
     index = await bucket.list_subjects(subjects.all("N"), barrier)
-    uploads = await _last_messages(bucket, await bucket.list_subjects(subjects.all("U"), barrier))
-    blobs = await _last_messages(bucket, await bucket.list_subjects(subjects.all("M"), barrier))
+    uploads = await _fetch_last_messages(bucket, await bucket.list_subjects(subjects.all("U"), barrier))
+    blobs = await _fetch_last_messages(bucket, await bucket.list_subjects(subjects.all("M"), barrier))
     states = [(parse_upload_state(message.subject, message.data), message.sequence) for message in uploads]
     referenced_nuids = {upload.nuid for upload, _ in states} | {parse_nuid(message.data) for message in blobs}
     blob_names = {parse_meta_subject(message.subject) for message in blobs}
@@ -67,7 +68,7 @@ async def fetch_all(fetch: Callable[[str], Awaitable[T]], names: Collection[str]
     return [results[name] for name in names]
 
 
-async def _last_messages(bucket: BlobBucket, listing: SubjectListing) -> list[StreamMessage]:
+async def _fetch_last_messages(bucket: BlobBucket, listing: SubjectListing) -> list[StreamMessage]:
     return [*filter(None, await fetch_all(bucket.last, listing.counts))]
 
 

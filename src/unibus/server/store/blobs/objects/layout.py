@@ -6,8 +6,8 @@
     $O.<bucket>.N.<scope>.<blob>             empty; indexes blobs by scope
     $O.<bucket>.B                            empty; a barrier that proves the leader has a quorum
 
-C and M are standard, so any object store client can list and download blobs. Subjects are built only from validated
-components.
+A NUID is the object store's random id for one object's chunks. C and M are standard, so any object store client can
+list and download blobs. Subjects are built only from validated components.
 """
 
 import base64
@@ -277,7 +277,7 @@ def sequence_before(seek_index: SeekIndex, offset: int) -> int:
 
 
 def chunk_writes(batch: bytes, offset: int, subject: str, guard: str, expected: int) -> list[BucketWrite]:
-    """Split a batch that starts at `offset` into chunk writes. The first carries the guard for all."""
+    """Split a batch that starts at `offset` into chunk writes. The batch is atomic, so only the first is guarded."""
     pieces = [
         BucketWrite(subject, batch[start : start + CHUNK_BYTES], offset=offset + start)
         for start in range(0, len(batch), CHUNK_BYTES)

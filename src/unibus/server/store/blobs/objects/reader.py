@@ -39,7 +39,7 @@ async def read_chunks(
     prefetch = asyncio.create_task(bucket.fetch_batch(subject, sequence, batch_bytes))
     try:
         while True:
-            messages, error = await _outcome(prefetch)
+            messages, error = await _await_batch(prefetch)
             pieces = list(contiguous_data(messages, position, stop))
             position += sum(map(len, pieces))
             if pieces:
@@ -60,7 +60,7 @@ async def read_chunks(
         await cancel_tasks(prefetch)
 
 
-async def _outcome(
+async def _await_batch(
     prefetch: "asyncio.Task[list[StreamMessage]]",
 ) -> tuple[list[StreamMessage], StorageUnavailableError | None]:
     try:

@@ -89,15 +89,15 @@ class RoomBlobs:
                 # content with the saved one would reuse nonces.
                 journal.discard()
                 return await self.put(source, name, media_type=media_type, resume=resume, progress=progress)
-            blob = parts.id
-            if blob is None or not await self._exists(blob):
-                blob = await BlobUploader(
+            blob_id = parts.id
+            if blob_id is None or not await self._exists(blob_id):
+                blob_id = await BlobUploader(
                     self._context.api, self._room.id, journal.name, parts, _plaintext_progress(progress)
                 ).send()
                 manifest = BlobManifest(name=name, size=part_source.size, key=b64u(journal.key), media_type=media_type)
-                await self._complete(journal.name, blob, manifest)
+                await self._complete(journal.name, blob_id, manifest)
             journal.discard()
-        return blob
+        return blob_id
 
     async def get(self, blob: Blob | str, path: Path, progress: TransferProgress = ignore_progress) -> Blob:
         """Implement `Room.get_blob`."""
@@ -139,14 +139,14 @@ class RoomBlobs:
         """Implement `Room.delete_blob`."""
         await self._context.api.delete(blob_path(self._room.id, _blob_id(blob)))
 
-    async def _exists(self, blob: str) -> bool:
+    async def _exists(self, blob_id: str) -> bool:
         try:
-            await self._context.api.call(BlobView, "GET", blob_path(self._room.id, blob, "/info"))
+            await self._context.api.call(BlobView, "GET", blob_path(self._room.id, blob_id, "/info"))
         except NotFoundError:
             return False
         return True
 
-    async def _complete(self, upload: str, blob: str, manifest: BlobManifest) -> None:
+    async def _complete(self, upload_id: str, blob_id: str, manifest: BlobManifest) -> None:
         context = self._context
 
         async def attempt() -> None:
@@ -160,9 +160,11 @@ class RoomBlobs:
             while state.rotation_due(context.directory):  # checked last, with no await before the key is used
                 await self._room.rotate(only_if_due=True)
                 key = await self._room.get_current_key()
-            sealed = seal_manifest(blob, manifest, context.identity.signing, key, state, context.directory, time.time())
-            body = BlobComplete(manifest=b64u(sealed), id=blob).model_dump_json().encode()
-            await self._send_completion(blob_path(self._room.id, upload, "/upload"), body)
+            sealed = seal_manifest(
+                blob_id, manifest, context.identity.signing, key, state, context.directory, time.time()
+            )
+            body = BlobComplete(manifest=b64u(sealed), id=blob_id).model_dump_json().encode()
+            await self._send_completion(blob_path(self._room.id, upload_id, "/upload"), body)
 
         await retry_on_conflict(attempt)
 

@@ -94,7 +94,7 @@ class ArchiveReader:
             for block in self.read_member(part):
                 file.write(block)
 
-    def signature(self) -> tuple[str, BackupSignature]:
+    def verify_signature(self) -> tuple[str, BackupSignature]:
         """Verify the final signature member and return the signer and payload."""
         actual_digest = b64u(self.digest)
         size = read_size(self._read_exactly(TAR_BLOCK_BYTES), SIGNATURE)

@@ -245,7 +245,8 @@ class BackupService:
                 yield member_header(part.name, part.size)
                 async for block in self._read_member(actor, path, part.size, expected_digest):
                     yield block
-        await asyncio.to_thread(self._on_complete, self._clock())  # after the last byte, a disconnect would cancel this
+        # Before the trailer: once the client has the last byte it may disconnect, which would cancel this.
+        await asyncio.to_thread(self._on_complete, self._clock())
         yield TAR_TRAILER
 
     async def _read_member(

@@ -55,7 +55,8 @@ def check_not_migrated(data_dir: Path) -> None:
     marker = read_marker(data_dir)
     if marker is None:
         return
-    if marker.done and marker.to.startswith("http"):  # a conversion to an external server still has to be committed
+    # Any other target is an in-place conversion, which is unfinished for as long as this marker exists.
+    if marker.done and marker.to.startswith("http"):
         raise StartupError(f"the bus {marker.bus} in {data_dir} was migrated to {marker.to}: use that node")
     raise StartupError(
         f"the bus {marker.bus} in {data_dir} is being migrated to {marker.to}: run `unibus migrate-to-kv` again, "

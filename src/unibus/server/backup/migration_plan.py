@@ -36,14 +36,14 @@ class MigrationPlan:
         """The expected state of the message stream."""
         return stream_state(self.messages)
 
-    def blob(self, room: str, blob: str) -> BlobPart:
+    def read_blob_part(self, room_id: str, blob_id: str) -> BlobPart:
         """Return the manifest line for a blob.
 
         Raises:
             NotFoundError: The manifest does not list it.
         """
         try:
-            offset = self.blobs[room, blob]
+            offset = self.blobs[room_id, blob_id]
         except KeyError:
             raise NotFoundError(
                 "this blob is not part of the migration: it is not in the manifest that the source node sent"

@@ -76,7 +76,7 @@ class MigrationService:
         self._clock = clock
         self._work_dir = work_dir
         self._shared = shared
-        self._own_logs = AUDIT_PREFIX + temporary_node
+        self._reserved_prefix = AUDIT_PREFIX + temporary_node
         self._plan: MigrationPlan | None = None
         self._lock = asyncio.Lock()
 
@@ -150,7 +150,7 @@ class MigrationService:
             NotFoundError: The manifest does not list the blob.
         """
         self.check(token)
-        part = self._require_started().blob(room, blob)
+        part = self._require_started().read_blob_part(room, blob)
         key = blob_key(part)
         existing = await self._blobs.find(room, blob) or await self._blobs.get_upload(key)
         return existing if existing is not None else Upload(key, part.size, 0, self._clock())
@@ -162,7 +162,7 @@ class MigrationService:
             yield data
 
         self.check(token)
-        part = self._require_started().blob(room, blob)
+        part = self._require_started().read_blob_part(room, blob)
         if (existing := await self._blobs.find(room, blob)) is not None:
             return existing
         await self._blobs.begin_upload(blob_key(part), part.size)
@@ -298,7 +298,7 @@ class MigrationService:
     async def _check_blobs(self, plan: MigrationPlan, progress: ProgressHandler) -> None:
         for done, (room, blob) in enumerate(plan.blobs):
             progress("checking blobs", done, len(plan.blobs))
-            part = plan.blob(room, blob)
+            part = plan.read_blob_part(room, blob)
             if await self._blobs.find(room, blob) != BlobInfo(
                 blob_key(part), part.size, unb64u(part.manifest), part.stored_at
             ):
@@ -306,7 +306,7 @@ class MigrationService:
 
     async def _copy_records(self, plan: MigrationPlan, progress: ProgressHandler) -> None:
         manifest = Manifest(plan.manifest)
-        rename = partial(target_log_name, bus=plan.header.bus, own_logs=self._own_logs)
+        rename = partial(target_log_name, bus=plan.header.bus, reserved_prefix=self._reserved_prefix)
         done, total = count(1), sum(head.sequence for head in manifest.heads())
         records, copy = self._work_dir / plan.records.name, self._work_dir / "copy.sqlite3"
         with read_snapshot(records, checked=True) as snapshot:

@@ -1,7 +1,7 @@
 """Import of records from a verified snapshot into another store.
 
-The directory is copied last. Existing records are skipped, so an interrupted import can resume. Success is established
-by reading everything back and comparing it, not by acknowledgements.
+The user directory is copied last, so that users appear only once their rooms are complete. Existing records are
+skipped, so an interrupted import can resume. Success is established by reading everything back and comparing it.
 """
 
 import contextlib
@@ -22,14 +22,14 @@ RenameLog = Callable[[str], str | None]
 """`target_log_name` for one migration."""
 
 
-def target_log_name(log: str, bus: str, own_logs: str) -> str | None:
+def target_log_name(log: str, bus: str, reserved_prefix: str) -> str | None:
     """Return a log's name in the target store, or None if it is not migrated.
 
-    A name that starts with `own_logs` could collide with the target's audit logs, so it gets the bus ID as a suffix.
+    The target writes its own audit logs under `reserved_prefix`, so such a name gets part of the bus ID as a suffix.
     """
     if log == MIGRATION_LOG:
         return None
-    return f"{log}@{bus[:8]}" if log.startswith(own_logs) else log
+    return f"{log}@{bus[:8]}" if log.startswith(reserved_prefix) else log
 
 
 async def copy_records(source: SnapshotReader, store: Store, rename: RenameLog, progress: Callable[[], object]) -> None:

@@ -170,7 +170,7 @@ class _RestoreJob:
                         await blobs.begin_upload(key, part.size)
                         await blobs.write_part(key, 0, _as_async(archive.read_member(part)))
                         await blobs.finish_upload(key, unb64u(part.manifest), part.stored_at)
-            return archive.signature()
+            return archive.verify_signature()
 
     async def _restore_messages(self, part: MessagesPart, node: str, nats_server: Path | None) -> int:
         self._progress("restoring messages", 0, None)

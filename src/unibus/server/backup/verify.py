@@ -1,6 +1,6 @@
 """Verification of a backup's records and blob manifests, treating the backup as untrusted input.
 
-The reducers check signatures, hash chains, rules and commitments, as they do in clients. Index entries must match the
+Signatures, hash chains, rules and commitments are checked by the same code as in clients. Index entries must match the
 records. Messages are left to readers to verify, because with `--bus-auth off` anyone may have published them.
 """
 

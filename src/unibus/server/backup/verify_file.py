@@ -67,7 +67,7 @@ def _extract_for_checks(
             else:
                 archive.extract(part, work_dir / part.name)
         with catch_damage(on_damage, "archive"):
-            signature = archive.signature()
+            signature = archive.verify_signature()
     return signature
 
 

@@ -257,7 +257,7 @@ class MembershipService:
     async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Head:
         cache = self._cache
         async with cache.lock(record.log):
-            state = await self._room_for(record, room)
+            state = await self._load_room_for(record, room)
             try:
                 actions = await self._extend_room(record, state, sealed)
             except HeadConflictError:
@@ -298,7 +298,7 @@ class MembershipService:
             )
         return keys
 
-    async def _room_for(self, record: Record, room: str) -> VerifiedRoom:
+    async def _load_room_for(self, record: Record, room: str) -> VerifiedRoom:
         bus = self._cache.directory.bus
         if bus is None:
             raise ConstraintError("this bus has no users yet: its operator must run `unibus init`")

@@ -29,12 +29,12 @@ class QueryService:
         self._genesis: tuple[str, bytes] | None = None
         """The cached bus ID and first record, which never change."""
 
-    async def directory(self, actor: str, after: int, limit: int) -> RawLogPage:
+    async def get_directory_page(self, actor: str, after: int, limit: int) -> RawLogPage:
         """Return a page of the directory. Requires an active user."""
         self._authorizer.require_user(actor)
         return await self._read_page(DIRECTORY, after, limit, self._cache.directory.head)
 
-    async def room(self, actor: str, room: str, after: int, limit: int) -> RawLogPage:
+    async def get_room_page(self, actor: str, room: str, after: int, limit: int) -> RawLogPage:
         """Return a page of a room's log. Former members can read up to their departure."""
         return await self._read_page(
             room_log(room), after, limit, await self._authorizer.get_readable_head(actor, room)
@@ -46,7 +46,7 @@ class QueryService:
         entries = await self._store.entries(log, after, min(limit, head.sequence - after))
         return RawLogPage([entry.value for entry in entries], head)
 
-    async def keys(self, actor: str, room: str, after: int, limit: int) -> list[Entry]:
+    async def get_sealed_keys(self, actor: str, room: str, after: int, limit: int) -> list[Entry]:
         """Return the keys sealed to `actor` in a room, ordered by record sequence. Requires membership."""
         await self._authorizer.require_member(actor, room)
         return await self._store.attachments(room_log(room), actor, after, limit)
@@ -71,7 +71,7 @@ class QueryService:
         self._cache.check_current()
         return self._cache.directory.bus
 
-    async def genesis(self) -> bytes | None:
+    async def get_genesis(self) -> bytes | None:
         """Return the bus's first record, which is public, or None if the bus has not been created."""
         bus = self._cache.directory.bus
         if self._genesis is not None and self._genesis[0] == bus:

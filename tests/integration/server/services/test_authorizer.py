@@ -22,13 +22,13 @@ async def revoke(node: ServiceHarness, dir_builder: DirectoryBuilder, name: str)
 
 
 async def test_log_pagination(node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder) -> None:
-    page = await node.queries.directory(user("bob"), 0, 2)
+    page = await node.queries.get_directory_page(user("bob"), 0, 2)
     assert (page.records, page.head) == (dir_builder.records[:2], dir_builder.directory.head)
-    rest = await node.queries.directory(user("bob"), 2, 500)
+    rest = await node.queries.get_directory_page(user("bob"), 2, 500)
     assert [*page.records, *rest.records] == dir_builder.records
-    room_page = await node.queries.room(user("rex"), room.id, 1, 500)
+    room_page = await node.queries.get_room_page(user("rex"), room.id, 1, 500)
     assert (room_page.records, room_page.head) == (room.records[1:], room.state.head)
-    assert await node.queries.genesis() == dir_builder.records[0]
+    assert await node.queries.get_genesis() == dir_builder.records[0]
     assert node.queries.bus_id() == dir_builder.bus
 
 
@@ -36,8 +36,8 @@ async def test_foreign_and_missing_rooms_are_indistinguishable(node: ServiceHarn
     errors = []
     for room_id in (room.id, "a" * 26):
         for attempt in (
-            node.queries.room(user("cyd"), room_id, 0, 10),
-            node.queries.keys(user("cyd"), room_id, 0, 10),
+            node.queries.get_room_page(user("cyd"), room_id, 0, 10),
+            node.queries.get_sealed_keys(user("cyd"), room_id, 0, 10),
             node.authorizer.require_read(user("cyd"), room_id),
         ):
             with pytest.raises(NotFoundError) as caught:
@@ -53,12 +53,12 @@ async def test_former_member_reads_up_to_departure(node: ServiceHarness, room: R
     departure = room.state.head
     await node.commit("ada", room, room.sign_rotate())
     for after in range(6):
-        room_page = await node.queries.room(bob, room.id, after, 10)
+        room_page = await node.queries.get_room_page(bob, room.id, after, 10)
         assert (list(room_page.records), room_page.head) == (room.records[after : departure.sequence], departure)
     with pytest.raises(NotFoundError):
-        await node.queries.keys(bob, room.id, 0, 10)
+        await node.queries.get_sealed_keys(bob, room.id, 0, 10)
     await node.commit("ada", room, room.sign_add("bob"))
-    room_page = await node.queries.room(bob, room.id, 0, 10)
+    room_page = await node.queries.get_room_page(bob, room.id, 0, 10)
     assert (list(room_page.records), room_page.head) == (room.records, room.state.head)
 
 
@@ -77,9 +77,9 @@ async def test_revoked_and_unknown_users_have_no_access(
     await revoke(node, dir_builder, "bob")
     for name in ("bob", "zoe"):
         for attempt in (
-            node.queries.directory(user(name), 0, 10),
-            node.queries.room(user(name), room.id, 0, 10),
-            node.queries.keys(user(name), room.id, 0, 10),
+            node.queries.get_directory_page(user(name), 0, 10),
+            node.queries.get_room_page(user(name), room.id, 0, 10),
+            node.queries.get_sealed_keys(user(name), room.id, 0, 10),
             node.authorizer.list_rooms(user(name), "", 10),
             node.authorizer.authorize_connection(user(name), None),
             node.authorizer.authorize_connection(user(name), [room.id]),
@@ -206,8 +206,8 @@ async def test_room_pagination(node: ServiceHarness, dir_builder: DirectoryBuild
 async def test_sealed_keys_are_served_only_to_recipient(node: ServiceHarness, room: RoomBuilder) -> None:
     await node.commit("ada", room, room.sign_rotate())
     for name, positions in (("ada", [1, 4]), ("bob", [2, 4]), ("rex", [3, 4])):
-        keys = await node.queries.keys(user(name), room.id, 0, 10)
+        keys = await node.queries.get_sealed_keys(user(name), room.id, 0, 10)
         assert [key.position for key in keys] == positions
-    assert [key.position for key in await node.queries.keys(user("ada"), room.id, 1, 10)] == [4]
-    assert len(await node.queries.keys(user("ada"), room.id, 0, 1)) == 1
-    assert (await node.queries.directory(user("ada"), 5, 10)).records == []
+    assert [key.position for key in await node.queries.get_sealed_keys(user("ada"), room.id, 1, 10)] == [4]
+    assert len(await node.queries.get_sealed_keys(user("ada"), room.id, 0, 1)) == 1
+    assert (await node.queries.get_directory_page(user("ada"), 5, 10)).records == []

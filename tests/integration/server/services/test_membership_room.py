@@ -42,7 +42,7 @@ async def test_record_keys_and_index_are_stored_together(node: ServiceHarness, r
     assert (await node.cache.room(room.id)).head == room.state.head
     assert await node.authorizer.list_rooms(user("bob"), "", 10) == [room.id]
     for name, sequences in (("ada", [1]), ("bob", [2]), ("rex", [3])):
-        assert [key.position for key in await node.queries.keys(user(name), room.id, 0, 10)] == sequences
+        assert [key.position for key in await node.queries.get_sealed_keys(user(name), room.id, 0, 10)] == sequences
     assert await node.store.index_entries("member/", "", 10) == sorted(
         (member_index_key(user(name), room.id), role)
         for name, role in (("ada", b"owner"), ("bob", b"member"), ("rex", b"reader"))
@@ -58,7 +58,7 @@ async def test_served_sealed_key_decrypts(
     log, head, directory = room_log(room.id), room.state.head, dir_builder.directory.head
     raw = write_record(identity("ada").signing, dir_builder.bus, log, head, body, at=SIGNED_AT, directory=directory)
     await node.membership.append_room(user("ada"), room.id, raw, sealed)
-    (entry,) = await node.queries.keys(cyd.user, room.id, 0, 10)
+    (entry,) = await node.queries.get_sealed_keys(cyd.user, room.id, 0, 10)
     assert open_sealed(cyd, entry.value, ref, room.state.epoch.commitment) == room.key(1)
 
 
@@ -132,9 +132,9 @@ async def test_tampered_sealed_keys_are_rejected(
     change = room.sign_rotate()
     with pytest.raises(error):
         await node.submit("ada", room, SignedChange(change.raw, tamper(dict(change.sealed))))
-    assert [key.position for key in await node.queries.keys(user("bob"), room.id, 0, 10)] == [2]
+    assert [key.position for key in await node.queries.get_sealed_keys(user("bob"), room.id, 0, 10)] == [2]
     await node.submit("ada", room, change)
-    assert [key.position for key in await node.queries.keys(user("bob"), room.id, 0, 10)] == [2, 4]
+    assert [key.position for key in await node.queries.get_sealed_keys(user("bob"), room.id, 0, 10)] == [2, 4]
 
 
 @pytest.mark.parametrize("recipients", [(), ("ada",), ("ada", "bob", "rex", "cyd"), ("bob", "rex", "cyd")])

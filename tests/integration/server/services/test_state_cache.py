@@ -94,10 +94,10 @@ async def test_corrupt_room_does_not_affect_others(path: Path, dir_builder: Dire
     alter(path, room_log(room.id), 2, read_entry(path, room_log(other.id), 1))
     async with open_services(path) as node:
         with pytest.raises(StorageUnavailableError, match="restore from a backup"):
-            await node.queries.room(user("ada"), room.id, 0, 10)
+            await node.queries.get_room_page(user("ada"), room.id, 0, 10)
         with pytest.raises(StorageUnavailableError):
             await node.submit("ada", room, room.sign_add("bob"))
-        assert (await node.queries.room(user("ada"), other.id, 0, 10)).records == other.records
+        assert (await node.queries.get_room_page(user("ada"), other.id, 0, 10)).records == other.records
 
 
 async def test_missing_room_is_not_cached(node: ServiceHarness, room: RoomBuilder) -> None:
@@ -111,11 +111,11 @@ async def test_empty_store(tmp_path: Path, dir_builder: DirectoryBuilder) -> Non
     async with open_services(tmp_path / "empty.db") as node:
         with pytest.raises(NotFoundError):
             await node.cache.room("a" * 26)
-        assert await node.queries.genesis() is None
+        assert await node.queries.get_genesis() is None
         assert node.queries.bus_id() is None
         await node.create_bus(dir_builder)  # the earlier miss must not be cached
         for _ in range(2):
-            assert await node.queries.genesis() == dir_builder.records[0]
+            assert await node.queries.get_genesis() == dir_builder.records[0]
 
 
 @pytest.fixture

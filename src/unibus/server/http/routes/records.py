@@ -239,7 +239,7 @@ class RecordsApi:
 
         Clients must compare the id with the one they expect before trusting anything else.
         """
-        genesis = await self._queries.genesis()
+        genesis = await self._queries.get_genesis()
         nats_endpoint = self._nats_endpoint()
         return json_response(
             BusView(
@@ -281,7 +281,7 @@ class RecordsApi:
     async def list_directory_records(self, request: web.Request) -> web.Response:
         """List the directory's records."""
         caller = await self._authenticator.authenticate(request)
-        return _records_response(await self._queries.directory(caller.user, *_page_params(request)))
+        return _records_response(await self._queries.get_directory_page(caller.user, *_page_params(request)))
 
     async def append_directory(self, request: web.Request) -> web.Response:
         """Append a directory record, to add, revoke, rename or invite a user.
@@ -310,7 +310,7 @@ class RecordsApi:
         """List a room's records. Former members see them up to their removal."""
         caller = await self._authenticator.authenticate(request)
         return _records_response(
-            await self._queries.room(caller.user, request.match_info["room"], *_page_params(request))
+            await self._queries.get_room_page(caller.user, request.match_info["room"], *_page_params(request))
         )
 
     async def append_room(self, request: web.Request) -> web.Response:
@@ -339,5 +339,5 @@ class RecordsApi:
     async def list_room_keys(self, request: web.Request) -> web.Response:
         """List the room keys sealed to the caller."""
         caller = await self._authenticator.authenticate(request)
-        keys = await self._queries.keys(caller.user, request.match_info["room"], *_page_params(request))
+        keys = await self._queries.get_sealed_keys(caller.user, request.match_info["room"], *_page_params(request))
         return json_response(KeysPage(keys=[SealedKey(sequence=key.position, sealed=b64u(key.value)) for key in keys]))

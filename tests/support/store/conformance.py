@@ -359,14 +359,14 @@ class StoreConformance(RacingConformance):
             store.pruned_until(),
             store.sync(),
             store.snapshot(tmp_path / "copy"),
-            store.posture(),
+            store.status(),
             store.counts(""),
         ):
             with pytest.raises(StorageUnavailableError, match="closed"):
                 await attempt
 
-    async def test_posture(self, store: Store) -> None:
-        posture = await store.posture()
-        assert isinstance(posture.engine, str)
-        assert posture.durable is True
-        assert posture.reasons == []
+    async def test_status(self, store: Store) -> None:
+        status = await store.status()
+        assert isinstance(status.engine, str)
+        assert status.durable is True
+        assert status.reasons == []

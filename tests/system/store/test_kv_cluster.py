@@ -172,7 +172,7 @@ async def test_requests_fail_without_quorum(servers: list[JetStreamServer], buck
             for attempt in (store.last("log"), store.logs("", "", 1), store.counts(""), store.index_entries("", "", 1)):
                 with pytest.raises(NoQuorumError):
                     await attempt
-            posture = await store.posture()
+            posture = await store.status()
             assert posture.quorum is False
             assert posture.reasons
         finally:
@@ -240,7 +240,7 @@ async def test_isolated_leader_receives_few_writes(
 
 async def test_replica_increase_under_load(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
     async with open_kv_store(servers[0], tmp_path / "first", bucket) as store:
-        assert (await store.posture()).ha is False
+        assert (await store.status()).ha is False
         stop = asyncio.Event()
         writer = asyncio.create_task(keep_appending(store, "w", stop))
         await asyncio.sleep(0.2)
@@ -260,6 +260,6 @@ async def test_replica_increase_under_load(servers: list[JetStreamServer], bucke
 async def wait_all_current(store: KvStore) -> StoreStatus:
     """Wait until all three replicas are current and return the status."""
     async with asyncio.timeout(TIMEOUT):
-        while (posture := await store.posture()).current_replicas != 3:  # noqa: ASYNC110 - no event to wait for
+        while (posture := await store.status()).current_replicas != 3:  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.05)
     return posture

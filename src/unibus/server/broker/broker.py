@@ -144,18 +144,18 @@ class Broker:
     def status(self) -> BrokerStatus:
         """Return the broker's part of `/healthz`, as last read from the server."""
         session, down_reason = self.supervisor.session, self.supervisor.down_reason
-        posture = session.monitor.posture if session and not down_reason else None
+        server_status = session.monitor.status if session and not down_reason else None
         reason = down_reason or (session.monitor.unavailable_reason if session else "")
         config_matches = session is not None and session.monitor.config_matches
         cluster = session.monitor.cluster if session else None
-        scrubber = session.scrubber if session and posture else None
+        scrubber = session.scrubber if session and server_status else None
         return BrokerStatus(
             kind=self._server.kind,
-            up=posture is not None,
-            ready=posture is not None and not reason,
+            up=server_status is not None,
+            ready=server_status is not None and not reason,
             reason=self._options.redact_paths(reason),
             reasons=[
-                *([] if config_matches or posture is None else [CONFIG_MISMATCH]),
+                *([] if config_matches or server_status is None else [CONFIG_MISMATCH]),
                 *([hint] if reason and (hint := self._server.route_hint()) else []),
                 *([problem] if (problem := self._server.storage_problem()) else []),
                 *(scrubber.problems if scrubber and not reason else []),
@@ -169,17 +169,17 @@ class Broker:
             auth=self._options.mode.value if config_matches else "unknown",
             operator=bool(self._options.operators),
             restarts=self.supervisor.restarts,
-            version=posture.version if posture else None,
-            listen=posture.listen if posture else None,
-            jetstream=posture is not None and posture.jetstream,
-            durable=posture is not None and posture.durable,
-            sync_interval=posture.sync_interval if posture else None,
-            stored_bytes=posture.stored_bytes if posture else None,
-            max_bytes=posture.max_bytes if posture else None,
+            version=server_status.version if server_status else None,
+            listen=server_status.listen if server_status else None,
+            jetstream=server_status is not None and server_status.jetstream,
+            durable=server_status is not None and server_status.durable,
+            sync_interval=server_status.sync_interval if server_status else None,
+            stored_bytes=server_status.stored_bytes if server_status else None,
+            max_bytes=server_status.max_bytes if server_status else None,
             reserve=session is not None and session.reserve is not None,
-            tls=posture is not None and posture.tls,
-            tls_not_after=posture.tls_not_after if posture else None,
-            websocket=posture.websocket if posture else None,
+            tls=server_status is not None and server_status.tls,
+            tls_not_after=server_status.tls_not_after if server_status else None,
+            websocket=server_status.websocket if server_status else None,
             cluster=cluster.status if cluster else None,
             connections=len(session.members.registry) if session else 0,
             replicas=scrubber.replicas if scrubber else [],

@@ -26,7 +26,7 @@ class HealthChecker:
         """Return the report for `/healthz`."""
         state = self._state
         try:
-            store = await state.store.posture()
+            store = await state.store.status()
         except StorageUnavailableError as error:
             store = StoreStatus(engine=state.options.store, reasons=[error.message])
         return build_health(

@@ -151,7 +151,7 @@ class Store(Protocol):
     async def counts(self, prefix: str) -> LogCounts:
         """Count the logs whose names start with `prefix`, and their entries."""
 
-    async def posture(self) -> StoreStatus:
+    async def status(self) -> StoreStatus:
         """Return the engine's effective settings and health."""
 
     async def close(self) -> None:

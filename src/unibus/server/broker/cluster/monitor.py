@@ -14,7 +14,7 @@ from unibus.model.api.health import ClusterStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import view
 from unibus.server.broker.consumers.listing import delete_orphans
-from unibus.server.broker.process.posture import ServerPosture, fetch_leader
+from unibus.server.broker.process.status import ServerStatus, fetch_leader
 from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
@@ -60,22 +60,22 @@ class ClusterMonitor:
         self.status: ClusterStatus | None = None
         self.peers: tuple[str, ...] = ()
 
-    async def poll(self, posture: ServerPosture, on_deleted: Callable[[str], None]) -> None:
+    async def poll(self, server_status: ServerStatus, on_deleted: Callable[[str], None]) -> None:
         """Refresh the state, and delete orphaned consumers if the set of servers has changed.
 
         Args:
-            posture: The current posture of this node's server.
+            server_status: The current status of this node's server.
             on_deleted: Called with the name of each deleted consumer.
 
         Raises:
             BrokerUnavailableError: This node's server does not respond.
         """
-        routes = posture.routes
+        routes = server_status.routes
         if routes is None:
             raise BrokerUnavailableError(
                 "nats-server is configured for a cluster but is running standalone: restart the daemon"
             )
-        peers = view.parse_peers(await self._conns.request_server(f"{posture.server_id}.ROUTEZ"))
+        peers = view.parse_peers(await self._conns.request_server(f"{server_status.server_id}.ROUTEZ"))
         streams: dict[str, ReplicationState] = {}
         reason = view.find_quorum_problem(routes, peers, len(self._cluster.peers) + 1)
         try:
@@ -92,7 +92,7 @@ class ClusterMonitor:
         self._set_reason(reason)
         self.status = view.build_status(routes, peers, streams)
         self.peers = tuple(peer.name for peer in peers)
-        live_servers = frozenset((posture.server_id, *(peer.server for peer in peers)))
+        live_servers = frozenset((server_status.server_id, *(peer.server for peer in peers)))
         if (
             not self.reason
             and live_servers != self._servers_at_last_cleanup

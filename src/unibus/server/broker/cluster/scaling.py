@@ -4,7 +4,7 @@ from unibus.errors import ConstraintError
 from unibus.model.sizes import pluralize
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster.monitor import BLOBS_STREAM, RECORDS_STREAM
-from unibus.server.broker.process.posture import read_posture
+from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.system_connections import SystemConnections
 
 
@@ -15,7 +15,7 @@ async def set_replicas(conns: SystemConnections, node: str, replicas: int) -> No
         ConstraintError: The cluster has too few nodes, or a stream already has more replicas.
         BrokerUnavailableError: The outcome is unknown. Retrying is safe.
     """
-    routes = (await read_posture(conns, node)).routes
+    routes = (await fetch_status(conns, node)).routes
     if replicas > (nodes := routes.size if routes is not None else 1):
         raise ConstraintError(
             f"cannot keep {replicas} replicas: the cluster has {pluralize(nodes, 'node')}; add more nodes first"

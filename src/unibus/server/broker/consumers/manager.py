@@ -23,7 +23,7 @@ from unibus.model.numbering import Numbering
 from unibus.model.rate_limit import TokenBuckets
 from unibus.server.broker.consumers import registry, seek
 from unibus.server.broker.consumers.listing import consumer_host, list_consumer_names
-from unibus.server.broker.process.posture import fetch_leader
+from unibus.server.broker.process.status import fetch_leader
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream

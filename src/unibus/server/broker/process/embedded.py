@@ -19,7 +19,7 @@ from unibus.server.broker.process.write_errors import wait_for_write_error
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import wait_for_certificate
-from unibus.server.broker.stream.disk import encode_limit, measure_limit, describe_space_problem
+from unibus.server.broker.stream.disk import describe_space_problem, encode_limit, measure_limit
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.tasks import cancel_tasks
 

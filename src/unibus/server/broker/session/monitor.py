@@ -1,4 +1,4 @@
-"""Polls a running nats-server for its posture and its cluster's state."""
+"""Polls a running nats-server for its status and its cluster's state."""
 
 import asyncio
 from collections.abc import Callable
@@ -8,7 +8,7 @@ from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.cluster import monitor
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.process.posture import ServerPosture, read_posture
+from unibus.server.broker.process.status import ServerStatus, fetch_status
 from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 5.0
@@ -31,7 +31,7 @@ class ServerMonitor:
     context: SessionContext
     conns: SystemConnections
     name: str
-    posture: ServerPosture
+    status: ServerStatus
     expected_digest: str | None
     cluster: ClusterMonitor | None
     poll_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -39,7 +39,7 @@ class ServerMonitor:
     @property
     def config_matches(self) -> bool:
         """Whether the server runs with the configuration that the daemon wrote."""
-        return self.expected_digest in {None, self.posture.digest}
+        return self.expected_digest in {None, self.status.digest}
 
     @property
     def unavailable_reason(self) -> str:
@@ -52,18 +52,18 @@ class ServerMonitor:
 
     def memory_bytes(self) -> int:
         """Return the server's memory use; 0 for an external server, whose memory other applications share."""
-        return self.posture.memory if self.context.options.external is None else 0
+        return self.status.memory if self.context.options.external is None else 0
 
-    async def refresh(self) -> ServerPosture:
-        """Fetch the posture again.
+    async def refresh(self) -> ServerStatus:
+        """Fetch the status again.
 
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
-        self.posture = await read_posture(self.conns, self.name)
-        return self.posture
+        self.status = await fetch_status(self.conns, self.name)
+        return self.status
 
-    async def wait_reloaded(self, before: ServerPosture) -> None:
+    async def wait_reloaded(self, before: ServerStatus) -> None:
         """Wait until the server has reloaded its configuration since `before`.
 
         Raises:
@@ -103,4 +103,4 @@ class ServerMonitor:
         if self.cluster is None:
             await self.context.loss_detector.update(self.conns)
         else:
-            await self.cluster.poll(self.posture, on_consumer_deleted)
+            await self.cluster.poll(self.status, on_consumer_deleted)

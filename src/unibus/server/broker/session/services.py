@@ -22,7 +22,7 @@ from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.flow_control import forward_flow_control
 from unibus.server.broker.ingest.service import IngestService
 from unibus.server.broker.process.interface import ServerEndpoint
-from unibus.server.broker.process.posture import read_posture
+from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.session.monitor import ServerMonitor
 from unibus.server.broker.session.scope import SessionScope
@@ -74,7 +74,7 @@ class ServerSession:
             monotonic,
         )
         codec = CalloutCodec(
-            context.keys, self.monitor.posture.server_id, context.server.lease, context.clock, context.random
+            context.keys, self.monitor.status.server_id, context.server.lease, context.clock, context.random
         )
         callout = CalloutService(codec, authorizer, logins, monotonic)
         self.scope.on_close(callout.close)
@@ -118,20 +118,20 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
     options, log = context.options, context.log
     endpoint = await context.server.wait_ready()
     monitor = await _connect(context, scope, endpoint)
-    conns, posture = monitor.conns, monitor.posture
+    conns, status = monitor.conns, monitor.status
     ingest_connections = IngestConnections(endpoint, context.keys, log)
     scope.on_close(ingest_connections.close)
 
     scrubber = Scrubber(conns, options, endpoint.name, monitor.peers, log)
     scope.spawn(scrubber.run(), "scrubber")
-    identity = NodeIdentity(options.node, posture.server_id) if options.cluster is not None else None
+    identity = NodeIdentity(options.node, status.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(
         conns, context.policy, options.mode, log, identity, context.hooks.on_delivery_rejected, scrubber.check_readable
     )
     scope.on_close(consumers.close)
     await consumers.start()
 
-    members = MemberConnections(context, conns, posture.server_id, consumers, scope.kill_server)
+    members = MemberConnections(context, conns, status.server_id, consumers, scope.kill_server)
     await members.watch(context.keys.ingest.public)
     reserve = _start_reserve(context, scope, monitor)
     quota = _start_enforcement(context, scope, monitor, members)
@@ -169,7 +169,7 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: Serve
     options, log = context.options, context.log
     conns = await SystemConnections.connect(endpoint.address, context.keys, log, endpoint.tls, endpoint.hint)
     scope.adopt(conns)
-    posture = await read_posture(conns, endpoint.name)
+    status = await fetch_status(conns, endpoint.name)
     await context.server.attach(conns)
     digest = await context.server.config_digest()
 
@@ -179,8 +179,8 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: Serve
     else:  # the cluster monitor prepares the stream once there is a quorum
         cluster = ClusterMonitor(conns, options, options.cluster, context.loss_detector, log)
         scope.on_close(cluster.close)
-        scope.spawn(ensure_unique_name(conns, posture.server_id, options.node), "node name check")
-    return ServerMonitor(context, conns, endpoint.name, posture, digest, cluster)
+        scope.spawn(ensure_unique_name(conns, status.server_id, options.node), "node name check")
+    return ServerMonitor(context, conns, endpoint.name, status, digest, cluster)
 
 
 async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: SystemConnections) -> None:
@@ -204,7 +204,7 @@ def _start_enforcement(
     context: SessionContext, scope: SessionScope, monitor: ServerMonitor, members: MemberConnections
 ) -> MessageQuota | None:
     """Start the watchers of the auth mode, and return the storage quota if the mode has one."""
-    conns, server_id, log = monitor.conns, monitor.posture.server_id, context.log
+    conns, server_id, log = monitor.conns, monitor.status.server_id, context.log
     if context.options.mode is BusAuth.WARN:
         scope.spawn(watch_subscriptions(conns, server_id, members.registry, context.policy, log), "subscriptions watch")
     if context.options.mode is not BusAuth.ENFORCE:
@@ -214,6 +214,6 @@ def _start_enforcement(
     )
     scope.spawn(rate_watch, "rate limit watch")
     scope.spawn(watch_staleness(members, context.stale_reason, context.monotonic, log), "staleness watch")
-    quota = MessageQuota(context, conns, monitor.posture.max_bytes, members)
+    quota = MessageQuota(context, conns, monitor.status.max_bytes, members)
     scope.spawn(quota.run(), "quota")
     return quota

@@ -47,7 +47,7 @@ class ServerSupervisor:
             session = await self._start_session()
         except BrokerUnavailableError as error:
             raise StartupError(f"the broker cannot start: {error.message}") from error
-        self._log.info("broker ready", version=session.monitor.posture.version, port=server.port, auth=mode.value)
+        self._log.info("broker ready", version=session.monitor.status.version, port=server.port, auth=mode.value)
         self._task = asyncio.create_task(self._supervise(), name="nats-server supervisor")
         self._task.add_done_callback(self._on_task_done)
 

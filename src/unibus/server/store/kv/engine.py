@@ -22,15 +22,15 @@ from unibus.server.store.kv.entry import node_key
 from unibus.server.store.kv.follower import AppliedEntry, StoredHeartbeat
 from unibus.server.store.kv.node import Dial, KvNode
 from unibus.server.store.kv.parts import PartSweeper
-from unibus.server.store.kv.posture import build_status
 from unibus.server.store.kv.replica import open_replica
+from unibus.server.store.kv.status import build_status
 from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, check_names, cluster_request
 from unibus.server.store.sqlite.errors import CLOSED
 from unibus.server.store.sqlite.plan import AppendGroup
 from unibus.tasks import retrieve_exception
 
 LEASE_SECONDS = 5.0
-_POSTURE_TIMEOUT = 1.0
+_STATUS_TIMEOUT = 1.0
 
 T = TypeVar("T")
 EntryCallback = Callable[[str, int, bytes], None]
@@ -208,12 +208,12 @@ class KvStore:
         async with cluster_request("this node did not catch up with the cluster in time: try again"):
             await self._node.sync()
 
-    async def posture(self) -> StoreStatus:
-        """See `Store.posture`."""
+    async def status(self) -> StoreStatus:
+        """See `Store.status`."""
         self._require_open()
         info = None
         with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
-            info = await self._node.bucket.info(_POSTURE_TIMEOUT)
+            info = await self._node.bucket.info(_STATUS_TIMEOUT)
         durable = await self._durable()
         return build_status(
             info,

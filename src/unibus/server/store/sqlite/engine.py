@@ -200,8 +200,8 @@ class SqliteStore:
         ((logs, entries),) = await self._query(self._count_db, _COUNTS, *_name_range(prefix, ""))
         return LogCounts(logs, entries)
 
-    async def posture(self) -> StoreStatus:
-        """See `Store.posture`. After a failed write, this probes whether the disk has recovered."""
+    async def status(self) -> StoreStatus:
+        """See `Store.status`. After a failed write, this probes whether the disk has recovered."""
         if self._health.cannot_write:
             with suppress(StorageUnavailableError):
                 await self._writer.write(Probe())

@@ -45,7 +45,7 @@ async def test_clock_rollback_does_not_revive_claim(server: JetStreamServer, buc
         assert not await other.claim("another old nonce", expires_at)
         until = await other.pruned_until()
         assert expires_at <= until <= expires_at + 2 * 600
-        assert (await other.posture()).claims_pruned_until == until
+        assert (await other.status()).claims_pruned_until == until
         assert await other.claim("newer nonce", until + 1)
 
 
@@ -59,7 +59,7 @@ async def test_small_clock_skew_is_tolerated(server: JetStreamServer, bucket: st
             for store, skew in ((fast, 120), (slow, -120), (accurate, 0)):
                 assert await store.claim(f"{attempt} {skew}", int(time.time()) + skew + 90)
         assert await accurate.pruned_until() == 0
-        assert (await accurate.posture()).claims_pruned_until is None
+        assert (await accurate.status()).claims_pruned_until is None
 
 
 def test_claim_clock_transitions() -> None:

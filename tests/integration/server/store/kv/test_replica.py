@@ -205,7 +205,7 @@ async def test_existing_bucket_keeps_replica_count(server: JetStreamServer, buck
     async with open_kv_store(server, tmp_path / "replica", bucket, replicas=3) as store:
         await store.append(Append("log", 1, b"v"))
         assert await store.claim("nonce", int(time.time()) + 60)
-        assert (await store.posture()).replicas == 1
+        assert (await store.status()).replicas == 1
         # Stock clients read what is there.
         assert b"v" in ((await kv.get("log.log.1")).value or b"")
         assert {key.partition(".")[0] for key in await kv.keys()} == {"log", "claim", "clock", "node"}

@@ -105,6 +105,6 @@ async def test_damaged_file_is_reported(tmp_path: Path) -> None:
             await store.entries("log", 0, 1000)
         with pytest.raises(StorageUnavailableError, match="damaged"):
             await store.append(Append("log", 101, b"v"))
-        assert "damaged" in str((await store.posture()).reasons)
+        assert "damaged" in str((await store.status()).reasons)
     finally:
         await store.close()

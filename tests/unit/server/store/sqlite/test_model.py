@@ -106,7 +106,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @invariant()
     def healthy(self) -> None:
-        assert self.runner.run(self.store.posture()).reasons == []
+        assert self.runner.run(self.store.status()).reasons == []
 
 
 TestAgainstModel = StoreMachine.TestCase

@@ -77,9 +77,9 @@ async def test_external_lock_is_reported_until_released(tmp_path: Path, other: s
     results = await asyncio.gather(*(store.append(Append(f"{n}", 1, b"v")) for n in range(20)), return_exceptions=True)
     assert {type(result) for result in results} == {StorageUnavailableError}
     assert "locked by another process" in str(results[0])
-    assert "locked by another process" in str((await store.posture()).reasons)
+    assert "locked by another process" in str((await store.status()).reasons)
     other.execute("COMMIT")
-    assert (await store.posture()).reasons == []
+    assert (await store.status()).reasons == []
     await store.append(Append("0", 1, b"v"))
     assert await store.logs("", "", 30) == ["0"]
     await store.close()
@@ -99,7 +99,7 @@ async def test_invalid_write_does_not_fail_batch(store: SqliteStore) -> None:
     with pytest.raises(StorageUnavailableError, match="sqlite error 3091"):
         await store.append(wrong)
     await store.append(Append("wrong", 1, b"right"))
-    assert (await store.posture()).reasons == []
+    assert (await store.status()).reasons == []
 
 
 async def test_close_after_writer_is_cancelled(tmp_path: Path) -> None:

@@ -61,7 +61,7 @@ class _Varz(BaseModel):
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterPosture:
+class ServerClusterStatus:
     """The server's view of its cluster.
 
     Attributes:
@@ -80,7 +80,7 @@ class ClusterPosture:
 
 
 @dataclass(frozen=True, slots=True)
-class ServerPosture:
+class ServerStatus:
     """The effective settings and resource use of a running server.
 
     Attributes:
@@ -108,18 +108,18 @@ class ServerPosture:
     websocket: str | None
     digest: str
     loaded_at: str
-    routes: ClusterPosture | None
+    routes: ServerClusterStatus | None
 
 
-async def read_posture(conns: SystemConnections, node: str) -> ServerPosture:
-    """Fetch the posture of the server called `node`.
+async def fetch_status(conns: SystemConnections, node: str) -> ServerStatus:
+    """Fetch the status of the server called `node`.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
     varz = await conns.query(_Varz, "PING.VARZ", {"server_name": node, "exact_match": True})
     settings, websocket = varz.jetstream.config, varz.websocket
-    return ServerPosture(
+    return ServerStatus(
         server_id=varz.server_id,
         version=varz.version,
         memory=varz.mem,
@@ -136,7 +136,7 @@ async def read_posture(conns: SystemConnections, node: str) -> ServerPosture:
         else None,
         digest=varz.config_digest,
         loaded_at=varz.config_load_time,
-        routes=_cluster_posture(varz.cluster, varz.jetstream.meta) if varz.cluster.name else None,
+        routes=_cluster_status(varz.cluster, varz.jetstream.meta) if varz.cluster.name else None,
     )
 
 
@@ -146,14 +146,14 @@ async def fetch_leader(conns: SystemConnections, node: str) -> str:
     Raises:
         BrokerUnavailableError: There is no leader, or the request failed.
     """
-    routes = (await read_posture(conns, node)).routes
+    routes = (await fetch_status(conns, node)).routes
     if routes is None or routes.leader is None:
         raise BrokerUnavailableError("the cluster is electing a leader")
     return routes.leader
 
 
-def _cluster_posture(cluster: _Cluster, meta: _Meta) -> ClusterPosture:
-    return ClusterPosture(
+def _cluster_status(cluster: _Cluster, meta: _Meta) -> ServerClusterStatus:
+    return ServerClusterStatus(
         cluster=cluster.name,
         tls=cluster.tls_required and cluster.tls_verify,
         tls_not_after=_timestamp(cluster.tls_cert_not_after),

@@ -5,7 +5,7 @@ from dataclasses import replace
 from nats.js.api import StreamInfo
 
 from unibus.model.api.health import StoreStatus
-from unibus.server.store.kv.posture import build_status
+from unibus.server.store.kv.status import build_status
 
 
 def info(replicas: int, *others: dict[str, object]) -> StreamInfo:
@@ -33,34 +33,34 @@ def test_three_current_replicas_are_ha() -> None:
 
 def test_single_replica_is_healthy_but_not_ha() -> None:
     for stream_info in (info(1), replace(info(1), cluster=None)):
-        posture = build_status(stream_info, None, 25, durable=False)
-        assert (posture.ha, posture.lag, posture.durable, posture.reasons) == (False, 0, False, [])
+        status = build_status(stream_info, None, 25, durable=False)
+        assert (status.ha, status.lag, status.durable, status.reasons) == (False, 0, False, [])
 
 
 def test_unhealthy_replicas_are_listed() -> None:
     silent = {"name": "n2", "current": False, "active": 6_000_000_000}
     lagging = {"name": "n3", "current": False, "active": 1, "lag": 101}
     offline = {"name": "n1", "current": True, "offline": True}
-    posture = build_status(info(5, silent, lagging, offline, {"name": "n4", "current": True}), None, 20, durable=True)
-    assert (posture.current_replicas, posture.quorum) == (2, True)
-    assert posture.reasons == ["offline or lagging replicas: n1, n2, n3"]
+    status = build_status(info(5, silent, lagging, offline, {"name": "n4", "current": True}), None, 20, durable=True)
+    assert (status.current_replicas, status.quorum) == (2, True)
+    assert status.reasons == ["offline or lagging replicas: n1, n2, n3"]
 
 
 def test_small_lag_is_healthy() -> None:
     stream_info = info(3, {"name": "n1", "current": False, "active": 1000, "lag": 3}, {"name": "n2", "current": True})
-    posture = build_status(stream_info, None, 20, durable=True)
-    assert (posture.current_replicas, posture.reasons) == (2, [])
+    status = build_status(stream_info, None, 20, durable=True)
+    assert (status.current_replicas, status.reasons) == (2, [])
 
 
 def test_too_few_nodes_are_not_ha() -> None:
-    posture = build_status(info(3, {"name": "n1", "current": True}), None, 20, durable=True)
-    assert posture.ha is False
-    assert posture.reasons == ["records need 3 replicas but only 2 nodes store them: add a node"]
+    status = build_status(info(3, {"name": "n1", "current": True}), None, 20, durable=True)
+    assert status.ha is False
+    assert status.reasons == ["records need 3 replicas but only 2 nodes store them: add a node"]
 
 
 def test_no_quorum_without_info_or_lease() -> None:
     assert build_status(None, None, 20, durable=True).reasons == ["the cluster's record bucket is not responding"]
     for stream_info in (None, info(3)):
-        posture = build_status(stream_info, "no proof", 20, durable=True)
-        assert posture.quorum is False
-        assert posture.reasons == ["no proof"]
+        status = build_status(stream_info, "no proof", 20, durable=True)
+        assert status.quorum is False
+        assert status.reasons == ["no proof"]

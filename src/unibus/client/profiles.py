@@ -5,19 +5,20 @@ Arguments override `UNIBUS_*` variables, which override the profile. No other cl
 
 import json
 import os
+import ssl
 from dataclasses import asdict, dataclass, replace
 from itertools import chain, count
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import platformdirs
 
 from unibus import files
+from unibus.client._http.tls import resolve_tls_context
+from unibus.client._state.trust_store import TrustStore
+from unibus.client.identities.identity_file import state_path
 from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, describe_os_error
 from unibus.model.names import HANDLE
-
-if TYPE_CHECKING:
-    import ssl
 
 DEFAULT_NAME = "default"
 DEFAULT_URL = "http://127.0.0.1:8470"
@@ -54,20 +55,14 @@ class Profile:
     @property
     def state_path(self) -> Path:
         """The file that stores the client's verified state."""
-        from unibus.client.identities.identity_file import state_path
-
         return self.state or state_path(self.identity)
 
     def pinned_bus(self) -> str | None:
         """Return the bus id in the state file, or None before the first connection."""
-        from unibus.client._state.trust_store import TrustStore
-
         return TrustStore(self.state_path).bus
 
-    def tls_context(self) -> "ssl.SSLContext | None":
+    def tls_context(self) -> ssl.SSLContext | None:
         """Return a TLS context for `ca` and `client_cert`, or None if neither is set."""
-        from unibus.client._http.tls import resolve_tls_context
-
         return resolve_tls_context(None, self.ca, self.client_cert)
 
     def to_dict(self) -> dict[str, str | None]:

@@ -10,17 +10,18 @@ and truncated chunks. GCM is not key-committing: an attacker can craft chunks th
 The leading commitment makes the ID bind both key and content. An empty blob is one empty last chunk.
 
 A key may encrypt at most 2^32 chunks (256 TiB) and must never be reused for different content; the caller guarantees
-that. The cipher is imported lazily because the daemon only needs the size functions.
+that.
 """
 
 import hmac
-from typing import TYPE_CHECKING
+from typing import Protocol, Self
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.utils import Buffer
 
 from unibus.crypto.encoding import transcript
 from unibus.errors import BlobInvalidError, InvalidInputError, TooLargeError
-
-if TYPE_CHECKING:
-    from cryptography.utils import Buffer
 
 KEY_BYTES = 32
 COMMITMENT_BYTES = 32
@@ -57,6 +58,19 @@ def plaintext_size(encrypted_size: int) -> int:
     return full_chunks * CHUNK_BYTES + max(0, remainder - TAG_BYTES)
 
 
+class Hasher(Protocol):
+    """The running SHA-256 of a blob's ciphertext. `hashlib` has no public type for it."""
+
+    def update(self, data: bytes | memoryview, /) -> None:
+        """Add `data` to the hash."""
+
+    def digest(self) -> bytes:
+        """Return the hash of the data so far."""
+
+    def copy(self) -> Self:
+        """Return an independent copy."""
+
+
 def commitment(key: bytes) -> bytes:
     """Compute the 32-byte key commitment, an HMAC-SHA-256 (RFC 2104) under `key`."""
     return hmac.digest(key, transcript("unibus blob commitment v1"), "sha256")
@@ -70,12 +84,11 @@ class BlobEncryptor:
     """Encrypts a blob chunk by chunk into the caller's buffer, to avoid allocations."""
 
     def __init__(self, key: bytes) -> None:
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
         self._cipher = AESGCM(key)
         self._commitment = commitment(key)
 
-    def encrypt_chunk(self, index: int, plaintext: "Buffer", output: memoryview, *, last: bool) -> int:
+    def encrypt_chunk(self, index: int, plaintext: Buffer, output: memoryview, *, last: bool) -> int:
         """Encrypt one chunk into the start of `output`. Chunk 0 is preceded by the key commitment.
 
         Returns:
@@ -107,16 +120,14 @@ class BlobDecryptor:
     """
 
     def __init__(self, key: bytes, first_chunk: int = 0) -> None:
-        from cryptography.exceptions import InvalidTag
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-        self._cipher, self._invalid_tag = AESGCM(key), InvalidTag  # avoids an import per chunk
+        self._cipher = AESGCM(key)
         self._commitment = b"" if first_chunk else commitment(key)  # the bytes still expected
         self._index = first_chunk
         self._buffer = bytearray(SEALED_CHUNK_BYTES)
         self._buffered = 0
 
-    def update(self, data: "Buffer", output: memoryview) -> int:
+    def update(self, data: Buffer, output: memoryview) -> int:
         """Decrypt every chunk that cannot be the last one.
 
         Args:
@@ -175,6 +186,6 @@ class BlobDecryptor:
     def _try_decrypt(self, sealed: memoryview, output: memoryview, *, last: bool) -> bool:
         try:
             self._cipher.decrypt_into(_nonce(self._index, last), sealed, None, output)
-        except self._invalid_tag:
+        except InvalidTag:
             return False
         return True

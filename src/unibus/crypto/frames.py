@@ -23,16 +23,18 @@ import struct
 from dataclasses import dataclass
 from functools import lru_cache
 from hashlib import sha256
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import transcript
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import FrameInvalidError, TooLargeError
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 VERSION = 1
 MAX_FRAME_BYTES = 1_000_000
@@ -106,12 +108,8 @@ class FrameContent(NamedTuple):
     messages: tuple[bytes, ...]
 
 
-def _cipher(room_key: bytes, epoch: EpochRef, sender: str, session: bytes, purpose: str) -> "AESGCM":
+def _cipher(room_key: bytes, epoch: EpochRef, sender: str, session: bytes, purpose: str) -> AESGCM:
     """Derive the session cipher. Not cached: a module-level cache would keep keys after their client has closed."""
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-    from cryptography.hazmat.primitives.hashes import SHA256
-    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
     info = epoch.bind(f"unibus {purpose} key v1", sender)
     return AESGCM(HKDF(SHA256(), length=32, salt=session, info=info).derive(room_key))
 
@@ -215,8 +213,6 @@ def open_frame(
         FrameDecryptionError: The frame was encrypted with a different key.
         FrameInvalidError: The signature, counter or content is invalid.
     """
-    from cryptography.exceptions import InvalidTag
-
     aad = verify_frame(frame, envelope, epoch, purpose)
     if envelope.counter >= MAX_COUNTER:
         raise FrameInvalidError(

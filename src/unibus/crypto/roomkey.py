@@ -9,6 +9,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from hashlib import sha256
 
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
 from unibus.crypto.encoding import transcript
 from unibus.crypto.identity import Identity
 from unibus.crypto.sealing import seal
@@ -60,8 +63,6 @@ def derive_pairwise_key(key: bytes, identity: Identity, public_key: bytes) -> by
 
 def link(key: bytes, epoch: EpochRef, previous: bytes) -> bytes:
     """Encrypt the previous epoch's key under `key`, which gives its holders access to earlier history."""
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
     return AESGCM(_link_key(key, epoch)).encrypt(_ZERO_NONCE, previous, None)
 
 
@@ -71,9 +72,6 @@ def follow_link(key: bytes, epoch: EpochRef, ciphertext: bytes, expected_commitm
     Raises:
         SealedKeyInvalidError: Decryption fails or the key does not match.
     """
-    from cryptography.exceptions import InvalidTag
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
     previous_epoch = EpochRef(epoch.bus, epoch.room, epoch.number - 1)
     try:
         previous = AESGCM(_link_key(key, epoch)).decrypt(_ZERO_NONCE, ciphertext, None)

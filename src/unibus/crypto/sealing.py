@@ -4,8 +4,6 @@ The only suite is ML-KEM-768 with X25519, HKDF-SHA256 and AES-256-GCM, so that r
 computers. Each sealed key begins with the suite's identifiers, so others can be added later. HPKE's base mode does not
 authenticate the sender; the signed record does, by its commitment to that key.
 
-Ciphers are imported lazily: the daemon never seals or opens keys, and saves several megabytes.
-
     sealed key = version 0x01 | KEM id, KDF id, AEAD id (2 bytes each, big endian) | enc (1120) | ciphertext
 
 The key pair is derived from 32 secret bytes as in X-Wing (draft-connolly-cfrg-xwing-kem): SHAKE-256 expands them to 96
@@ -14,25 +12,20 @@ bytes, of which 64 seed ML-KEM-768 (FIPS 203) and 32 are the X25519 key.
 
 import hashlib
 from dataclasses import dataclass
-from functools import cache, lru_cache
-from typing import TYPE_CHECKING
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PrivateKey, MLKEM768PublicKey
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, MLKEM768X25519PrivateKey, MLKEM768X25519PublicKey, Suite
 
 from unibus.errors import InvalidInputError, SealedKeyInvalidError
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
-    from cryptography.hazmat.primitives.hpke import MLKEM768X25519PrivateKey, MLKEM768X25519PublicKey, Suite
 
 SUITE = "MLKEM768-X25519/HKDF-SHA256/AES-256-GCM"
 PUBLIC_BYTES = 1184 + 32
 SEALED_BYTES = 7 + 1120 + 32 + 16
 _HEADER = bytes([1]) + bytes.fromhex("647a00010002")
+_SUITE = Suite(KEM.MLKEM768_X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)
 
-# Every record that adds a user needs a key check, and big-integer arithmetic is 20 times faster than constructing the
-# library's key objects. These masks select every other 12-bit ML-KEM coefficient, leaving space for a carry bit.
-_EVERY_OTHER = sum(1 << 24 * index for index in range(384))
-_COEFFICIENTS, _CARRIES = 0xFFF * _EVERY_OTHER, 0x1000 * _EVERY_OTHER
-_CARRY_FROM_Q = (0x1000 - 3329) * _EVERY_OTHER
 _PRIME = 2**255 - 19
 # Points of order 1, 2, 4 and 8 on the curve or its twist, including two non-canonical encodings.
 _SMALL_ORDER = frozenset(
@@ -48,28 +41,17 @@ _SMALL_ORDER = frozenset(
 )
 
 
-@cache
-def _suite() -> "Suite":
-    from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, Suite
-
-    return Suite(KEM.MLKEM768_X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)
-
-
 @dataclass(frozen=True, slots=True)
 class SealingKey:
     """A private sealing key and its public bytes (`PUBLIC_BYTES` long)."""
 
     public: bytes
-    _key: "MLKEM768X25519PrivateKey"
-    _classical: "X25519PrivateKey"
+    _key: MLKEM768X25519PrivateKey
+    _classical: X25519PrivateKey
 
     @classmethod
     def from_seed(cls, seed: bytes) -> "SealingKey":
         """Derive the key pair from a 32-byte seed."""
-        from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PrivateKey
-        from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
-        from cryptography.hazmat.primitives.hpke import MLKEM768X25519PrivateKey
-
         expanded = hashlib.shake_256(seed).digest(96)
         post_quantum = MLKEM768PrivateKey.from_seed_bytes(expanded[:64])
         classical = X25519PrivateKey.from_private_bytes(expanded[64:])
@@ -82,21 +64,17 @@ class SealingKey:
         Raises:
             SealedKeyInvalidError: The format is unsupported or decryption fails.
         """
-        from cryptography.exceptions import InvalidTag
-
         if len(sealed) != SEALED_BYTES or sealed[:7] != _HEADER:
             raise SealedKeyInvalidError(
                 "unsupported sealed key format or encryption algorithm: a newer unibus may be required"
             )
         try:
-            return _suite().decrypt(sealed[7:], self._key, info)
+            return _SUITE.decrypt(sealed[7:], self._key, info)
         except (InvalidTag, ValueError) as error:
             raise SealedKeyInvalidError("cannot decrypt the sealed room key") from error
 
     def exchange(self, public: bytes) -> bytes:
         """Compute the X25519 (RFC 7748) shared secret with a key that has passed `check_public`."""
-        from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PublicKey
-
         return self._classical.exchange(X25519PublicKey.from_public_bytes(public[1184:]))
 
     def __repr__(self) -> str:
@@ -114,20 +92,14 @@ def check_public(public: bytes) -> bytes:
     """
     if len(public) != PUBLIC_BYTES:
         raise InvalidInputError(f"a sealing key must be {PUBLIC_BYTES} bytes, not {len(public)}")
-    coefficients = int.from_bytes(public[:1152], "little")
-    even, odd = coefficients & _COEFFICIENTS, (coefficients >> 12) & _COEFFICIENTS
-    out_of_range = ((even + _CARRY_FROM_Q) | (odd + _CARRY_FROM_Q)) & _CARRIES
+    _public_key(public)
     # RFC 7748 section 5: the highest bit of a point is ignored.
-    if out_of_range or int.from_bytes(public[1184:], "little") % 2**255 in _SMALL_ORDER:
+    if int.from_bytes(public[1184:], "little") % 2**255 in _SMALL_ORDER:
         raise InvalidInputError("not a sealing key: expected a valid ML-KEM-768 and X25519 public key")
     return public
 
 
-@lru_cache(maxsize=4096)
-def _public_key(public: bytes) -> "MLKEM768X25519PublicKey":
-    from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PublicKey
-    from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PublicKey
-    from cryptography.hazmat.primitives.hpke import MLKEM768X25519PublicKey
+def _public_key(public: bytes) -> MLKEM768X25519PublicKey:
 
     try:
         return MLKEM768X25519PublicKey(
@@ -145,6 +117,6 @@ def seal(public: bytes, secret: bytes, info: bytes) -> bytes:
     """
     key = _public_key(public)
     try:
-        return _HEADER + _suite().encrypt(secret, key, info)
+        return _HEADER + _SUITE.encrypt(secret, key, info)
     except ValueError as error:
         raise InvalidInputError("cannot encrypt to this sealing key") from error

@@ -10,6 +10,7 @@ Each member has exactly one valid tar header, so readers compare headers instead
 links, path traversal, long names and every other tar feature.
 """
 
+import tarfile
 from typing import Annotated, Final, Literal
 
 from pydantic import AfterValidator, Field, TypeAdapter, ValidationError
@@ -143,8 +144,6 @@ def read_line(text: bytes) -> ManifestLine:
 
 def member_header(name: str, size: int) -> bytes:
     """Build the canonical tar header for a member."""
-    import tarfile  # lazy: it loads the compression modules, and backups are rare
-
     info = tarfile.TarInfo(name)
     info.size, info.mode = size, 0o600
     return info.tobuf(tarfile.GNU_FORMAT, "ascii")
@@ -166,8 +165,6 @@ def read_size(block: bytes, name: str) -> int:
     Raises:
         BackupInvalidError: `block` is not the canonical header for that member.
     """
-    import tarfile
-
     try:
         size = tarfile.TarInfo.frombuf(block, "ascii", "strict").size
         if size >= 0 and member_header(name, size) == block:

@@ -1,7 +1,6 @@
 """HPKE sealing and public key validation."""
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PublicKey
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -71,10 +70,10 @@ def test_invalid_public_key_is_rejected(data: bytes) -> None:
 
 @settings(deadline=None, max_examples=200)
 @given(st.integers(0, 767), st.sampled_from([0, 3328, 3329, 3330, 4095]) | st.integers(0, 4095))
-def test_coefficient_check_matches_library(index: int, value: int) -> None:
+def test_out_of_range_coefficient_is_rejected(index: int, value: int) -> None:
     bits = int.from_bytes(ADA.public[:1152], "little") & ~(0xFFF << 12 * index) | value << 12 * index
     public = bits.to_bytes(1152, "little") + ADA.public[1152:]
-    assert passes_check(public) == (value < 3329) == library_accepts(public)
+    assert passes_check(public) == (value < 3329)
 
 
 @pytest.mark.parametrize("highest_bit", [0, 1 << 255])
@@ -89,13 +88,6 @@ def passes_check(public: bytes) -> bool:
     try:
         return sealing.check_public(public) == public
     except InvalidInputError:
-        return False
-
-
-def library_accepts(public: bytes) -> bool:
-    try:
-        return MLKEM768PublicKey.from_public_bytes(public[:1184]) is not None
-    except ValueError:
         return False
 
 

@@ -14,6 +14,7 @@ from io import FileIO
 from pathlib import Path
 
 import aiohttp
+from filelock import lock_descriptor
 
 from unibus.client._backoff import backoff_delays
 from unibus.client._blobs.manifests import Blob
@@ -146,7 +147,6 @@ def _close_on_windows(file: FileIO) -> None:
 
 @contextlib.contextmanager
 def _open_partial(path: Path, partial: Path) -> Iterator[FileIO]:
-    from filelock import lock_descriptor  # slow to import
 
     if os.path.lexists(path):
         raise InvalidInputError(f"{path} already exists; choose another path")

@@ -5,17 +5,13 @@ that differs from its journal entry is never returned. This module blocks; call 
 """
 
 from hashlib import sha256
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from unibus.client._blobs.resume import UploadJournal
 from unibus.client._blobs.source import FIRST_PART_SIZE, PART_CHUNKS, PartSource, source_changed_error
-from unibus.crypto.blobs import chunk_count, sealed_size
+from unibus.crypto.blobs import Hasher, chunk_count, sealed_size
 from unibus.crypto.encoding import b64u
 from unibus.errors import InvalidInputError
-
-if TYPE_CHECKING:
-    from hashlib import _Hash
-
 
 MAX_UNACKED_PARTS = 2
 """Parts that may await acknowledgement while the next one is being sent."""
@@ -34,7 +30,7 @@ class PartBuilder:
     def __init__(self, source: PartSource, journal: UploadJournal) -> None:
         self._source = source
         self._journal = journal
-        self._hashes: dict[int, _Hash] = {0: sha256()}
+        self._hashes: dict[int, Hasher] = {0: sha256()}
         self.size = sealed_size(source.size)
         self.count = -(-chunk_count(source.size) // PART_CHUNKS)
 
@@ -82,7 +78,7 @@ class PartBuilder:
         self._hashes = hashes | {number + 1: hasher}
         return Part(ciphertext, b64u(digest))
 
-    def _hash_before(self, number: int) -> "_Hash":
+    def _hash_before(self, number: int) -> Hasher:
         """Return the hash state before a part, rebuilding earlier parts if necessary."""
         start = max(index for index in self._hashes if index <= number)
         if start < number:

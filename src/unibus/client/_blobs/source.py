@@ -11,22 +11,20 @@ import stat
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Protocol
+from typing import BinaryIO, Protocol
 
 from unibus.crypto.blobs import (
     CHUNK_BYTES,
     COMMITMENT_BYTES,
     SEALED_CHUNK_BYTES,
     BlobEncryptor,
+    Hasher,
     chunk_count,
     sealed_size,
 )
 from unibus.errors import InvalidInputError, describe_os_error
 from unibus.model.blobs import MAX_PART_BYTES
 from unibus.platforms import O_NONBLOCK
-
-if TYPE_CHECKING:
-    from hashlib import _Hash
 
 PART_CHUNKS = (MAX_PART_BYTES - COMMITMENT_BYTES) // SEALED_CHUNK_BYTES
 PART_SIZE = PART_CHUNKS * SEALED_CHUNK_BYTES
@@ -44,7 +42,7 @@ class PartSource(Protocol):
 
     size: int
 
-    def read_part(self, number: int, buffer: memoryview, hasher: "_Hash") -> int:
+    def read_part(self, number: int, buffer: memoryview, hasher: Hasher) -> int:
         """Write a part's ciphertext to the start of `buffer`, add it to `hasher`, and return its length.
 
         Raises:
@@ -67,7 +65,7 @@ class FileSource:
         self.size = self._initial_stat[0]
         self._plaintext = memoryview(bytearray(CHUNK_BYTES))
 
-    def read_part(self, number: int, buffer: memoryview, hasher: "_Hash") -> int:
+    def read_part(self, number: int, buffer: memoryview, hasher: Hasher) -> int:
         """See `PartSource.read_part`."""
         filled, last = 0, chunk_count(self.size) - 1
         for chunk in range(number * PART_CHUNKS, min((number + 1) * PART_CHUNKS, last + 1)):
@@ -95,7 +93,7 @@ class SpooledSource:
         self._spool = spool
         self.size = size
 
-    def read_part(self, number: int, buffer: memoryview, hasher: "_Hash") -> int:
+    def read_part(self, number: int, buffer: memoryview, hasher: Hasher) -> int:
         """See `PartSource.read_part`."""
         start, end = part_offset(number), min(part_offset(number + 1), sealed_size(self.size))
         ciphertext = buffer[: end - start]

@@ -6,6 +6,8 @@ import re
 from pathlib import Path
 from typing import Self
 
+from filelock import AsyncFileLock
+
 from unibus.client.messages import Position
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, describe_os_error
@@ -23,7 +25,6 @@ class DurableCursor:
     """An async context manager that locks a cursor. `position` is that of the last processed message, if any."""
 
     def __init__(self, state_path: Path | None, room: str, name: str) -> None:
-        from filelock import AsyncFileLock  # most commands do not need it
 
         if not _NAME.fullmatch(name):
             raise InvalidInputError(f"invalid durable name {name!r}: use up to 64 letters, digits, '.', '_' and '-'")

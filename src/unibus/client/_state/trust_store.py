@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
+from filelock import FileLock, Timeout
+
 from unibus.client._state.fork_evidence import ForkEvidence, load_fork_evidence
 from unibus.client._state.replay_state import ReplayState, load_replay_state
 from unibus.crypto.encoding import load_json, unb64u
@@ -223,8 +225,6 @@ class TrustStore:
 @contextlib.contextmanager
 def _locked(path: Path, lock_timeout: float) -> Iterator[None]:
     """Lock a separate file. A lock on the state file would be lost when it is replaced."""
-    from filelock import FileLock, Timeout  # slow to import, and many commands change no state
-
     lock = FileLock(path.with_name(f"{path.name}.lock"), mode=0o600)
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)

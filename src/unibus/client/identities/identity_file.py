@@ -8,6 +8,8 @@ import os
 import secrets
 from pathlib import Path
 
+from platformdirs import user_state_path
+
 from unibus.crypto.identity import Identity
 from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
 from unibus.files import write_new
@@ -89,6 +91,5 @@ def state_path(identity_path: Path) -> Path:
         return adjacent
     if identity_path.is_file() and os.access(adjacent.parent, os.W_OK) and not is_read_only_mount(identity_path):
         return adjacent
-    from platformdirs import user_state_path
 
     return user_state_path("unibus", appauthor=False) / f"{load_identity(identity_path).user}.state"

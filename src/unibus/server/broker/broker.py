@@ -19,6 +19,7 @@ from unibus.server.broker.connections.announcements import build_announcements
 from unibus.server.broker.connections.quota import QUOTA_EXCEEDED
 from unibus.server.broker.connections.relay import open_relay
 from unibus.server.broker.context import BrokerHooks, SessionContext
+from unibus.server.broker.external.server import ExternalServer
 from unibus.server.broker.process.embedded import EmbeddedServer
 from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.session.supervisor import ServerSupervisor
@@ -76,8 +77,6 @@ class Broker:
         keys = external.keys if external else BrokerKeys.generate(random)
         self._server: ServerBackend
         if external:
-            from unibus.server.broker.external.server import ExternalServer
-
             self._server = ExternalServer(options, external, log, clock=clock, random=random)
         else:
             self._server = EmbeddedServer(options, keys, log)

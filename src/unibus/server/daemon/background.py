@@ -3,7 +3,6 @@
 import asyncio
 import time
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING
 
 import structlog
 
@@ -21,10 +20,8 @@ from unibus.server.services.maintenance import (
     sweep,
     sweep_parts,
 )
+from unibus.server.store.kv.engine import KvStore
 from unibus.tasks import cancel_tasks
-
-if TYPE_CHECKING:
-    from unibus.server.store.kv.engine import KvStore
 
 log = structlog.get_logger("unibus.node")
 
@@ -87,7 +84,7 @@ def start_maintenance(
         tasks.spawn(coroutine, name)
 
 
-def start_replication(tasks: BackgroundTasks, state: NodeState, broker: Broker, kv: "KvStore") -> None:
+def start_replication(tasks: BackgroundTasks, state: NodeState, broker: Broker, kv: KvStore) -> None:
     """Join the cluster and keep applying what other nodes write."""
 
     def discard_bootstrap_token(log_name: str, _position: int, _value: bytes) -> None:

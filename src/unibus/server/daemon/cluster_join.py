@@ -8,7 +8,6 @@ import asyncio
 import secrets
 import time
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
 
 from structlog.typing import FilteringBoundLogger
 
@@ -28,9 +27,7 @@ from unibus.server.daemon.heartbeats import (
     parse_heartbeats,
     public_urls,
 )
-
-if TYPE_CHECKING:
-    from unibus.server.store.kv.engine import KvStore
+from unibus.server.store.kv.engine import KvStore
 
 OBSERVATION_SECONDS = 2.5
 """Long enough for another node with the same name to send two heartbeats."""
@@ -87,7 +84,7 @@ class PeerTracker:
         """Return the names of the nodes with a recent heartbeat."""
         return [node.name for node in self.node_states() if node.alive]
 
-    async def join(self, kv: "KvStore", load_state: Callable[[], Awaitable[None]]) -> None:
+    async def join(self, kv: KvStore, load_state: Callable[[], Awaitable[None]]) -> None:
         """Wait until this node may serve and `load_state` has succeeded.
 
         Raises:

@@ -2,18 +2,15 @@
 
 from functools import cache
 from importlib.resources import files
-from typing import TYPE_CHECKING
 
 from aiohttp import web
+from jinja2 import Environment, StrictUndefined, Template
 
 from unibus.model.api.health import Health
 from unibus.model.sizes import format_size, pluralize
 from unibus.server.http.forwarding import with_tls_proxy
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.routes.health import HealthReporter
-
-if TYPE_CHECKING:
-    from jinja2 import Template
 
 _HEADERS = {
     "Content-Security-Policy": (
@@ -52,8 +49,7 @@ def render_status(health: Health) -> str:
 
 
 @cache
-def _load_template() -> "Template":
-    from jinja2 import Environment, StrictUndefined  # on first use, to keep startup fast
+def _load_template() -> Template:
 
     environment = Environment(autoescape=True, undefined=StrictUndefined, trim_blocks=True, lstrip_blocks=True)
     environment.filters.update(size=format_size, pluralize=pluralize, duration=format_duration)

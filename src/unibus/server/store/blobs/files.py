@@ -13,9 +13,10 @@ from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar, TypeVarTuple
+from typing import TypeVar, TypeVarTuple
 from weakref import WeakValueDictionary
 
+from unibus.crypto.blobs import Hasher
 from unibus.crypto.encoding import b64u
 from unibus.errors import (
     DigestMismatchError,
@@ -33,9 +34,6 @@ from unibus.server.store.blobs.layout import BLOCK_BYTES, BlobLayout, closing_fd
 from unibus.server.store.blobs.order import PartOrder
 from unibus.server.store.blobs.read_budget import ReadBudget
 from unibus.server.store.damage import DamageTracker
-
-if TYPE_CHECKING:
-    from hashlib import _Hash
 
 MAX_CACHED_UPLOADS = 1024
 """Idle uploads whose hash state stays in memory. Others are rehashed from disk when they resume."""
@@ -72,7 +70,7 @@ class _ActiveUpload:
         generation: Incremented for each new part. Only the newest part may write.
     """
 
-    def __init__(self, size: int, received: int, hasher: "_Hash | None") -> None:
+    def __init__(self, size: int, received: int, hasher: Hasher | None) -> None:
         self.size = size
         self.written = self.received = received
         self.hasher = hasher
@@ -192,7 +190,7 @@ class FileBlobStore:
         return position
 
     async def _write_blocks(
-        self, active: _ActiveUpload, generation: int, descriptor: int, hasher: "_Hash", blocks: AsyncIterator[bytes]
+        self, active: _ActiveUpload, generation: int, descriptor: int, hasher: Hasher, blocks: AsyncIterator[bytes]
     ) -> int:
         position = end = active.written
 
@@ -334,7 +332,7 @@ class FileBlobStore:
                 raise NotFoundError(UPLOAD_NOT_FOUND) from error
             raise
 
-    async def _hash(self, active: _ActiveUpload, descriptor: int) -> "_Hash":
+    async def _hash(self, active: _ActiveUpload, descriptor: int) -> Hasher:
         if active.hasher is None:
             active.hasher = await self._in_thread(hash_data, descriptor, active.received)
         return active.hasher

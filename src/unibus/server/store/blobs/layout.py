@@ -18,17 +18,14 @@ import threading
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from unibus.crypto.blobs import Hasher
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
 from unibus.errors import InvalidInputError, StorageUnavailableError
 from unibus.files import sync, write_new
 from unibus.model.api.damage import Damage
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey, Upload, check_components, is_safe_component
 from unibus.server.store.damage import DamageTracker
-
-if TYPE_CHECKING:
-    from hashlib import _Hash
 
 BLOCK_BYTES = 2**20
 _PROGRESS = struct.Struct(">QQ")
@@ -231,7 +228,7 @@ class BlobLayout:
         return True
 
 
-def write_pieces(descriptor: int, pieces: Sequence[bytes], position: int, hasher: "_Hash") -> int:
+def write_pieces(descriptor: int, pieces: Sequence[bytes], position: int, hasher: Hasher) -> int:
     """Write `pieces` at `position`, add them to `hasher`, and return the end offset."""
     for piece in pieces:
         view = memoryview(piece)
@@ -242,7 +239,7 @@ def write_pieces(descriptor: int, pieces: Sequence[bytes], position: int, hasher
     return position
 
 
-def hash_data(descriptor: int, size: int) -> "_Hash":
+def hash_data(descriptor: int, size: int) -> Hasher:
     """Return the SHA-256 state of a file's first `size` bytes."""
     hasher, position = sha256(), 0
     while position < size:

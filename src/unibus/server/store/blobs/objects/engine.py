@@ -12,11 +12,11 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection,
 from contextlib import aclosing
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 from nats.aio.client import Client
 
+from unibus.crypto.blobs import Hasher
 from unibus.crypto.encoding import b64u
 from unibus.errors import DigestMismatchError, NotFoundError, StorageUnavailableError, UploadConflictError
 from unibus.file_streaming import DoubleBuffer
@@ -51,9 +51,6 @@ from unibus.server.store.blobs.objects.sizes import SizeCache
 from unibus.server.store.blobs.order import PartOrder
 from unibus.server.store.blobs.read_budget import ReadBudget
 from unibus.server.store.blobs.snapshot import copy_all
-
-if TYPE_CHECKING:
-    from hashlib import _Hash
 
 BUCKET = "unibus-blobs"
 _SUPERSEDED = "another request has taken over this upload"
@@ -143,7 +140,7 @@ class ObjectBlobStore:
         return new_state.upload
 
     async def _write_blocks(
-        self, state: UploadState, fence: int, blocks: AsyncIterator[bytes], hasher: "_Hash | None"
+        self, state: UploadState, fence: int, blocks: AsyncIterator[bytes], hasher: Hasher | None
     ) -> UploadState:
         """Store a part in batches, hashing each batch while it is in flight.
 
@@ -252,7 +249,7 @@ class ObjectBlobStore:
             return None
         return b64u((await self._hash(state)).digest())
 
-    async def _hash(self, state: UploadState) -> "_Hash":
+    async def _hash(self, state: UploadState) -> Hasher:
         """Hash all committed bytes, reading back those not covered by the cache."""
         key, subject = state.upload.key, self._subjects.chunks(state.nuid)
 

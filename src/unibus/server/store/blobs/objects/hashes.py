@@ -1,13 +1,11 @@
 """A bounded cache of upload hash states, which avoids reading an upload back from the cluster to finish it."""
 
 from hashlib import sha256
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from unibus.crypto.blobs import Hasher
 from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.blobs.objects.layout import UploadState
-
-if TYPE_CHECKING:
-    from hashlib import _Hash
 
 _MAX_ENTRIES = 1024
 
@@ -15,7 +13,7 @@ _MAX_ENTRIES = 1024
 class _PrefixHash(NamedTuple):
     nuid: str
     length: int
-    hasher: "_Hash"
+    hasher: Hasher
 
 
 class HashCache:
@@ -24,14 +22,14 @@ class HashCache:
     def __init__(self) -> None:
         self._entries: dict[BlobKey, _PrefixHash] = {}
 
-    def get(self, state: UploadState) -> tuple[int, "_Hash"]:
+    def get(self, state: UploadState) -> tuple[int, Hasher]:
         """Return how many bytes of the upload are already hashed, and the hash state to continue from."""
         entry = self._entries.get(state.upload.key)
         if entry is None or entry.nuid != state.nuid or entry.length > state.upload.received:
             return 0, sha256()
         return entry.length, entry.hasher.copy()
 
-    def put(self, state: UploadState, length: int, hasher: "_Hash") -> None:
+    def put(self, state: UploadState, length: int, hasher: Hasher) -> None:
         """Cache the hash state of the first `length` bytes, evicting the oldest entry if full."""
         self.discard(state.upload.key)
         self._entries[state.upload.key] = _PrefixHash(state.nuid, length, hasher.copy())

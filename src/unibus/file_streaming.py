@@ -1,24 +1,11 @@
-"""Helpers for writing large files: process one batch while the next arrives, and start writeback early.
-
-Nothing here waits for the disk, so callers must still fsync.
-"""
+"""Processes one batch of a large file while the next one arrives."""
 
 import asyncio
-import contextlib
-import os
 from collections.abc import Awaitable, Callable
 
 BATCH_BYTES = 2**21
 FLUSH_DELAY = 1.0
 """Seconds before a partial batch is flushed, so that a stalled sender does not pin memory."""
-
-
-def start_writeback(descriptor: int, start: int, size: int) -> None:
-    """Ask the kernel to start writing a byte range to disk. Blocks briefly, so call it in a thread."""
-    if hasattr(os, "posix_fadvise"):  # not available on every client platform
-        # On Linux, DONTNEED starts writeback of dirty pages without evicting them.
-        with contextlib.suppress(OSError):  # only a hint; the later fsync reports real errors
-            os.posix_fadvise(descriptor, start, size, os.POSIX_FADV_DONTNEED)
 
 
 class DoubleBuffer:

@@ -30,13 +30,10 @@ from unibus.crypto.blobs import (
 )
 from unibus.crypto.encoding import b64u
 from unibus.errors import BlobInvalidError, InvalidInputError, UnibusError, describe_os_error
-from unibus.file_streaming import DoubleBuffer, start_writeback
+from unibus.file_streaming import DoubleBuffer
 from unibus.platforms import O_NOFOLLOW, WINDOWS
 
-_DECRYPT_SIZE = 8 * CHUNK_BYTES
-"""Bytes decrypted at a time: few enough to stay in the CPU cache until they are written."""
-_PAGE_CACHE_BYTES = 16 * 2**20
-"""Written bytes to leave in the page cache. Reusing pages is much faster than allocating new ones."""
+_DECRYPT_BYTES = 8 * CHUNK_BYTES
 _STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)
 
 
@@ -49,9 +46,9 @@ class BlobDownload:
         self._hasher = sha256()
         self.size = sealed_size(blob.size)
         self.position = 0
-        self._written = self._writeback_offset = 0
+        self._written = 0
         self._decryptor = BlobDecryptor(blob.key)
-        self._plaintext = memoryview(bytearray(2 * _DECRYPT_SIZE + CHUNK_BYTES))
+        self._plaintext = memoryview(bytearray(_DECRYPT_BYTES + CHUNK_BYTES))
 
     def resume(self) -> None:
         """Resume after the whole chunks of an earlier attempt, encrypting them again to restore the hash."""
@@ -91,20 +88,11 @@ class BlobDownload:
             self._hasher.update(piece)
 
     def _decrypt(self, pieces: Sequence[bytes]) -> None:
-        filled = 0
         for piece in pieces:
             view = memoryview(piece)
-            while view:
-                if filled >= _DECRYPT_SIZE:
-                    self._write(self._plaintext[:filled])
-                    filled = 0
-                filled += self._decryptor.update(view[:_DECRYPT_SIZE], self._plaintext[filled:])
-                view = view[_DECRYPT_SIZE:]
-        self._write(self._plaintext[:filled])
-        # Include earlier data in the range, so that pages which have reached the disk are released.
-        start = max(0, self._writeback_offset - _PAGE_CACHE_BYTES)
-        start_writeback(self._file.fileno(), start, self._written - start)
-        self._writeback_offset = self._written
+            for start in range(0, len(view), _DECRYPT_BYTES):
+                size = self._decryptor.update(view[start : start + _DECRYPT_BYTES], self._plaintext)
+                self._write(self._plaintext[:size])
 
     def finish(self) -> None:
         """Write the last chunk, verify the blob's hash and size, and sync the file."""

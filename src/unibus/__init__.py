@@ -40,9 +40,10 @@ if TYPE_CHECKING:
     from unibus.crypto.invites import InviteToken, read_token
     from unibus.errors import UnibusError
     from unibus.model.bodies import History, Role, RoomRole
-    from unibus.model.directory.state import User
+    from unibus.model.directory.state import DirectoryState, Invite, User
     from unibus.model.headers import Attachment
     from unibus.model.names import check_handle
+    from unibus.model.room.state import RoomState
 
 __version__ = "0.1.0"
 __all__ = [
@@ -51,11 +52,13 @@ __all__ = [
     "Blob",
     "Bot",
     "Client",
+    "DirectoryState",
     "Enrollment",
     "EphemeralMessage",
     "Event",
     "History",
     "Identity",
+    "Invite",
     "InviteToken",
     "Message",
     "NodeHealth",
@@ -68,6 +71,7 @@ __all__ = [
     "Room",
     "RoomChange",
     "RoomRole",
+    "RoomState",
     "StartPosition",
     "UnibusError",
     "User",
@@ -102,10 +106,12 @@ _EXPORT_MODULES = {
     "Blob": "unibus.client._blobs.manifests",
     "Bot": "unibus.client.bot",
     "Client": "unibus.client.client",
+    "DirectoryState": "unibus.model.directory.state",
     "Enrollment": "unibus.client.enrollment",
     "Event": "unibus.client._events",
     "History": "unibus.model.bodies",
     "Identity": "unibus.crypto.identity",
+    "Invite": "unibus.model.directory.state",
     "InviteToken": "unibus.crypto.invites",
     "Message": "unibus.client.messages",
     "Position": "unibus.client.messages",
@@ -119,6 +125,7 @@ _EXPORT_MODULES = {
     "PublishFuture": "unibus.client._sending.batching",
     "EphemeralMessage": "unibus.client._signals.rules",
     "RoomRole": "unibus.model.bodies",
+    "RoomState": "unibus.model.room.state",
     "StartPosition": "unibus.client.room",
     "UnibusError": "unibus.errors",
     "User": "unibus.model.directory.state",

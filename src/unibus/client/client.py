@@ -44,7 +44,7 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
-from unibus.model.directory import Directory, User
+from unibus.model.directory.state import DirectoryState, User
 from unibus.model.names import check_handle, check_room_id
 
 DEFAULT_INVITE_TTL = 3600
@@ -76,7 +76,7 @@ class Client:
         return self.identity.user
 
     @property
-    def directory(self) -> Directory:
+    def directory(self) -> DirectoryState:
         """The verified directory, as of the last sync or announcement."""
         return self._context.replica.directory
 

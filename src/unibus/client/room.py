@@ -37,7 +37,7 @@ from unibus.client.messages import (
 from unibus.errors import InvalidInputError, NotFoundError
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.names import check_room_name
-from unibus.model.room import VerifiedRoom
+from unibus.model.room.state import RoomState
 
 StartPosition = Position | datetime | str
 """Where reading begins: "start", "now", a position or a time."""
@@ -66,7 +66,7 @@ class Room:
         return f"<Room {self.name!r}, {self.id}>"
 
     @property
-    def state(self) -> VerifiedRoom:
+    def state(self) -> RoomState:
         """The verified state of the room's log, as of the last sync or announcement."""
         return self._log.state
 
@@ -328,7 +328,7 @@ class Room:
         Returns:
             The verified changes, oldest first.
         """
-        return await fetch_changes(self._context.api, self.state, self._context.directory, after)
+        return await fetch_changes(self._context.api, self._log.state, self._context.directory, after)
 
     async def add(self, handle: str, role: RoomRole = "member") -> None:
         """Add a user to the room. Requires the owner role.

@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -13,12 +12,9 @@ from tests.support.builders import seal_chunks
 from unibus.client._blobs.parts import MAX_UNACKED_PARTS, PartBuilder
 from unibus.client._blobs.resume import FileUploadJournal, UploadJournal
 from unibus.client._blobs.source import FIRST_PART_SIZE, PART_CHUNKS, file_source, part_offset, spooled_source
-from unibus.crypto.blobs import CHUNK_BYTES
+from unibus.crypto.blobs import CHUNK_BYTES, Hasher
 from unibus.crypto.encoding import b64u
 from unibus.errors import InvalidInputError, KeyStoreError
-
-if TYPE_CHECKING:
-    from hashlib import _Hash
 
 PART_PLAINTEXT_SIZE = PART_CHUNKS * CHUNK_BYTES
 DATA = os.urandom(100) * ((2 * PART_PLAINTEXT_SIZE + 1000) // 100)
@@ -96,7 +92,7 @@ class RecordingSource:
     def __init__(self) -> None:
         self.reads: list[int] = []
 
-    def read_part(self, number: int, buffer: memoryview, hasher: "_Hash") -> int:
+    def read_part(self, number: int, buffer: memoryview, hasher: Hasher) -> int:
         self.reads.append(number)
         buffer[0] = number
         hasher.update(buffer[:1])

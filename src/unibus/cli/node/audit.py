@@ -9,8 +9,8 @@ from unibus.cli.output import examples, local_time, print_note, sanitize
 from unibus.errors import UnreachableError
 
 if TYPE_CHECKING:
+    from unibus import DirectoryState
     from unibus.model.api.schemas import AuditEntry
-    from unibus.model.directory import Directory
 
 LONG_POLL_TIMEOUT = 3  # seconds
 
@@ -50,7 +50,7 @@ def command(cli: CliContext, since: int, follow: bool) -> None:
     run(run_until_stdout_closes(print_entries))
 
 
-def format_entry(entry: "AuditEntry", directory: "Directory") -> str:
+def format_entry(entry: "AuditEntry", directory: "DirectoryState") -> str:
     """Format an entry as one line, with handles in place of known user keys."""
     timestamp = local_time(entry.at)
     actor = directory.handle_of(entry.actor) if entry.actor != "-" else "-"

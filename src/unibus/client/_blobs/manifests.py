@@ -17,8 +17,8 @@ from unibus.crypto.nkeys import SigningKey
 from unibus.errors import BlobInvalidError, FrameInvalidError, InvalidInputError
 from unibus.model.api.schemas import BlobView
 from unibus.model.blobs import BlobManifest, manifest_purpose
-from unibus.model.directory import Directory
-from unibus.model.room import VerifiedRoom
+from unibus.model.directory.state import DirectoryState
+from unibus.model.room.state import RoomState
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,8 +63,8 @@ def seal_manifest(
     manifest: BlobManifest,
     signing_key: SigningKey,
     room_key: bytes,
-    room: VerifiedRoom,
-    directory: Directory,
+    room: RoomState,
+    directory: DirectoryState,
     now: float,
 ) -> bytes:
     """Encrypt and sign a manifest as a frame in a new session. `room_key` is current; `now` is in Unix seconds."""
@@ -83,7 +83,7 @@ def manifest_epoch(view: BlobView) -> int:
         raise BlobInvalidError(f"the server returned a malformed manifest for blob {view.id}") from error
 
 
-def open_manifest(view: BlobView, key: bytes, room: VerifiedRoom) -> FrameContent:
+def open_manifest(view: BlobView, key: bytes, room: RoomState) -> FrameContent:
     """Verify a manifest's signature and decrypt it.
 
     Raises:
@@ -104,7 +104,7 @@ def open_manifest(view: BlobView, key: bytes, room: VerifiedRoom) -> FrameConten
 
 
 def validate_manifest(
-    view: BlobView, content: FrameContent, directory: Directory, accept: Callable[[Envelope, FrameContent], None]
+    view: BlobView, content: FrameContent, directory: DirectoryState, accept: Callable[[Envelope, FrameContent], None]
 ) -> Blob:
     """Validate a decrypted manifest. `accept` checks it like a message (see `FrameValidator`), and may raise.
 

@@ -46,10 +46,12 @@ from unibus.model.bodies import (
     UserRevoke,
 )
 from unibus.model.directory import Directory
+from unibus.model.directory.state import DirectoryState
 from unibus.model.names import check_handle, check_room_name
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record, room_id, room_log, write_record
 from unibus.model.room import VerifiedRoom
 from unibus.model.room.rules import check_not_full
+from unibus.model.room.state import RoomState
 
 RandomBytes = Callable[[int], bytes]
 
@@ -77,7 +79,7 @@ class RecordSigner:
         body = BusCreate(handle=check_handle(handle), card=self.identity.card(), salt=b64u(self.random(16)))
         return self.sign_directory_record(Directory(), body)
 
-    def sign_directory_record(self, directory: Directory, body: StrictModel) -> SignedChange:
+    def sign_directory_record(self, directory: DirectoryState, body: StrictModel) -> SignedChange:
         """Sign the directory's next record."""
         raw = write_record(self.identity.signing, directory.bus, DIRECTORY, directory.head, body, at=self.timestamp)
         return SignedChange(DIRECTORY, raw, {})
@@ -94,8 +96,8 @@ class RecordSigner:
 
     def sign_room_record(
         self,
-        room: VerifiedRoom,
-        directory: Directory,
+        room: RoomState,
+        directory: DirectoryState,
         body: StrictModel,
         sealed: dict[str, bytes] | None = None,
         epoch: tuple[int, bytes] | None = None,
@@ -106,7 +108,7 @@ class RecordSigner:
         raw = write_record(signing, room.bus, log, room.head, body, at=self.timestamp, directory=head)
         return SignedChange(log, raw, sealed or {}, epoch)
 
-    def create_room(self, directory: Directory, name: str, history: History) -> tuple[str, SignedChange]:
+    def create_room(self, directory: DirectoryState, name: str, history: History) -> tuple[str, SignedChange]:
         """Return the id and first record of a new room."""
         if directory.bus is None:
             raise ConstraintError("this bus has no users yet; its operator must run `unibus init`")
@@ -119,7 +121,7 @@ class RecordSigner:
         return room.id, self.sign_room_record(room, directory, body, sealed, key)
 
     def add(
-        self, room: VerifiedRoom, directory: Directory, current_key: bytes, user: str, role: RoomRole
+        self, room: RoomState, directory: DirectoryState, current_key: bytes, user: str, role: RoomRole
     ) -> SignedChange:
         """Sign the addition of `user`, starting a new epoch if history is private or a rotation is due."""
         check_not_full(room)
@@ -131,20 +133,20 @@ class RecordSigner:
         body = RoomAdd(user=user, role=role, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return self.sign_room_record(room, directory, body, sealed, key)
 
-    def remove(self, room: VerifiedRoom, directory: Directory, current_key: bytes, user: str) -> SignedChange:
+    def remove(self, room: RoomState, directory: DirectoryState, current_key: bytes, user: str) -> SignedChange:
         """Sign the removal of `user`, with a new key for the remaining members."""
         epoch, key, sealed = self._next_epoch(room, current_key, set(room.members(directory)) - {user}, directory)
         body = RoomRemove(user=user, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return self.sign_room_record(room, directory, body, sealed, key)
 
-    def rotate(self, room: VerifiedRoom, directory: Directory, current_key: bytes) -> SignedChange:
+    def rotate(self, room: RoomState, directory: DirectoryState, current_key: bytes) -> SignedChange:
         """Sign a key rotation for the active members."""
         epoch, key, sealed = self._next_epoch(room, current_key, set(room.members(directory)), directory)
         body = RoomRotate(epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return self.sign_room_record(room, directory, body, sealed, key)
 
     def _next_epoch(
-        self, room: VerifiedRoom, current_key: bytes | None, members: Iterable[str], directory: Directory
+        self, room: RoomState, current_key: bytes | None, members: Iterable[str], directory: DirectoryState
     ) -> tuple[Epoch, tuple[int, bytes], dict[str, bytes]]:
         """Return the next epoch's record field, its number and key, and that key sealed to each member."""
         key, number = self.random(KEY_BYTES), len(room.epochs) + 1
@@ -158,7 +160,7 @@ class RecordSigner:
         return epoch, (number, key), _seal(key, ref, members, directory)
 
 
-def _seal(key: bytes, ref: EpochRef, users: Iterable[str], directory: Directory) -> dict[str, bytes]:
+def _seal(key: bytes, ref: EpochRef, users: Iterable[str], directory: DirectoryState) -> dict[str, bytes]:
     return {user: seal_to(key, ref, user, directory.users[user].sealing) for user in users}
 
 

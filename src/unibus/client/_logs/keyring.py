@@ -23,7 +23,7 @@ from unibus.errors import (
 )
 from unibus.model.api.schemas import KeysPage
 from unibus.model.records import room_log
-from unibus.model.room import VerifiedRoom
+from unibus.model.room.state import RoomState
 
 
 class Keyring:
@@ -66,7 +66,7 @@ class Keyring:
         """Derive from a room key the pairwise key shared with the owner of the sealing key `public`."""
         return derive_pairwise_key(key, self._identity, public)
 
-    async def get_key(self, room: VerifiedRoom, epoch: int) -> bytes:
+    async def get_key(self, room: RoomState, epoch: int) -> bytes:
         """Return the key of `epoch`.
 
         Raises:
@@ -107,7 +107,7 @@ class Keyring:
             self._unreadable[room.id, epoch] = head, error
         raise copy(error)
 
-    def _source_epoch(self, room: VerifiedRoom, epoch: int) -> int:
+    def _source_epoch(self, room: RoomState, epoch: int) -> int:
         """Return the epoch whose key should lead to that of `epoch`: with shared history, the nearest one we hold."""
         if room.history == "shared":
             for number in range(epoch, room.epoch.number + 1):
@@ -115,7 +115,7 @@ class Keyring:
                     return number
         return epoch
 
-    def _broken_link_error(self, room: VerifiedRoom, epoch: int) -> HistoryUnreadableError:
+    def _broken_link_error(self, room: RoomState, epoch: int) -> HistoryUnreadableError:
         signer = room.epochs[epoch].signer
         return HistoryUnreadableError(
             f"cannot decrypt the history of room {room.name!r} before key epoch {epoch}: "
@@ -125,7 +125,7 @@ class Keyring:
             signer=signer,
         )
 
-    async def _load(self, room: VerifiedRoom, epoch: int) -> bytes | None:
+    async def _load(self, room: RoomState, epoch: int) -> bytes | None:
         if epoch == room.epoch.number and room.id in self._announced_keys:
             with suppress(SealedKeyInvalidError):
                 self.add(room.id, epoch, self._unseal(room, epoch, self._announced_keys.pop(room.id)))
@@ -134,12 +134,12 @@ class Keyring:
         self._follow_links(room)
         return self.get_cached(room.id, epoch)
 
-    def _is_withheld(self, room: VerifiedRoom, epoch: int) -> bool:
+    def _is_withheld(self, room: RoomState, epoch: int) -> bool:
         """Return whether the log says that the key was sealed to us, but the server has not provided it."""
         received = (room.id, epoch) in self._keys or (room.id, epoch) in self._invalid_keys
         return not received and room.has_key(self._identity.user, epoch)
 
-    async def get_current_key(self, room: VerifiedRoom) -> bytes:
+    async def get_current_key(self, room: RoomState) -> bytes:
         """Return the key of the epoch that is current at the time of return. See `get_key` for the errors."""
         while True:
             number = room.epoch.number
@@ -147,7 +147,7 @@ class Keyring:
             if room.epoch.number == number:
                 return key
 
-    async def _fetch(self, room: VerifiedRoom) -> None:
+    async def _fetch(self, room: RoomState) -> None:
         while True:
             after = self._fetch_cursors.get(room.id, 0)
             page = await self._fetch_page(room.id, after)
@@ -176,14 +176,14 @@ class Keyring:
                     return KeysPage(keys=[])
                 denied_at = head  # we may have been removed and added again
 
-    def _unseal(self, room: VerifiedRoom, epoch: int, text: str) -> bytes:
+    def _unseal(self, room: RoomState, epoch: int, text: str) -> bytes:
         try:
             sealed = unb64u(text)
         except InvalidInputError as error:
             raise SealedKeyInvalidError(f"the server returned a malformed sealed key for epoch {epoch}") from error
         return open_sealed(self._identity, sealed, room.epoch_ref(epoch), room.epochs[epoch].commitment)
 
-    def _follow_links(self, room: VerifiedRoom) -> None:
+    def _follow_links(self, room: RoomState) -> None:
         for number in range(len(room.epochs), 1, -1):
             key, link = self._keys.get((room.id, number)), room.epochs[number].previous
             if key is None or link is None or (room.id, number - 1) in self._keys:

@@ -16,16 +16,18 @@ from unibus.client._logs.listing import MissingRoomHandler, list_rooms
 from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import InvalidInputError, NotFoundError, RoomMissingError, VerificationError
-from unibus.model.directory import Directory, User
+from unibus.model.directory import User
+from unibus.model.directory.state import DirectoryState
 from unibus.model.names import ROOM_ID
 from unibus.model.room import VerifiedRoom
+from unibus.model.room.state import RoomState
 
 RoomFetcher = Callable[[str], Awaitable[VerifiedRoom]]
 
 log = logging.getLogger("unibus.client")
 
 
-def find_user(directory: Directory, handle: str, among: Collection[str] | None = None) -> User:
+def find_user(directory: DirectoryState, handle: str, among: Collection[str] | None = None) -> User:
     """Look up a user by handle or public nkey. `among` restricts the search, and may include revoked users.
 
     Raises:
@@ -44,7 +46,7 @@ def find_user(directory: Directory, handle: str, among: Collection[str] | None =
     return min(matches, key=lambda user: user.revoked is not None)
 
 
-def pin_user(directory: Directory, handle: str, among: Collection[str] | None = None) -> Callable[[], str]:
+def pin_user(directory: DirectoryState, handle: str, among: Collection[str] | None = None) -> Callable[[], str]:
     """Return a function that resolves `handle` to a public nkey on its first call, and caches the result.
 
     Call it only after syncing the logs. A change may be signed several times, and must keep its target even if the
@@ -113,7 +115,7 @@ def _log_missing(error: RoomMissingError) -> None:
 
 
 async def resolve_room_name(
-    name: str, pinned_id: str | None, fetch: RoomFetcher, fetch_all: Callable[[], Awaitable[Sequence[VerifiedRoom]]]
+    name: str, pinned_id: str | None, fetch: RoomFetcher, fetch_all: Callable[[], Awaitable[Sequence[RoomState]]]
 ) -> VerifiedRoom:
     """Resolve a room name, honoring the id that it is pinned to.
 
@@ -140,7 +142,7 @@ async def resolve_room_name(
 
 
 async def find_resolvable_by_name(
-    rooms: Sequence[VerifiedRoom], get_pinned_id: Callable[[str], str | None], fetch: RoomFetcher
+    rooms: Sequence[RoomState], get_pinned_id: Callable[[str], str | None], fetch: RoomFetcher
 ) -> set[str]:
     """Return the ids of the rooms whose names resolve to them. `rooms` must be the complete list."""
     rooms_by_name: defaultdict[str, list[VerifiedRoom]] = defaultdict(list)
@@ -151,7 +153,7 @@ async def find_resolvable_by_name(
     async def find(room: str) -> VerifiedRoom:
         return rooms_by_id.get(room) or await fetch(room)
 
-    async def rooms_with_name(name: str) -> Sequence[VerifiedRoom]:
+    async def rooms_with_name(name: str) -> Sequence[RoomState]:
         return rooms_by_name[name]
 
     room_ids: set[str] = set()
@@ -164,12 +166,12 @@ async def find_resolvable_by_name(
     return room_ids
 
 
-def is_active_with_name(room: VerifiedRoom, name: str) -> bool:
+def is_active_with_name(room: RoomState, name: str) -> bool:
     """Return whether `room` has this name and is not archived."""
     return room.name == name and not room.archived
 
 
-def _find_unique(name: str, rooms: Sequence[VerifiedRoom]) -> VerifiedRoom:
+def _find_unique(name: str, rooms: Sequence[RoomState]) -> VerifiedRoom:
     # Names can be reused, so an archived room matches only if no active room does.
     matches = [room for room in rooms if room.name == name]
     candidates = [room for room in matches if not room.archived] or matches

@@ -8,7 +8,7 @@ from itertools import zip_longest
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
 from unibus.model.bodies import History, RoomAdd, RoomCreate, RoomRemove, RoomRetention, RoomRole
-from unibus.model.directory import Directory
+from unibus.model.directory.state import DirectoryState
 from unibus.model.log_heads import LogHeads
 from unibus.model.records import Record
 
@@ -118,7 +118,7 @@ class RoomState:
         """Return the users who hold the key of epoch `number`, by default the current one."""
         return self._holders if number is None else {user for user in self._key_intervals if self.has_key(user, number)}
 
-    def holder_revocations(self, directory: Directory) -> list[tuple[int, int | None]]:
+    def holder_revocations(self, directory: DirectoryState) -> list[tuple[int, int | None]]:
         """List the points in the room's log at which a revoked user gained or lost the current key.
 
         Returns:
@@ -147,23 +147,23 @@ class RoomState:
         """Return the identifier that the key of epoch `number` is bound to."""
         return EpochRef(self.bus, self.id, number)
 
-    def members(self, directory: Directory) -> dict[str, RoomRole]:
+    def members(self, directory: DirectoryState) -> dict[str, RoomRole]:
         """Return the roles of the members who have not been revoked."""
         return {user: role for user, role in self.roles.items() if directory.is_active(user)}
 
-    def role(self, user: str, directory: Directory) -> RoomRole | None:
+    def role(self, user: str, directory: DirectoryState) -> RoomRole | None:
         """Return the current role of `user`, or None if they are not a member or have been revoked."""
         return self.roles.get(user) if directory.is_active(user) else None
 
-    def may_write(self, user: str, directory: Directory) -> bool:
+    def may_write(self, user: str, directory: DirectoryState) -> bool:
         """Return whether `user` currently has write access."""
         return not self.archived and self.role(user, directory) in WRITERS
 
-    def rotation_due(self, directory: Directory) -> bool:
+    def rotation_due(self, directory: DirectoryState) -> bool:
         """Return whether a former member has the current key, which must then be rotated before sending."""
         return bool(self._departed_holders) or not directory.revoked.keys().isdisjoint(self._holders)
 
-    def recipients(self, record: Record, directory: Directory) -> frozenset[str]:
+    def recipients(self, record: Record, directory: DirectoryState) -> frozenset[str]:
         """Return exactly the users who must get a sealed key with `record`, which has passed `check`."""
         directory_head = record.directory
         body = record.body

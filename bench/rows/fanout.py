@@ -15,10 +15,10 @@ from bench.harness import Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support import mosquitto, synapse
 from bench.testbed import Testbed
+from unibus._util.tasks import cancel_tasks
 from unibus.client.client import connect
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity
-from unibus.tasks import cancel_tasks
 
 BODY = os.urandom(128)
 SYNAPSE_LOAD_DIVISOR = 20  # with the full message count, one round takes minutes

@@ -11,7 +11,7 @@ from nats.js.api import DeliverPolicy
 from bench.harness import Case, Metric, Sample, Variant, percentile
 from bench.plan import Plan
 from bench.testbed import NatsReference, Testbed
-from unibus.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks
 
 Arrivals = asyncio.Queue[float]
 

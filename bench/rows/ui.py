@@ -17,9 +17,9 @@ from bench.plan import Plan
 from bench.support.processes import resident_bytes
 from bench.testbed import Testbed
 from unibus import Profile, Room, new_identity
+from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.server import serve_ui
-from unibus.tasks import cancel_tasks
 
 RATE = 1000  # messages per second
 BATCH = 10

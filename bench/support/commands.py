@@ -10,7 +10,7 @@ from pathlib import Path
 from bench.harness import Sample
 from bench.support.processes import make_directory
 from unibus import Identity, UnibusError
-from unibus.files import write_new
+from unibus._util.files import write_new
 
 
 async def time_python(directory: Path, *arguments: str, lines: int = 0) -> Sample:

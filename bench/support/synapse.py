@@ -13,8 +13,8 @@ import aiohttp
 
 from bench.harness import run_concurrently
 from bench.support.processes import make_directory, run_process, wait_healthy
+from unibus._util.tasks import cancel_tasks
 from unibus.deploy.ports import free_ports
-from unibus.tasks import cancel_tasks
 
 SERVER = "bench"
 CONCURRENCY = 16

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 import unibus
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import InvalidInputError
-from unibus.tasks import cancel_tasks
 
 __all__ = ["Client", "Room", "connect"]
 

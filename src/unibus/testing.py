@@ -19,9 +19,9 @@ import pytest
 
 import unibus
 from unibus import sync
+from unibus._util.platforms import require_server_support
 from unibus.deploy.ports import free_ports
 from unibus.errors import StartupError
-from unibus.platforms import require_server_support
 from unibus.server.broker.process import launch
 
 __all__ = ["TemporaryBus", "unibus_bus"]

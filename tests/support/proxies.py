@@ -7,8 +7,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from enum import Enum
 from typing import Self
 
+from unibus._util.tasks import cancel_tasks
 from unibus.deploy.ports import free_ports
-from unibus.tasks import cancel_tasks
 
 THROTTLED_CHUNK_SIZE = 4096  # bytes
 _NATS_PORT_FIELD = re.compile(rb'"nats_port":[0-9]{5}\b')

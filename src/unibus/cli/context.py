@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 import unibus
+from unibus._util.platforms import LINUX
 from unibus.cli.output import format_table, print_json, print_line, print_note
 from unibus.cli.start import exit_on_interrupt
 from unibus.errors import LogRolledBackError
-from unibus.platforms import LINUX
 
 if TYPE_CHECKING:
     import ssl

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._util.platforms import require_server_support
+from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import print_json, print_line
 from unibus.errors import NotFoundError, StartupError, UnibusError
-from unibus.platforms import require_server_support
-from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from unibus.client.messages import Message

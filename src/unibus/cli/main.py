@@ -15,12 +15,12 @@ import click
 from click.core import ParameterSource
 
 from unibus import __version__
+from unibus._util.platforms import WINDOWS
+from unibus._util.usage import format_usage_error
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_json, print_note, sanitize, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt
 from unibus.errors import UnibusError, UnknownUserError, describe_os_error
-from unibus.platforms import WINDOWS
-from unibus.usage import format_usage_error
 
 PROGRAM = "unibus"
 USAGE_ERROR_CODE = "usage"

@@ -15,7 +15,7 @@ from datetime import UTC, datetime, timedelta
 import click
 from click.core import ParameterSource
 
-from unibus.files import shell_quote
+from unibus._util.files import shell_quote
 
 # `json.dumps` escapes only the C0 controls. `print_json` also escapes DEL, the C1 controls and format characters.
 _ESCAPED = re.compile(r"[^\x20-\x7e]")

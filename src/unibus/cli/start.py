@@ -18,7 +18,7 @@ def command() -> None:
 
 def daemon() -> None:
     """Run `unibus-membershipd`."""
-    from unibus.platforms import SERVER_SUPPORTED
+    from unibus._util.platforms import SERVER_SUPPORTED
 
     if not SERVER_SUPPORTED:
         sys.exit("unibus-membershipd: the daemon needs 64-bit Linux: run it there, or in a container")

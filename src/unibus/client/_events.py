@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
 
+from unibus._util.tasks import wait_first
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._context import ClientContext
 from unibus.errors import NotFoundError, RoomMissingError, UnibusError
@@ -23,7 +24,6 @@ from unibus.model.bodies import (
 from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
-from unibus.tasks import wait_first
 
 EventKind = Literal["added", "removed", "role_changed", "renamed", "archived"]
 MAX_ANNOUNCED_ROOMS = 64

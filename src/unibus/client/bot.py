@@ -15,6 +15,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
+from unibus._util.files import replace
+from unibus._util.tasks import cancel_tasks, resolve_future
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
@@ -36,9 +38,7 @@ from unibus.errors import (
     VerificationError,
     describe_os_error,
 )
-from unibus.files import replace
 from unibus.model.names import HANDLE
-from unibus.tasks import cancel_tasks, resolve_future
 
 SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
 _FATAL_ERRORS = (UnknownUserError, KeyStoreError, CursorInUseError)

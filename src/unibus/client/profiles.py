@@ -13,7 +13,7 @@ from typing import Any
 
 import platformdirs
 
-from unibus import files
+from unibus._util import files
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.identity_file import state_path

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
-from unibus.crypto.trust import create_client_context
+from unibus._util.tls import create_client_context
 from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
 from unibus.errors import InvalidInputError
 from unibus.model.api.health import Health

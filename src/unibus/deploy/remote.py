@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
+from unibus._util.files import write_new
 from unibus.deploy import layout
 from unibus.deploy.bundle import current_bundle_id
 from unibus.deploy.deployment import DeployStep, DesiredState, StepKind
@@ -23,7 +24,6 @@ from unibus.deploy.settings import render_unit
 from unibus.deploy.staging import UPLOAD_PREFIX
 from unibus.deploy.workspace import read_cluster, read_node_files
 from unibus.errors import InvalidInputError, UnreachableError, describe_os_error
-from unibus.files import write_new
 
 CommandRunner = Callable[[list[str], str], str]
 """The signature of `run`."""

@@ -13,8 +13,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from unibus._util.files import shell_quote, sync, sync_tree, write_new
 from unibus.errors import KeyStoreError
-from unibus.files import shell_quote, sync, sync_tree, write_new
 
 _STAGED, _READY, _LOCK = ".staged", ".ready", ".lock"
 UPLOAD_PREFIX = "sending-"

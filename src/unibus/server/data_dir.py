@@ -14,10 +14,10 @@ import shutil
 from pathlib import Path
 from typing import Self
 
+from unibus._util.files import replace, sync, sync_tree, write_new
+from unibus._util.permissions import find_directory_problem, inspect_access
 from unibus.errors import StartupError, StorageUnavailableError, describe_os_error
-from unibus.files import replace, sync, sync_tree, write_new
 from unibus.model.records import DIRECTORY
-from unibus.permissions import find_directory_problem, inspect_access
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobStore

@@ -7,8 +7,8 @@ from datetime import UTC
 
 import pytest
 
+from unibus._util.files import shell_quote
 from unibus.cli.output import format_duration, format_table, local_time, print_json, sanitize, text_or_base64
-from unibus.files import shell_quote
 
 HOSTILE = [
     ("a\x1b[2Jb", "a\\x1b[2Jb"),

@@ -11,8 +11,8 @@ from pathlib import Path
 from nats.aio.msg import Msg
 
 from tests.support.broker.harness import BrokerHarness, LogRecorder, TablePolicy
+from unibus._util.nats_compat import HardenedClient
 from unibus.crypto.nkeys import SigningKey
-from unibus.nats_compat import HardenedClient
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.keys import BrokerKeys, login_seed
 from unibus.server.broker.settings.options import BrokerOptions

@@ -11,9 +11,9 @@ import pytest
 
 from tests.support.cluster import Cluster, open_cluster
 from unibus import Room
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import QuotaExceededError, StorageUnavailableError, UnibusError, UnknownUserError
 from unibus.server.broker.stream.reserve import STORAGE_FULL
-from unibus.tasks import cancel_tasks
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 MIB = 1 << 20

@@ -8,10 +8,10 @@ import pytest
 from tests.support.builders import identity
 from tests.support.example_cluster import GOLDEN, NAMES, NODES, example_cluster, random_bytes
 from tests.support.paths import ROOT
+from unibus._util.files import write_new
 from unibus.deploy.layout import UNIT
 from unibus.deploy.nodes import parse
 from unibus.deploy.settings import generate_secret, render, render_unit
-from unibus.files import write_new
 from unibus.server.daemon.config.flags import Flags, click_options
 from unibus.server.daemon.config.options import resolve
 

@@ -10,8 +10,8 @@ from typing import Literal
 from filelock import FileLock
 from pydantic import BaseModel, TypeAdapter, ValidationError
 
+from unibus._util.files import replace
 from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, NotFoundError, describe_os_error
-from unibus.files import replace
 
 TOKEN_PREFIX = "tk_"  # noqa: S105 - ntfy clients recognize a token by this prefix
 Access = Literal["read", "write"]

@@ -9,7 +9,7 @@ from pathlib import Path
 import segno
 
 from unibus import Profile, Room, connect, create_bus, new_identity
-from unibus.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks
 
 BOT = "opsbot"
 _OTHERS = ("bob", "carol", BOT)

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from contextlib import aclosing
 
 from unibus import START, Client, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
+from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views import ID_HEADER, View, plain_text, summarize
 from unibus.errors import UnknownUserError
-from unibus.tasks import cancel_tasks, retrieve_exception
 
 PAGE_SIZE = 50
 RETRY_INTERVAL = 2.0  # seconds

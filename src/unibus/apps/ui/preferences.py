@@ -6,7 +6,8 @@ from typing import Literal, Self
 
 from pydantic import BaseModel, ValidationError
 
-from unibus import Position, files
+from unibus import Position
+from unibus._util import files
 from unibus.errors import KeyStoreError, describe_os_error
 
 Theme = Literal["system", "light", "dark"]

@@ -15,13 +15,13 @@ from pathlib import Path
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from unibus import files
+from unibus._util import files
+from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import error_middleware, serve
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.routes import SESSION, routes
 from unibus.apps.ui.session import Session
 from unibus.errors import VerificationError
-from unibus.tasks import cancel_tasks
 
 HOST = "127.0.0.1"  # not localhost, which may resolve to another user's listener on ::1
 STATIC = Path(__file__).parent / "static"

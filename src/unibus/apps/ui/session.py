@@ -8,13 +8,13 @@ from contextlib import aclosing, contextmanager, suppress
 from pathlib import Path
 
 from unibus import START, Client, Profile, Room, connect
+from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
 from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views import View
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UnreachableError
-from unibus.tasks import cancel_tasks
 
 # In seconds.
 MIN_UPDATE_INTERVAL = 0.15

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.demo import StepReporter, demo_timeout, read_messages
 from unibus.cli.output import print_note
-from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from unibus.cli.cluster.local_nodes import LocalNodes

@@ -4,12 +4,12 @@ from pathlib import Path
 
 import click
 
+from unibus._util.platforms import WINDOWS, require_server_support
 from unibus.cli.cluster.admin import remove, scale
 from unibus.cli.cluster.demo import demo
 from unibus.cli.cluster.generate import certs, env, nodes
 from unibus.cli.cluster.hosts import bundle, deploy, roll
 from unibus.cli.cluster.local import local
-from unibus.platforms import WINDOWS, require_server_support
 
 
 @click.group("cluster")

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._util.files import shell_quote
 from unibus.cli.cluster.generate import pass_base, print_warnings
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_note, sanitize
 from unibus.errors import ForbiddenError, UnreachableError
-from unibus.files import shell_quote
 
 if TYPE_CHECKING:
     from unibus.deploy.health import HealthCheckResult

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
+from unibus._util.files import shell_quote
+from unibus._util.platforms import require_server_support
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, nats_server_option, pass_cli, run
 from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.cli.users.init import read_bootstrap_token
 from unibus.errors import BrokerUnavailableError, StorageUnavailableError, UnibusError
-from unibus.files import shell_quote
 from unibus.model.sizes import format_size
-from unibus.platforms import require_server_support
 
 if TYPE_CHECKING:
     from ssl import SSLContext

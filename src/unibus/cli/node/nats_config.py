@@ -5,9 +5,9 @@ from pathlib import Path
 
 import click
 
+from unibus._util.platforms import require_server_support
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
-from unibus.platforms import require_server_support
 
 
 @click.command(

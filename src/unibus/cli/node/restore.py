@@ -5,11 +5,11 @@ from pathlib import Path
 
 import click
 
+from unibus._util.files import shell_quote
+from unibus._util.platforms import require_server_support
 from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
 from unibus.cli.output import examples, local_time
 from unibus.cli.progress import progress_bar
-from unibus.files import shell_quote
-from unibus.platforms import require_server_support
 
 
 @click.command(

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import click
 
+from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
 from unibus.cli.output import examples, format_table, print_note
 from unibus.cli.progress import progress_bar
 from unibus.errors import DataDamagedError
-from unibus.platforms import SERVER_SUPPORTED
 
 
 def note_partial_check() -> None:

@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._util.platforms import LINUX, WINDOWS
+from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
 from unibus.cli.output import examples, print_json, print_line, print_note, sanitize
 from unibus.cli.text_arguments import TextCommand
 from unibus.errors import TooLargeError, UnibusError
-from unibus.platforms import LINUX, WINDOWS
-from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from unibus import Blob, Client, Position, PublishFuture, Room

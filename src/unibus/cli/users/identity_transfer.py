@@ -5,10 +5,10 @@ from pathlib import Path
 
 import click
 
+from unibus._util.permissions import read_secret
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
 from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
-from unibus.permissions import read_secret
 
 _MAX_EXPORT_BYTES = 16_384
 _passphrase_file_option = click.option(

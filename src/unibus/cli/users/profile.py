@@ -5,9 +5,9 @@ from dataclasses import replace
 import click
 
 import unibus
+from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
-from unibus.files import shell_quote
 
 
 @click.group("profile")

@@ -14,10 +14,10 @@ from typing import BinaryIO
 
 from yarl import URL
 
+from unibus._util.files import rename_durably
 from unibus.client._context import ClientContext
 from unibus.client._http.progress import STREAM_TIMEOUT, read_progress, read_result
 from unibus.errors import InvalidInputError, VerificationError, describe_os_error
-from unibus.files import rename_durably
 from unibus.model.api.damage import Damage, DamageReport, ProgressHandler
 from unibus.model.backup import SIGNATURE, TAR_TRAILER, member_header, padding, sign_backup
 

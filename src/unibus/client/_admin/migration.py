@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from unibus._util.tasks import for_each
 from unibus.client._admin.migration_api import MigrationClient
 from unibus.errors import ConstraintError, UnibusError, UnreachableError, VerificationError
 from unibus.model.api.schemas import MAX_REQUEST_BYTES
 from unibus.model.backup import BlobPart
 from unibus.model.migration import BusTotals, MigrationFile, MigrationStatus
-from unibus.tasks import for_each
 
 MAX_CONCURRENT_UPLOADS = 4
 MAX_RETRIES = 2

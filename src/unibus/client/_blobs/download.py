@@ -16,6 +16,8 @@ from pathlib import Path
 import aiohttp
 from filelock import lock_descriptor
 
+from unibus._util.file_streaming import DoubleBuffer
+from unibus._util.platforms import O_NOFOLLOW, WINDOWS
 from unibus.client._backoff import backoff_delays
 from unibus.client._blobs.manifests import Blob
 from unibus.client._blobs.upload import STALL_TIMEOUT, TransferProgress, blob_path
@@ -30,8 +32,6 @@ from unibus.crypto.blobs import (
 )
 from unibus.crypto.encoding import b64u
 from unibus.errors import BlobInvalidError, InvalidInputError, UnibusError, describe_os_error
-from unibus.file_streaming import DoubleBuffer
-from unibus.platforms import O_NOFOLLOW, WINDOWS
 
 _DECRYPT_BYTES = 8 * CHUNK_BYTES
 _STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)

@@ -11,10 +11,10 @@ import secrets
 from hashlib import sha256
 from pathlib import Path
 
+from unibus._util.files import write_new
 from unibus.crypto.blobs import KEY_BYTES
 from unibus.crypto.encoding import b64u, dump_json, load_json, transcript, unb64u
 from unibus.errors import InvalidInputError, KeyStoreError
-from unibus.files import write_new
 
 _DIGEST = re.compile(rb"[A-Za-z0-9_-]{43}\n")
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
+from unibus._util.platforms import O_NONBLOCK
 from unibus.crypto.blobs import (
     CHUNK_BYTES,
     COMMITMENT_BYTES,
@@ -24,7 +25,6 @@ from unibus.crypto.blobs import (
 )
 from unibus.errors import InvalidInputError, describe_os_error
 from unibus.model.blobs import MAX_PART_BYTES
-from unibus.platforms import O_NONBLOCK
 
 PART_CHUNKS = (MAX_PART_BYTES - COMMITMENT_BYTES) // SEALED_CHUNK_BYTES
 PART_SIZE = PART_CHUNKS * SEALED_CHUNK_BYTES

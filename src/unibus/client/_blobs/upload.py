@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, Callable
 import aiohttp
 from yarl import URL
 
+from unibus._util.tasks import cancel_tasks, resolve_future
 from unibus.client._backoff import backoff_delays
 from unibus.client._blobs.parts import MAX_UNACKED_PARTS, Part, PartBuilder
 from unibus.client._blobs.source import FIRST_PART_SIZE, PART_SIZE, part_offset
@@ -24,7 +25,6 @@ from unibus.errors import (
     VerificationError,
 )
 from unibus.model.api.schemas import MAX_REQUEST_BYTES, BlobBegin, UploadView
-from unibus.tasks import cancel_tasks, resolve_future
 
 STALL_TIMEOUT = 60.0
 MAX_DATA_LOSSES = 3

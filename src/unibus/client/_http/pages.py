@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
+from unibus._util.tasks import cancel_tasks, map_in_threads
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.errors import UnibusError
 from unibus.model.api.schemas import RecordsPage
 from unibus.model.records import Record, read_records
-from unibus.tasks import cancel_tasks, map_in_threads
 
 
 @dataclass(frozen=True, slots=True)

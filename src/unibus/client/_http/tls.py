@@ -4,7 +4,7 @@ import re
 import ssl
 from pathlib import Path
 
-from unibus.crypto.trust import create_client_context
+from unibus._util.tls import create_client_context
 from unibus.errors import (
     CertificateRejectedError,
     InvalidInputError,

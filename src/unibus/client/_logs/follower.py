@@ -10,12 +10,12 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
+from unibus._util.tasks import cancel_tasks
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.replica import LogReplica
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError, VerificationError
 from unibus.model.names import ROOM_ID
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
-from unibus.tasks import cancel_tasks
 
 MAX_PENDING_RECORDS = 64
 """Announced records to queue per log. Beyond that, the log is fetched instead."""

@@ -6,11 +6,11 @@ member may read the log up to that record.
 
 from collections.abc import Awaitable, Callable
 
+from unibus._util.tasks import for_each
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import NotFoundError, RoomMissingError, VerificationError
 from unibus.model.api.schemas import RoomsPage
 from unibus.model.room import VerifiedRoom
-from unibus.tasks import for_each
 
 MAX_CONCURRENT_FETCHES = 8
 MissingRoomHandler = Callable[[RoomMissingError], None]

@@ -17,7 +17,8 @@ from nats.aio.subscription import Subscription
 from nats.errors import ConnectionClosedError, NoServersError
 from yarl import URL
 
-from unibus import nats_compat
+from unibus._util import nats_compat
+from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.client._http.tls import certificate_error
 from unibus.client._nats.websocket import WebSocketTransport, open_websocket
 from unibus.crypto.encoding import b64u, load_json
@@ -25,7 +26,6 @@ from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError, VerificationError
 from unibus.model.subjects import events, inbox_prefix
-from unibus.tasks import cancel_tasks, wait_first
 
 CONNECT_TIMEOUT = 5
 PING_INTERVAL = 3  # a dead peer is detected after three intervals

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from nats.errors import Error as NatsError
 from yarl import URL
 
+from unibus._util.tasks import cancel_tasks
 from unibus.client._http.nodes import endpoint_url
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.tls import create_tls_context
@@ -20,7 +21,6 @@ from unibus.errors import TlsDowngradedError, VerificationError, describe_errno
 from unibus.model.addresses import RELAY_PATH, host_port
 from unibus.model.api.problem import printable
 from unibus.model.api.schemas import BusView
-from unibus.tasks import cancel_tasks
 
 FALLBACK_DELAY = 1.0
 """Seconds of silence after which the next address is tried too."""

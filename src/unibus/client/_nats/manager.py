@@ -18,6 +18,7 @@ from itertools import chain, islice
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
+from unibus._util.tasks import cancel_tasks
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import (
@@ -40,7 +41,6 @@ from unibus.errors import (
     UnibusError,
     VerificationError,
 )
-from unibus.tasks import cancel_tasks
 
 MAX_ROOMS_PER_CONNECTION = 200
 MAX_PINNED_ROOMS = 100  # the remaining slots rotate among rooms that only publish
@@ -270,7 +270,7 @@ class ConnectionManager:
             connected_at, tls_failures = loop.time(), 0
             overlapped = await self._activate(connection)
             if self._failure is not None:
-                return  # closed meanwhile; `unibus.tasks` explains how the cancellation can be swallowed
+                return  # closed meanwhile; `unibus._util.tasks` explains how the cancellation can be swallowed
             if not overlapped:
                 self._on_connect()
             closed = await self._wait_for_turnover(connection, connected_at)

@@ -11,7 +11,7 @@ from typing import Any
 
 from nats.aio.msg import Msg
 
-from unibus.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks
 
 MESSAGE_OVERHEAD = 1024
 """Estimated memory per message in addition to its payload, in bytes."""

@@ -10,10 +10,10 @@ from collections.abc import Generator, Sequence
 from math import inf
 from typing import Any
 
+from unibus._util.tasks import resolve_future, retrieve_exception
 from unibus.client.messages import Position
 from unibus.crypto.frames import FRAME_OVERHEAD, MAX_FRAME_BYTES, MESSAGE_OVERHEAD
 from unibus.errors import TooLargeError, UnibusError
-from unibus.tasks import resolve_future, retrieve_exception
 
 MAX_MESSAGE_BYTES = MAX_FRAME_BYTES - FRAME_OVERHEAD - MESSAGE_OVERHEAD - 64
 MAX_GROUP_BYTES = 16 * 1024  # a larger message forms a group of its own

@@ -14,6 +14,7 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 from nats.errors import MaxPayloadError
 
+from unibus._util.tasks import cancel_tasks
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import BrokerConnection
@@ -26,7 +27,6 @@ from unibus.client._sending.sealer import SealFunction, unix_ms
 from unibus.crypto.encoding import b64u
 from unibus.errors import BrokerUnavailableError, ForbiddenError, RateLimitedError, TooLargeError, UnibusError
 from unibus.model.subjects import room_messages
-from unibus.tasks import cancel_tasks
 
 ACK_TIMEOUT = 3.0  # seconds before a frame is sent again
 MAX_RETRY_DELAY = 1.0  # seconds between retries while the broker cannot store

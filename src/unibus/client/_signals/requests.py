@@ -10,11 +10,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from unibus._util.tasks import resolve_future
 from unibus.client._signals.rules import DECLINED, ID_BYTES, REPLY, DirectSignal, check_size
 from unibus.client.messages import to_bytes
 from unibus.crypto.encoding import b64u
 from unibus.errors import FrameInvalidError, NoRespondersError, RequestDeclinedError, UnibusError
-from unibus.tasks import resolve_future
 
 ReplySender = Callable[[str, DirectSignal], Awaitable[None]]
 

@@ -16,6 +16,7 @@ from typing import TypeVar
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
+from unibus._util.tasks import cancel_tasks
 from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._context import ClientContext
 from unibus.client._http.session import CLOSED_MESSAGE
@@ -51,7 +52,6 @@ from unibus.errors import (
     VerificationError,
 )
 from unibus.model.subjects import ALL, room_signals
-from unibus.tasks import cancel_tasks
 
 SEND_TIMEOUT = 5
 MAX_QUEUED_SIGNALS = 256  # per listener

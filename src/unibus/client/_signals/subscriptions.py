@@ -13,6 +13,7 @@ from copy import copy
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
+from unibus._util.tasks import cancel_tasks
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._context import ClientContext
 from unibus.client._logs.room_log import RoomLog
@@ -22,7 +23,6 @@ from unibus.client._signals.rules import MAX_SIGNAL_FRAME_BYTES
 from unibus.crypto.encoding import b64u
 from unibus.errors import UnibusError
 from unibus.model.subjects import inbox_prefix, room_signals
-from unibus.tasks import cancel_tasks
 
 MAX_QUEUED_FRAMES = 256
 

@@ -8,10 +8,10 @@ from typing import Self
 
 from filelock import AsyncFileLock
 
+from unibus._util.files import replace
 from unibus.client.messages import Position
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, describe_os_error
-from unibus.files import replace
 from unibus.model.numbering import MAX_NUMBER
 
 SAVE_DELAY = 0.2  # seconds of progress that a killed process may repeat

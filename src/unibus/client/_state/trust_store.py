@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 from filelock import FileLock, Timeout
 
+from unibus._util.files import replace, retry_while_shared
 from unibus.client._state.fork_evidence import ForkEvidence, load_fork_evidence
 from unibus.client._state.replay_state import ReplayState, load_replay_state
 from unibus.crypto.encoding import load_json, unb64u
 from unibus.crypto.heads import Head
 from unibus.errors import InvalidInputError, KeyStoreError, WrongBusError, describe_os_error
-from unibus.files import replace, retry_while_shared
 from unibus.model.names import check_room_id
 
 LOCK_TIMEOUT = 5.0

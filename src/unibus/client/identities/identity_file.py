@@ -1,6 +1,6 @@
 """Identity files, which hold one secret seed.
 
-A file is never overwritten, and `unibus.permissions` decides whether it is safe to use.
+A file is never overwritten, and `unibus._util.permissions` decides whether it is safe to use.
 """
 
 import errno
@@ -10,10 +10,10 @@ from pathlib import Path
 
 from platformdirs import user_state_path
 
+from unibus._util.files import write_new
+from unibus._util.permissions import is_read_only_mount, read_secret
 from unibus.crypto.identity import Identity
 from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
-from unibus.files import write_new
-from unibus.permissions import is_read_only_mount, read_secret
 
 
 def load_identity(path: Path | str) -> Identity:

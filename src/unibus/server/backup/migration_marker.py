@@ -9,8 +9,8 @@ from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
+from unibus._util.files import replace, sync
 from unibus.errors import StartupError
-from unibus.files import replace, sync
 from unibus.server.data_dir import MIGRATION_MARKER_FILE
 
 EMBEDDED = "the embedded nats-server"

@@ -9,12 +9,12 @@ from collections import defaultdict
 from collections.abc import Callable
 from itertools import zip_longest
 
+from unibus._util.tasks import for_each
 from unibus.errors import StorageUnavailableError
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services.migration_log import MIGRATION_LOG
 from unibus.server.store.interface import Append, PositionConflictError, Store
 from unibus.server.store.sqlite.snapshot import SnapshotReader
-from unibus.tasks import for_each
 
 MAX_CONCURRENT_LOGS = 32
 """Logs are copied concurrently because each write waits for a quorum to sync."""

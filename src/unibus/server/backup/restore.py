@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from unibus._util.files import sync_tree
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import (
@@ -21,7 +22,6 @@ from unibus.errors import (
     describe_os_error,
     is_disk_full,
 )
-from unibus.files import sync_tree
 from unibus.model.api.damage import ProgressHandler
 from unibus.model.backup import MANIFEST, BackupSignature, BlobPart, MessagesPart, RecordsPart
 from unibus.server.backup.archive import ArchiveReader, Manifest, stream_state

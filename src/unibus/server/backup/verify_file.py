@@ -4,13 +4,13 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.errors import (
     BackupInvalidError,
 )
 from unibus.model.api.damage import Damage, DamageHandler, ProgressHandler, catch_damage
 from unibus.model.backup import MANIFEST, BackupSignature, BlobPart
 from unibus.model.records import DIRECTORY
-from unibus.platforms import SERVER_SUPPORTED
 from unibus.server.backup.archive import ArchiveReader, Manifest, stream_state
 from unibus.server.backup.verify import VerifiedState, verify
 from unibus.server.broker.process.temporary import trial_restore

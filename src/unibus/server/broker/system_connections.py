@@ -18,14 +18,14 @@ from nats.js.errors import APIError
 from pydantic import BaseModel, ValidationError
 from structlog.typing import FilteringBoundLogger
 
-from unibus import nats_compat
+from unibus._util import nats_compat
+from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.settings.keys import BrokerKeys, login_seed
 from unibus.server.services.log_throttle import LogBudget
 from unibus.server.store.jetstream import JetStream
-from unibus.tasks import cancel_tasks
 
 JETSTREAM_TIMEOUT = 5.0
 SERVER_TIMEOUT = 2.0

@@ -5,7 +5,7 @@ from collections.abc import Coroutine
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks
 
 
 class WorkerPool:

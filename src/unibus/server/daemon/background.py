@@ -6,6 +6,7 @@ from collections.abc import Coroutine
 
 import structlog
 
+from unibus._util.tasks import cancel_tasks
 from unibus.model.records import DIRECTORY
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.state import NodeState
@@ -21,7 +22,6 @@ from unibus.server.services.maintenance import (
     sweep_parts,
 )
 from unibus.server.store.kv.engine import KvStore
-from unibus.tasks import cancel_tasks
 
 log = structlog.get_logger("unibus.node")
 

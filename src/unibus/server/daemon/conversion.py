@@ -13,8 +13,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
 
+from unibus._util.files import shell_quote
 from unibus.errors import ConstraintError, StartupError, StorageUnavailableError
-from unibus.files import shell_quote
 from unibus.server.backup.migration_marker import (
     EMBEDDED,
     MigrationMarker,

@@ -14,8 +14,10 @@ import structlog
 import uvloop
 
 from unibus import __version__
+from unibus._util.files import shell_quote
+from unibus._util.tasks import cancel_tasks
+from unibus._util.usage import format_usage_error
 from unibus.errors import UnibusError
-from unibus.files import shell_quote
 from unibus.model.addresses import connect_host, host_port
 from unibus.model.api.health import BrokerStatus
 from unibus.server.daemon.config.flags import Flags, SectionedCommand, click_options, notify_environment
@@ -24,8 +26,6 @@ from unibus.server.daemon.logs import configure
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.daemon.sd_notify import SystemdNotifier
 from unibus.server.data_dir import TOKEN_FILE
-from unibus.tasks import cancel_tasks
-from unibus.usage import format_usage_error
 
 log = structlog.stdlib.get_logger("unibus.node")
 

@@ -16,6 +16,7 @@ from aiohttp import StreamReader, hdrs, web
 from aiohttp.http_exceptions import BadHttpMessage, LineTooLong
 from aiohttp.typedefs import Handler
 
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import HeadersTooLargeError, RateLimitedError, UriTooLongError
 from unibus.model.rate_limit import address_key
 from unibus.server.http.app import UNSUPPORTED_EXPECTATION, set_common_headers
@@ -24,7 +25,6 @@ from unibus.server.http.limits import HttpLimits
 from unibus.server.http.problems import plain_response, problem_response
 from unibus.server.http.tls_accept import PendingConnection, TlsAcceptor
 from unibus.server.services.log_throttle import LogBudget
-from unibus.tasks import cancel_tasks
 
 INVALID_REQUEST_LOG_LIMIT = 60
 """Invalid requests that are logged in a burst, and per hour after that."""

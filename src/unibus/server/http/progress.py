@@ -8,11 +8,11 @@ from typing import Any, TypeVar
 from aiohttp import ClientConnectionResetError, hdrs, web
 from pydantic import BaseModel
 
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import UnibusError
 from unibus.model.api.problem import to_problem
 from unibus.model.api.progress import CONTENT_TYPE, ProgressEvent
 from unibus.server.http.body import send_block
-from unibus.tasks import cancel_tasks
 
 PROGRESS_INTERVAL = 0.25
 CLEANUP_TIMEOUT = 120.0

@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager
 from types import MappingProxyType
 from typing import Any
 
+from unibus._util.tasks import retrieve_exception
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import sealed_digest
@@ -55,7 +56,6 @@ from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.services.staged_keys import StagedKeys
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
-from unibus.tasks import retrieve_exception
 
 NO_KEYS: Mapping[str, bytes] = MappingProxyType({})
 UNPRIVILEGED_RATE, UNPRIVILEGED_BURST = 1, 10

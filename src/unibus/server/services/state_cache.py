@@ -9,6 +9,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Mapping, Sequence
 from weakref import WeakValueDictionary
 
+from unibus._util.tasks import map_in_threads
 from unibus.crypto.heads import EMPTY_HEAD, Head, digest
 from unibus.errors import HeadConflictError, NotFoundError, StorageUnavailableError, UnibusError
 from unibus.model.api.damage import Damage
@@ -19,7 +20,6 @@ from unibus.model.room import VerifiedRoom
 from unibus.server.services.migration_log import MIGRATION_LOG, MigrationEntry, last_migration
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Append, PositionConflictError, Store
-from unibus.tasks import map_in_threads
 
 PAGE_SIZE = 500
 MAX_CACHED_ROOMS = 2048

@@ -23,7 +23,8 @@ from tests.support.directories import read_tree
 from tests.support.node_options import StartDaemon
 from tests.support.pki import HOUR, LocalCA
 from tests.support.processes import nats_server_pids
-from unibus import Client, connect, nats_compat
+from unibus import Client, connect
+from unibus._util import nats_compat
 from unibus.client._http.health import fetch_health
 from unibus.client._http.tls import create_tls_context
 from unibus.client.identities.bootstrap import create_bus

@@ -12,6 +12,7 @@ from nats.aio.msg import Msg
 
 from tests.support.broker.harness import TIMEOUT, LogRecorder
 from tests.support.broker.privileged import PrivilegedHarness, privileged_harness
+from unibus._util.tasks import cancel_tasks
 from unibus.server.broker.cluster.peers import (
     CONFIRM_TIMEOUT,
     NO_RESPONDERS_TIMEOUT,
@@ -19,7 +20,6 @@ from unibus.server.broker.cluster.peers import (
     confirmation_subject,
 )
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.tasks import cancel_tasks
 
 LOG = "directory"
 UNCONFIRMED = "node did not confirm a removal"

@@ -6,12 +6,12 @@ import pytest
 
 from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import ANY_DIGEST, DirectoryBuilder, RoomBuilder, user
+from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import b64u
 from unibus.model.bodies import RoomRemove, RoomRename
 from unibus.model.records import room_log
 from unibus.server.services.follower import RecordFollower, RevocationTracker, may_revoke_access
 from unibus.server.services.state_cache import StateCache
-from unibus.tasks import cancel_tasks
 
 
 def test_detects_revoking_records() -> None:

@@ -13,6 +13,7 @@ from structlog.testing import capture_logs
 from tests.integration.server.services.harness import RecordingEffects, ServiceHarness
 from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, LogRecorder, TablePolicy, eventually
 from tests.support.store import kv_servers
+from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import b64u
 from unibus.errors import StorageUnavailableError
 from unibus.model.bodies import RoomRetention
@@ -26,7 +27,6 @@ from unibus.server.services.state_cache import StateCache
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.interface import Append, Store
-from unibus.tasks import cancel_tasks
 
 INTERVAL = 0.01  # seconds
 

@@ -14,6 +14,7 @@ import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import InvalidInputError, LimitReachedError, ServerTimeoutError, UnibusError
 from unibus.server.broker.auth import callout_protocol
 from unibus.server.broker.auth.authorizer import LoginAuthorizer
@@ -23,7 +24,6 @@ from unibus.server.broker.auth.permissions import Permissions
 from unibus.server.broker.process.config import AUTH_TIMEOUT
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.workers import WorkerPool
-from unibus.tasks import cancel_tasks
 
 MAX_CONCURRENT_LOGINS = 512
 _MAX_REQUEST_BYTES = 65_536

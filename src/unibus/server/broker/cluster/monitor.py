@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import BrokerUnavailableError
 from unibus.model.api.health import ClusterStatus
 from unibus.model.subjects import STREAM
@@ -21,7 +22,6 @@ from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.loss import LossDetector
 from unibus.server.broker.stream.replicas import ReplicationState, replication_state
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.tasks import cancel_tasks
 
 RECORDS_STREAM = "KV_unibus"
 """Backs the KV bucket of records. The store creates it."""

@@ -12,13 +12,13 @@ import nats.errors
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.consumers.listing import delete_consumers, list_revoked
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.broker.workers import WorkerPool
 from unibus.server.services.interfaces import RevokedAccess
-from unibus.tasks import cancel_tasks
 
 CONFIRM_TIMEOUT = 3.0
 """Seconds that a peer has to apply a record. After four seconds the client would fail over."""

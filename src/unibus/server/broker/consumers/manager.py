@@ -15,6 +15,7 @@ from weakref import WeakValueDictionary
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError, NotFoundError, UnibusError
 from unibus.model import subjects
@@ -31,7 +32,6 @@ from unibus.server.broker.stream.frame_sizes import find_last_before
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.broker.workers import WorkerPool
 from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook
-from unibus.tasks import cancel_tasks
 
 ReplyCallback = Callable[[bytes], Awaitable[None]]
 

@@ -12,8 +12,9 @@ from collections.abc import Callable, Mapping
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus import nats_compat
-from unibus.crypto.trust import create_client_context
+from unibus._util import nats_compat
+from unibus._util.tasks import cancel_tasks
+from unibus._util.tls import create_client_context
 from unibus.errors import BrokerUnavailableError, StartupError
 from unibus.server.broker.auth.callout import CalloutCodec
 from unibus.server.broker.external import eviction, preflight
@@ -21,7 +22,6 @@ from unibus.server.broker.external.probe import CalloutProbe
 from unibus.server.broker.process.interface import ServerEndpoint
 from unibus.server.broker.settings.options import BrokerOptions, ExternalOptions
 from unibus.server.broker.system_connections import SystemConnections, connect_ingest
-from unibus.tasks import cancel_tasks
 
 CONNECT_TIMEOUT = 5.0
 POLL_INTERVAL = 5.0

@@ -7,8 +7,9 @@ from pathlib import Path
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.files import write_new
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import BrokerUnavailableError, StartupError, describe_os_error
-from unibus.files import write_new
 from unibus.model.addresses import connect_host, host_port
 from unibus.server.broker.process import binary, config
 from unibus.server.broker.process.interface import ServerEndpoint
@@ -21,7 +22,6 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import wait_for_certificate
 from unibus.server.broker.stream.disk import describe_space_problem, encode_limit, measure_limit
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.tasks import cancel_tasks
 
 
 class EmbeddedServer:

@@ -10,10 +10,10 @@ from typing import TypeVar
 
 import nats.errors
 
+from unibus._util.tasks import cancel_tasks, resolve_future
 from unibus.errors import BrokerUnavailableError, StartupError
 from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.tasks import cancel_tasks, resolve_future
 
 START_TIMEOUT = 120.0
 STOP_TIMEOUT = 5.0

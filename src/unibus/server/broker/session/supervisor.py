@@ -4,12 +4,12 @@ import asyncio
 import random
 import time
 
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import BrokerUnavailableError, StartupError
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.backoff import RestartBackoff
 from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.session.services import ServerSession, open_session
-from unibus.tasks import cancel_tasks
 
 MAX_START_FAILURES = 5
 """Attempts with an unsuitable executable before the daemon exits. An upgrade in progress is finished by then."""

@@ -12,6 +12,7 @@ from typing import cast
 from aiohttp import ClientConnectionResetError, WSMsgType, hdrs, web
 from yarl import URL
 
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import BrokerUnavailableError, ForbiddenError, InvalidInputError
 from unibus.model.addresses import RELAY_PATH
 from unibus.model.rate_limit import TokenBuckets
@@ -20,7 +21,6 @@ from unibus.server.http.forwarding import PUBLIC_URL
 from unibus.server.http.listener import HttpConnection
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.services.interfaces import OpenRelay, RelayedConnection
-from unibus.tasks import cancel_tasks
 
 MAX_MESSAGE_BYTES = 2 * 2**20
 MAX_MESSAGES_BEFORE_LOGIN = 32

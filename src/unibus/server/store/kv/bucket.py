@@ -15,11 +15,11 @@ from nats.aio.msg import Msg
 from nats.js.api import StreamInfo
 from nats.js.errors import APIError, ServiceUnavailableError
 
+from unibus._util.tasks import wait_first
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store import jetstream
 from unibus.server.store.jetstream import JetStream, Publication, StreamMessage
 from unibus.server.store.kv.gate import WriteGate
-from unibus.tasks import wait_first
 
 REQUEST_TIMEOUT = 2.0
 _GATE_TIMEOUT = 1.5  # below the callers' timeout, so that they learn that nothing was written

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 import nats.errors
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.tasks import retrieve_exception
 from unibus.errors import StorageUnavailableError
 from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import Append, Entry, LogCounts
@@ -27,7 +28,6 @@ from unibus.server.store.kv.status import build_status
 from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, check_names, cluster_request
 from unibus.server.store.sqlite.errors import CLOSED
 from unibus.server.store.sqlite.plan import AppendGroup
-from unibus.tasks import retrieve_exception
 
 LEASE_SECONDS = 5.0
 _STATUS_TIMEOUT = 1.0

@@ -13,7 +13,8 @@ import nats.errors
 from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
-from unibus import nats_compat
+from unibus._util import nats_compat
+from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store.kv.bucket import NO_QUORUM, RecordBucket
 from unibus.server.store.kv.clock import CachedClock
@@ -30,7 +31,6 @@ from unibus.server.store.kv.progress import ReplicaProgress
 from unibus.server.store.kv.replica import SqliteReplica, replace_replica
 from unibus.server.store.sqlite.errors import CLOSED
 from unibus.server.store.sqlite.plan import Checkpoint
-from unibus.tasks import cancel_tasks, wait_first
 
 HEARTBEAT_INTERVAL = 1.0
 _RETRY_INTERVAL = 0.1  # after a failed heartbeat

@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from unibus._util.tasks import resolve_future
 from unibus.errors import StorageUnavailableError
-from unibus.tasks import resolve_future
 
 QUEUE_TIMED_OUT = "the write timed out behind other writes to the cluster: try again"
 

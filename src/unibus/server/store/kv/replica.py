@@ -13,8 +13,8 @@ from typing import Self
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.files import sync
 from unibus.errors import StartupError, StorageUnavailableError
-from unibus.files import sync
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.commit import SELECT_LENGTHS
 from unibus.server.store.sqlite.engine import SqliteStore

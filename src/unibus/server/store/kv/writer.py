@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import nats.errors
 
+from unibus._util.tasks import resolve_future, retrieve_exception
 from unibus.errors import InvalidInputError, StorageUnavailableError
 from unibus.server.store.interface import INVALID_UNICODE, Append, PositionConflictError
 from unibus.server.store.kv.bucket import REQUEST_TIMEOUT, NewKey
@@ -28,7 +29,6 @@ from unibus.server.store.kv.follower import AppliedEntry
 from unibus.server.store.kv.node import KvNode
 from unibus.server.store.kv.queue import QUEUE_TIMED_OUT, BatchQueue, QueuedWrite
 from unibus.server.store.sqlite.plan import AppendGroup, assign_positions
-from unibus.tasks import resolve_future, retrieve_exception
 
 OUTCOME_UNKNOWN = "the cluster did not respond, so the outcome of the write is unknown: it is safe to retry"
 MAX_BATCH_APPENDS = 128

@@ -1,6 +1,6 @@
 """Creates SQLite's files with owner-only permissions.
 
-Never open an existing database file here; `unibus.files` explains why.
+Never open an existing database file here; `unibus._util.files` explains why.
 """
 
 import errno
@@ -8,7 +8,7 @@ import os
 import stat
 from pathlib import Path
 
-from unibus.files import sync
+from unibus._util.files import sync
 
 # SQLite creates these files with the same mode as the database.
 SIDECAR_SUFFIXES = ("-wal", "-shm", "-journal")

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import aiosqlite
 
+from unibus._util.files import rename_durably
 from unibus.errors import StartupError
-from unibus.files import rename_durably
 from unibus.server.store.sqlite.errors import primary_code
 from unibus.server.store.sqlite.files import create_private
 

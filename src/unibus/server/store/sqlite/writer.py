@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+from unibus._util.tasks import resolve_future
 from unibus.errors import StorageUnavailableError
 from unibus.server.store.sqlite.commit import commit
 from unibus.server.store.sqlite.errors import CLOSED, SqliteHealth, primary_code
 from unibus.server.store.sqlite.plan import Write
-from unibus.tasks import resolve_future
 
 # Per-transaction limits, which bound latency.
 MAX_BATCH_WRITES = 512

@@ -7,8 +7,8 @@ import pytest
 
 from tests.support.broker.harness import LogRecorder, TablePolicy
 from tests.support.nats_server import nats_server
+from unibus._util.nats_compat import HardenedClient
 from unibus.model.subjects import STREAM
-from unibus.nats_compat import HardenedClient
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 
 import pytest
 
+from unibus._util.tasks import resolve_future
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store.kv.queue import BatchQueue, QueuedWrite
-from unibus.tasks import resolve_future
 
 
 class FakeServer:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import nats.errors
 from nats.aio.client import Client
 
-from unibus import nats_compat
+from unibus._util import nats_compat
 from unibus.errors import StorageUnavailableError, UnibusError
 
 _POLL_INTERVAL = 0.1  # seconds

@@ -7,6 +7,7 @@ barrier, which needs a quorum, and accepts only listings that include it.
 from collections.abc import Awaitable, Callable, Collection
 from typing import TypeVar
 
+from unibus._util.tasks import for_each
 from unibus.server.store.blobs.interface import BlobInfo, Upload
 from unibus.server.store.blobs.objects.bucket import BlobBucket
 from unibus.server.store.blobs.objects.layout import (
@@ -19,7 +20,6 @@ from unibus.server.store.blobs.objects.layout import (
     parse_upload_state,
 )
 from unibus.server.store.jetstream import StreamMessage, SubjectListing
-from unibus.tasks import for_each
 
 T = TypeVar("T")
 _MAX_CONCURRENCY = 16

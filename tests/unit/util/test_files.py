@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.full_disk import full_disk
-from unibus.files import replace, write_new
+from unibus._util.files import replace, write_new
 
 
 def test_replace_leaves_siblings_untouched(tmp_path: Path) -> None:

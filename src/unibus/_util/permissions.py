@@ -9,9 +9,9 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
+from unibus._util.files import shell_quote
+from unibus._util.platforms import O_NONBLOCK, WINDOWS
 from unibus.errors import KeyStoreError
-from unibus.files import shell_quote
-from unibus.platforms import O_NONBLOCK, WINDOWS
 
 MAX_SECRET_BYTES = 1 << 20
 _ROOT = 0

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.pki import LocalCA
-from unibus.crypto.trust import create_client_context
+from unibus._util.tls import create_client_context
 
 
 async def handshake(authority: LocalCA, client_context: ssl.SSLContext) -> None:

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from unibus._util.permissions import Access, find_directory_problem, find_secret_problem, read_secret
 from unibus.errors import KeyStoreError
-from unibus.permissions import Access, find_directory_problem, find_secret_problem, read_secret
 
 ROOT, ME, OTHER = 0, 1000, 998
 PATH = Path("path")

@@ -5,7 +5,7 @@ import gc
 
 import pytest
 
-from unibus.file_streaming import BATCH_BYTES, DoubleBuffer
+from unibus._util.file_streaming import BATCH_BYTES, DoubleBuffer
 
 PIECE = b"x" * (BATCH_BYTES // 2)
 

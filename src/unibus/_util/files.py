@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from unibus.platforms import WINDOWS
+from unibus._util.platforms import WINDOWS
 
 T = TypeVar("T")
 _SHARING_RETRY_DELAYS = (0.01, 0.02, 0.05, 0.1, 0.3, 0.5)

@@ -23,9 +23,9 @@ from nats.errors import ConnectionClosedError, Error
 from tests.support.nats_server import nats_server
 from tests.support.pki import LocalCA
 from tests.support.proxies import Proxy, ProxyState
-from unibus import nats_compat
+from unibus._util import nats_compat
+from unibus._util.nats_compat import MAX_LINE_BYTES, MAX_MESSAGE_BYTES, HardenedClient
 from unibus.crypto.nkeys import encode_seed
-from unibus.nats_compat import MAX_LINE_BYTES, MAX_MESSAGE_BYTES, HardenedClient
 
 INFO = b'INFO {"server_id":"N","version":"2.15.1","headers":true,"max_payload":1048576}\r\n'
 SEED = encode_seed("U", bytes(32))

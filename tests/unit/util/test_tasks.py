@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from unibus.tasks import MIN_ITEMS_PER_THREAD, cancel_tasks, map_in_threads
+from unibus._util.tasks import MIN_ITEMS_PER_THREAD, cancel_tasks, map_in_threads
 
 
 async def swallow_cancellations(times: int, cancellations: list[int]) -> None:

@@ -1,0 +1,1 @@
+"""Internal helpers that the client, the server and the command line share."""

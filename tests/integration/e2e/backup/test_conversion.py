@@ -118,8 +118,10 @@ async def test_in_place_serves_at_once_but_rejects_replays(
             await api.close()
         await assert_migrated(source_bus, url, tmp_path / "members")
         async with BusEndpoint(url, options.data_dir).connect_as("ada") as ada:
+            await ada.create_room("after")
             continued = await ada.audit_log()
-    assert continued[: len(audit_log)] == audit_log != continued
+    assert continued[: len(audit_log)] == audit_log
+    assert "room.create" in {entry.action for entry in continued[len(audit_log) :]}
     assert sqlite_file.read_bytes() == before
     assert (await convert(operator))["already_migrated"]
     (options.data_dir / "replica.sqlite3").unlink()  # even now, the outdated SQLite file must not be served

@@ -27,14 +27,14 @@ $(STAMP): requirements.lock pyproject.toml
 run: $(STAMP) ## run the daemon in the foreground with default settings
 	@exec $(BIN)/unibus-membershipd
 
-test: $(STAMP) ## unit and integration tests; needs only Python and make
+test: $(STAMP) ## unit tests and quick integration tests; needs only Python and make
 	$(BIN)/python -m pytest -n 4 --dist worksteal -m "not system and $(NOT_LONG)"
 
-test-system: $(STAMP) ## clusters, other clients and system tools; needs root and Debian packages
+test-system: $(STAMP) ## clusters, other clients, system tools and longer integration tests; needs root and Debian packages
 	@tests/install-packages $(PACKAGES)
 	$(BIN)/python -m pytest -n 4 --dist worksteal -m "system and $(NOT_LONG)"
 
-test-slow: $(STAMP) ## longer versions of other tests; several minutes
+test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data; too long for CI
 	@tests/install-packages $(PACKAGES)
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m slow
 

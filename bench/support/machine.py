@@ -16,7 +16,7 @@ async def describe_machine(directory: Path) -> dict[str, object]:
     return {
         "cores": len(os.sched_getaffinity(0)),
         "machine": platform.machine(),
-        "system": f"{platform.system()} {platform.release()}",
+        "system": platform.system(),
         "python": platform.python_version(),
         "unibus": version("unibus"),
         "nats-server": await binary.check_version(binary.find(None)),

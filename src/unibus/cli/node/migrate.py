@@ -83,7 +83,7 @@ def command(
     elif token_file is None:
         raise click.UsageError("migrating into a cluster needs --token-file, the bootstrap token of the node at URL")
     else:
-        _move_to_cluster(cli, data_dir, node_url or cli.url, token_file, nats_server, dry_run=dry_run)
+        _migrate_to_cluster(cli, data_dir, node_url or cli.url, token_file, nats_server, dry_run=dry_run)
 
 
 def _convert_in_place(
@@ -114,7 +114,7 @@ def _convert_in_place(
     _print_outcome(cli, bus_id, destination, outcome, next_step, dry_run=dry_run)
 
 
-def _move_to_cluster(
+def _migrate_to_cluster(
     cli: CliContext, data_dir: Path, url: str, token_file: Path, nats_server: Path | None, *, dry_run: bool
 ) -> None:
     from unibus.client._admin.migration_api import parse_target_url
@@ -124,11 +124,11 @@ def _move_to_cluster(
     node = parse_target_url(url, cli.ca)
     destination = str(node).rstrip("/")
 
-    async def move() -> "tuple[str, MigrationResult | None]":
+    async def run_migration() -> "tuple[str, MigrationResult | None]":
         async with open_source(data_dir, nats_server=nats_server, clock=time.time) as source:
             return source.bus, await _transfer(source, node, get_token, cli.tls, destination, dry_run=dry_run)
 
-    bus_id, outcome = run(move())
+    bus_id, outcome = run(run_migration())
     next_step = f"{data_dir} is kept as a copy; a daemon will not start on it"
     _print_outcome(cli, bus_id, destination, outcome, next_step, dry_run=dry_run)
 

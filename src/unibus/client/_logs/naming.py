@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import cache, partial
+from typing import TypeVar
 
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.listing import MissingRoomHandler, list_rooms
@@ -23,6 +24,7 @@ from unibus.model.room import VerifiedRoom
 from unibus.model.room.state import RoomState
 
 RoomFetcher = Callable[[str], Awaitable[VerifiedRoom]]
+State = TypeVar("State", bound=RoomState)
 
 log = logging.getLogger("unibus.client")
 
@@ -115,8 +117,11 @@ def _log_missing(error: RoomMissingError) -> None:
 
 
 async def resolve_room_name(
-    name: str, pinned_id: str | None, fetch: RoomFetcher, fetch_all: Callable[[], Awaitable[Sequence[RoomState]]]
-) -> VerifiedRoom:
+    name: str,
+    pinned_id: str | None,
+    fetch: Callable[[str], Awaitable[State]],
+    fetch_all: Callable[[], Awaitable[Sequence[State]]],
+) -> State:
     """Resolve a room name, honoring the id that it is pinned to.
 
     Raises:
@@ -145,12 +150,12 @@ async def find_resolvable_by_name(
     rooms: Sequence[RoomState], get_pinned_id: Callable[[str], str | None], fetch: RoomFetcher
 ) -> set[str]:
     """Return the ids of the rooms whose names resolve to them. `rooms` must be the complete list."""
-    rooms_by_name: defaultdict[str, list[VerifiedRoom]] = defaultdict(list)
+    rooms_by_name: defaultdict[str, list[RoomState]] = defaultdict(list)
     for room in rooms:
         rooms_by_name[room.name].append(room)
     rooms_by_id = {room.id: room for room in rooms}
 
-    async def find(room: str) -> VerifiedRoom:
+    async def find(room: str) -> RoomState:
         return rooms_by_id.get(room) or await fetch(room)
 
     async def rooms_with_name(name: str) -> Sequence[RoomState]:
@@ -171,7 +176,7 @@ def is_active_with_name(room: RoomState, name: str) -> bool:
     return room.name == name and not room.archived
 
 
-def _find_unique(name: str, rooms: Sequence[RoomState]) -> VerifiedRoom:
+def _find_unique(name: str, rooms: Sequence[State]) -> State:
     # Names can be reused, so an archived room matches only if no active room does.
     matches = [room for room in rooms if room.name == name]
     candidates = [room for room in matches if not room.archived] or matches

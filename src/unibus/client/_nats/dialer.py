@@ -6,7 +6,7 @@ one, so blocking a port cannot downgrade a connection.
 
 import asyncio
 import ssl
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence, Set
 from typing import Any, NamedTuple
 
 from nats.errors import Error as NatsError
@@ -106,18 +106,19 @@ class Dialer:
                     running[asyncio.create_task(self._attempt(address), name="nats dial")] = address
                 done, _ = await asyncio.wait(running, timeout=FALLBACK_DELAY, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
-                    address = running.pop(task)
+                    address = running[task]
                     try:
-                        return address, task.result()
+                        connection = task.result()
                     except (NatsError, OSError, VerificationError) as error:
-                        self._errors[address] = error
+                        self._errors[running.pop(task)] = error
                         if address in self._challenged and is_overload_error(error):
                             raise
+                    else:
+                        await _abandon(running.keys() - {task})
+                        running.clear()  # only now, so that a cancellation above closes `connection` too
+                        return address, connection
         finally:
-            await cancel_tasks(*running, retry_interval=_CLEANUP_TIMEOUT)
-            for task in running:
-                if not task.cancelled() and task.exception() is None:
-                    await task.result().close()
+            await _abandon(running.keys())
         # The caller stops reconnecting after a verification error, and does not check for a revocation after a timeout.
         # Raise one of those only if no address failed in another way.
         raise min(
@@ -127,10 +128,21 @@ class Dialer:
     async def _attempt(self, address: NatsAddress) -> BrokerConnection:
         connection = await self._connect(address, lambda: self._challenged.add(address))
         # Our servers always send a nonce. Behind port forwarding, the advertised port may lead to an unrelated server.
+        if (task := asyncio.current_task()) and task.cancelling():  # nats-py swallowed the cancellation
+            await connection.close()
+            raise asyncio.CancelledError
         if "nonce" not in connection.nats.server_info:
             await connection.close()
             raise ConnectionError("this nats-server does not belong to a bus; check the daemon's --nats-advertise")
         return connection
+
+
+async def _abandon(attempts: Set[asyncio.Task[BrokerConnection]]) -> None:
+    """Cancel connection attempts, and close the connections of those that have succeeded."""
+    await cancel_tasks(*attempts, retry_interval=_CLEANUP_TIMEOUT)
+    for attempt in attempts:
+        if not attempt.cancelled() and attempt.exception() is None:
+            await attempt.result().close()
 
 
 def describe_failure(address: NatsAddress, error: Exception) -> str:

@@ -178,6 +178,5 @@ def verify(signed: RequestSignature, method: str, target_uri: str) -> None:
     base = _signature_base(method, target_uri, signed.digest, signed.params)
     if not nkeys.verify(signed.user, base, signed.signature):
         raise SignatureInvalidError(
-            "the signature does not match: sign the URL exactly as it is sent, with the key in keyid; "
-            "a node behind a reverse proxy needs --public-url"
+            "the signature does not match: sign the URL exactly as it is sent, with the key in keyid"
         )

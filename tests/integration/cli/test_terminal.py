@@ -177,4 +177,4 @@ async def test_malformed_health_is_rejected(tmp_path: Path) -> None:
     async with serve_control_plane(world_with_history()) as server:
         server.handlers["/healthz"] = respond
         output = await asyncio.to_thread(CliUser(tmp_path / "eve", urls(server)).run_error, "health")
-    assert output == f"unexpected response from {server.url}/healthz; is it a unibus node?"
+    assert output.startswith(f"unexpected response from {server.url}/healthz: HTTP 200; is it a unibus node?")

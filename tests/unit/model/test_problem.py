@@ -57,8 +57,8 @@ def test_extra_cannot_override_standard_members() -> None:
 @pytest.mark.parametrize(
     ("status", "body", "error_type", "message"),
     [
-        (502, b"<html>bad gateway</html>", UnreachableError, "a proxy returned HTTP 502"),
-        (504, b"", UnreachableError, "a proxy returned HTTP 504"),
+        (502, b"<html>bad gateway</html>", UnreachableError, "the server returned HTTP 502"),
+        (504, b"", UnreachableError, "the server returned HTTP 504"),
         (503, b'{"detail": "back at noon"}', UnibusError, "back at noon"),
         (500, b"", UnibusError, "the server returned HTTP 500 without details"),
         (200, b"[1, 2]", UnibusError, "the server returned HTTP 200 without details"),

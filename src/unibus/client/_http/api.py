@@ -23,7 +23,7 @@ from unibus.client._backoff import TRANSIENT_STATUSES, wait_log
 from unibus.client._http.bus_id import verify_bus_id
 from unibus.client._http.failover import CONNECT_TIMEOUT, READ_TIMEOUT, FailureKind, RetryState, classify_failure
 from unibus.client._http.nodes import NodePool, parse_urls
-from unibus.client._http.session import PrehashedBody, SignedSession, read_body
+from unibus.client._http.session import PrehashedBody, SignedSession, describe_response, read_body
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import (
@@ -372,6 +372,8 @@ class ControlApi:
         try:
             return model.model_validate_json(content)
         except ValidationError as error:
+            if response.content_type == "text/html":  # a web site that responds to every path
+                raise VerificationError(describe_response(response)) from error
             raise VerificationError(
                 f"invalid response from {path}: expected a {model.__name__}; "
                 "check that the client and the node run the same unibus version"

@@ -10,9 +10,10 @@ from yarl import URL
 
 from unibus.client._http.nodes import parse_urls
 from unibus.client._http.proxy import proxy_for
-from unibus.client._http.session import connection_error, new_session, read_body
+from unibus.client._http.session import connection_error, describe_response, new_session, read_body
 from unibus.errors import UnibusError, UnreachableError, VerificationError
 from unibus.model.api.health import Health
+from unibus.model.api.problem import GATEWAY_STATUSES
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,24 +62,21 @@ async def fetch_health(url: str, timeout: float, tls: ssl.SSLContext | None = No
 
 
 async def _fetch(node: URL, timeout: float, tls: ssl.SSLContext | None) -> Health:
-    address = node / "healthz"
-    unexpected = f"unexpected response from {address}; is it a unibus node?"
     try:
         async with (
             new_session(tls, aiohttp.ClientTimeout(total=timeout), node) as session,
-            session.get(address, allow_redirects=False, proxy=proxy_for(node)) as response,
+            session.get(node / "healthz", allow_redirects=False, proxy=proxy_for(node)) as response,
         ):
-            if response.status in {502, 504}:
-                raise UnreachableError(f"a proxy returned HTTP {response.status} for {address}; is the daemon running?")
-            health = Health.model_validate_json(await read_body(response))
+            body = await read_body(response)
     except TimeoutError as error:
         raise UnreachableError(
             f"request to {node} timed out after {timeout:g} s; check the address and that the daemon is running"
         ) from error
     except (aiohttp.ClientError, OSError) as error:
         raise connection_error(node, error) from error
-    except ValidationError as error:
-        raise VerificationError(unexpected) from error
-    if not health.node:  # many other services respond with {"status": "ok"}
-        raise VerificationError(unexpected)
-    return health
+    with contextlib.suppress(ValidationError):
+        health = Health.model_validate_json(body)
+        if health.node:  # many other services respond with {"status": "ok"}
+            return health
+    error_type = UnreachableError if response.status in GATEWAY_STATUSES else VerificationError
+    raise error_type(describe_response(response))

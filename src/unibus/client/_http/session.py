@@ -35,13 +35,14 @@ from unibus.errors import (
     VerificationError,
     describe_errno,
 )
-from unibus.model.api.problem import from_problem
+from unibus.model.api.problem import from_problem, printable
 
 CLOSED_MESSAGE = "the connection to the bus is closed"
 MAX_RESPONSE_BYTES = 64 * 2**20
 _MAX_JSON_ITEMS = 100_000  # ten times the largest page; every invalid item costs memory during validation
 _WRITE_SIZE = 512 * 1024
 """Bytes of a large body that are passed to the transport at a time."""
+_MAX_LOCATION_LENGTH = 200
 _RETRY_AFTER = re.compile(r"[0-9]{1,9}")
 
 
@@ -51,15 +52,15 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> Unreacha
         verify_error = error.certificate_error
         if isinstance(verify_error, ssl.SSLCertVerificationError):
             return certificate_error(str(url).rstrip("/"), verify_error)
+    if isinstance(error, aiohttp.ClientPayloadError):
+        return UnreachableError(
+            f"the response from {str(url).rstrip('/')} ended early; check that the daemon is running, and try again"
+        )
     cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else error
     if isinstance(
         error, aiohttp.ClientProxyConnectionError | aiohttp.ClientHttpProxyError | aiohttp.ClientConnectorDNSError
     ) and (proxy := proxy_for(url)):
-        detail = describe_errno(error.os_error) if isinstance(error, OSError) else f"HTTP {error.status}"
-        return UnreachableError(
-            f"cannot reach {str(url).rstrip('/')} through the proxy {proxy.origin()}: {detail}; "
-            f"check {url.scheme.upper()}_PROXY and NO_PROXY"
-        )
+        return _proxy_error(url, proxy, error)
     certificate_required = isinstance(cause, ssl.SSLError) and "CERTIFICATE_REQUIRED" in str(cause)
     disconnected = isinstance(cause, aiohttp.ServerDisconnectedError | ConnectionResetError) or (
         isinstance(cause, OSError) and cause.errno == errno.ECONNRESET  # aiohttp's ClientOSError
@@ -86,6 +87,16 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> Unreacha
     else:
         reason = str(cause)
     return UnreachableError(f"cannot reach {str(url).rstrip('/')}: {reason}; {hint}")
+
+
+def _proxy_error(
+    url: URL, proxy: URL, error: aiohttp.ClientConnectorError | aiohttp.ClientHttpProxyError
+) -> UnreachableError:
+    if isinstance(error, aiohttp.ClientConnectorError):
+        cause = f"{describe_errno(error.os_error)}; check {url.scheme.upper()}_PROXY and NO_PROXY"
+    else:
+        cause = f"HTTP {error.status}; {_suggest_proxy_fix(url, error.status)}"
+    return UnreachableError(f"cannot reach {str(url).rstrip('/')} through the proxy {proxy.origin()}: {cause}")
 
 
 def new_session(tls: ssl.SSLContext | None, timeout: aiohttp.ClientTimeout, node: URL) -> aiohttp.ClientSession:
@@ -251,9 +262,46 @@ async def read_body(response: aiohttp.ClientResponse) -> bytes:
     return bytes(body)
 
 
+def describe_response(response: aiohttp.ClientResponse) -> str:
+    """Describe a response that does not seem to come from a node, and suggest a fix."""
+    url, status = response.url.with_query(None), response.status
+    proxy = proxy_for(url)
+    route = f" through the proxy {proxy.origin()}" if proxy else ""
+    location = printable(response.headers.get("Location"))[:_MAX_LOCATION_LENGTH]
+    redirect = f", redirecting to {location}" if location else ""
+    # A forward proxy cannot respond inside a TLS tunnel.
+    if proxy and url.scheme == "http" and (status in {401, 403, 407} or status >= 500):
+        fix = _suggest_proxy_fix(url, status)
+        if status != 407:  # the others can also come from the node's reverse proxy
+            fix += f"; otherwise, {_suggest_fix(url, status)}"
+    else:
+        fix = _suggest_fix(url, status)
+    return f"unexpected response from {url}{route}: HTTP {status}{redirect}; {fix}"
+
+
+def _suggest_fix(url: URL, status: int) -> str:
+    if 300 <= status < 400:
+        return "redirects are not followed, so use the node's own URL, with https:// if it has TLS"
+    if status == 400 and url.scheme == "http":
+        return "if that port has TLS, use https://"
+    if status in {401, 403}:
+        return "a reverse proxy must admit this client without a login (nginx: auth_basic off)"
+    if status == 429:
+        return "try again later, or raise the rate limit"
+    if status >= 500:
+        return "check that the daemon is running"
+    return "is it a unibus node? check the URL, including any base path"
+
+
+def _suggest_proxy_fix(url: URL, status: int) -> str:
+    if status in {401, 407}:
+        return f"check the user and password in {url.scheme.upper()}_PROXY"
+    return f"check that the proxy can resolve and may connect to {url.host_port_subcomponent}, or set NO_PROXY"
+
+
 def response_error(response: aiohttp.ClientResponse, body: bytes) -> UnibusError:
     """Convert an error response to an exception."""
-    error = from_problem(response.status, body)
+    error = from_problem(response.status, body, describe_response(response))
     if response.status == 429 and not isinstance(error, RateLimitedError):
         # A proxy gives the delay only in the header (RFC 9110 section 10.2.3).
         seconds = response.headers.get("Retry-After", "")

@@ -29,6 +29,7 @@ from unibus.errors import (
 
 CONTENT_TYPE = "application/problem+json"
 MAX_DETAIL_LENGTH = 500
+GATEWAY_STATUSES = frozenset({502, 503, 504})
 
 _RESERVED = frozenset({"type", "title", "status", "detail", "instance"})
 _CLIENT_ONLY_ERRORS = (
@@ -40,7 +41,6 @@ _CLIENT_ONLY_ERRORS = (
     ReplyTimeoutError,
     UnreachableError,
 )
-_GATEWAY_STATUSES = frozenset({502, 503, 504})
 
 
 class Problem(BaseModel):
@@ -98,8 +98,13 @@ def from_error_reply(reply: object) -> UnibusError | None:
             return None
 
 
-def from_problem(status: int, body: bytes) -> UnibusError:
+def from_problem(status: int, body: bytes, fallback: str = "") -> UnibusError:
     """Convert an HTTP error response to an exception.
+
+    Args:
+        status: The HTTP status.
+        body: The response's body.
+        fallback: The message to use if the body has none, like a proxy's error page.
 
     Returns:
         The matching class for a unibus problem, `UnreachableError` for a bare gateway error, and otherwise a plain
@@ -107,10 +112,10 @@ def from_problem(status: int, body: bytes) -> UnibusError:
     """
     if status == TooLargeError.status and PROBLEM_PREFIX.encode() not in body:
         return TooLargeError("the request is too large for a proxy; raise its limit (nginx: client_max_body_size)")
-    return _to_error(status, _parse_members(body))
+    return _to_error(status, _parse_members(body), fallback)
 
 
-def _to_error(status: int, members: Mapping[str, object]) -> UnibusError:
+def _to_error(status: int, members: Mapping[str, object], fallback: str = "") -> UnibusError:
     detail = printable(members.get("detail")) or printable(members.get("title"))
     problem_type = members.get("type")
     if isinstance(problem_type, str) and problem_type.startswith(PROBLEM_PREFIX):
@@ -118,11 +123,12 @@ def _to_error(status: int, members: Mapping[str, object]) -> UnibusError:
         if not issubclass(BY_CODE.get(code, UnibusError), _CLIENT_ONLY_ERRORS):
             extra = {name: value for name, value in members.items() if name not in _RESERVED}
             return from_code(code, detail, extra)
-    if status == HTTPStatus.GATEWAY_TIMEOUT and not detail:
-        return UnreachableError("a proxy returned HTTP 504; is the daemon running?", proxy_timeout=True)
-    if status in _GATEWAY_STATUSES and not detail:
-        return UnreachableError(f"a proxy returned HTTP {status}; is the daemon running?")
-    return UnibusError(detail or f"the server returned HTTP {status} without details; is this the right address?")
+    if detail:
+        return UnibusError(detail)
+    message = fallback or f"the server returned HTTP {status} without details"
+    if status == HTTPStatus.GATEWAY_TIMEOUT:
+        return UnreachableError(message, proxy_timeout=True)
+    return UnreachableError(message) if status in GATEWAY_STATUSES else UnibusError(message)
 
 
 def _parse_members(body: bytes) -> dict[str, object]:

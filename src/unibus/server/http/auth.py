@@ -250,12 +250,7 @@ class Authenticator:
             )
         if signed.server_nonce is not None:
             self._nonces.check(signed.server_nonce)
-        *others, last = _target_uris(request)
-        for target in others:
-            with contextlib.suppress(SignatureInvalidError):
-                httpsig.verify(signed, request.method, target)
-                return signed
-        httpsig.verify(signed, request.method, last)
+        _verify_target(signed, request)
         return signed
 
 
@@ -288,6 +283,21 @@ def _single_header(headers: MultiMapping[str], name: istr) -> str | None:
     if len(values) > 1:
         raise SignatureInvalidError(f"the header {name} must be sent once")
     return values[0]
+
+
+def _verify_target(signed: httpsig.RequestSignature, request: web.BaseRequest) -> None:
+    """Verify the signature against each URL that the client may have signed."""
+    *others, last = _target_uris(request)
+    for target in others:
+        with contextlib.suppress(SignatureInvalidError):
+            httpsig.verify(signed, request.method, target)
+            return
+    try:
+        httpsig.verify(signed, request.method, last)
+    except SignatureInvalidError as error:
+        if public_url := request.get(PUBLIC_URL):
+            raise SignatureInvalidError(f"{error.message}; this node expects the URL {public_url}") from error
+        raise SignatureInvalidError(f"{error.message}; a node behind a reverse proxy needs --public-url") from error
 
 
 def _target_uris(request: web.BaseRequest) -> list[str]:

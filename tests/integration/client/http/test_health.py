@@ -24,6 +24,15 @@ async def test_chunked_response_is_read_completely(server: FakeControlPlane) -> 
     assert await fetch_health(server.url, 5) == Health(status="ok", node="n1")
 
 
+async def test_redirect_target_is_sanitized(server: FakeControlPlane) -> None:
+    async def handler(_request: web.Request) -> web.Response:
+        return web.Response(status=302, headers={"Location": "https://evil/\u202e\x9b2J" + "x" * 5000})
+
+    server.handlers["/healthz"] = handler
+    with pytest.raises(VerificationError, match=r"HTTP 302, redirecting to https://evil/  2Jx{1,200}; redirects are"):
+        await fetch_health(server.url, 5)
+
+
 @pytest.mark.parametrize(
     "body", [b"", b"<html>", b"[]", b"{}", b'{"status": "degraded", "reasons": 1}', b"[" * 100_000]
 )

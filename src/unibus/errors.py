@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, ClassVar
 
 if TYPE_CHECKING:
+    from pathlib import Path
     from ssl import SSLCertVerificationError
 
 PROBLEM_PREFIX = "urn:unibus:problem:"
@@ -465,6 +466,14 @@ def describe_errno(error: OSError) -> str:
 def is_disk_full(error: OSError) -> bool:
     """Return whether the error means a full disk, an exhausted disk quota or a file size limit."""
     return error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
+
+
+def explain_rollback(error: LogRolledBackError, state: "Path") -> LogRolledBackError:
+    """Add the possible causes to `error`, and how to reset the state file."""
+    return LogRolledBackError(
+        f"{error.message}: the server is withholding records or was restored from an older backup. only if "
+        f"someone you trust confirms a restore, move {state} aside and retry"
+    )
 
 
 def describe_certificate_error(error: "SSLCertVerificationError", option: str) -> str:

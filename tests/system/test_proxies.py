@@ -123,10 +123,10 @@ class Site:
     def socat(self, port: int, target: str) -> None:
         self.serve(port, "socat", f"TCP-LISTEN:{port},bind=127.0.0.1,reuseaddr,fork", f"TCP:{target}")
 
-    def nginx(self, *, without: str | None = None, read_timeout: int = 60) -> None:
-        """Run the example, leaving out the lines that contain `without`."""
+    def nginx(self, *, without: str | None = None, read_timeout: int = 60, extra: str = "") -> None:
+        """Run the example and `extra`, leaving out the lines that contain `without`."""
         lines = (EXAMPLES / "nginx.conf").read_text().splitlines(keepends=True)
-        example = f"proxy_read_timeout {read_timeout}s;\n" + (
+        example = f"proxy_read_timeout {read_timeout}s;\n{extra}\n" + (
             "".join(line for line in lines if without is None or without not in line)
             .replace(":8470", f":{self.http_port}")
             .replace("listen 443", f"listen 127.0.0.1:{self.port}")
@@ -157,7 +157,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 def problems(user: CliUser, status: int = 0) -> dict[str, str]:
     """Return the warnings and failures of `unibus doctor`."""
     result = user.run("--json", "doctor")
-    assert (result.status, len(result.json)) == (status, 7), result
+    assert (result.status, len(result.json)) == (status, 8), result
     return {row["check"]: row["detail"] for row in result.json if row["status"] in {"warn", "fail"}}
 
 
@@ -403,6 +403,49 @@ def test_errors_name_the_cause(site: Site) -> None:
     assert "--ca" in problems(CliUser(site.home / "eve", site.url), 1)["tls"]
     assert "connection refused" in problems(site.user("eve", f"http://127.0.0.1:{site.spare_port}"), 1)["http"]
     assert list(problems(site.user("eve", f"http://{'a' * 64}.invalid"), 1)) == ["dns"]
+
+
+def test_reverse_proxy_responses_are_explained(site: Site) -> None:
+    public_url = f"https://localhost:{site.port}/bus"
+    site.daemon("--public-url", public_url)
+    site.nginx(
+        extra=f"""server {{
+            listen 127.0.0.1:{site.spare_port};
+            location /moved {{ return 301 https://example.org$request_uri; }}
+            location /login {{ auth_basic bus; auth_basic_user_file config; }}
+            location /site {{ default_type text/html; return 200 "<html>"; }}
+        }}"""
+    )
+    ada, plain = site.admin(f"http://127.0.0.1:{site.http_port}"), f"http://127.0.0.1:{site.spare_port}"
+    for url, cause in {
+        f"{plain}/moved": "HTTP 301, redirecting to https://example.org/moved/",
+        f"{plain}/login": "HTTP 401; a reverse proxy must admit this client without a login",
+        f"{plain}/site": "HTTP 200; is it a unibus node? check the URL, including any base path",
+        f"http://127.0.0.1:{site.port}/bus": "HTTP 400; if that port has TLS, use https://",
+        f"https://127.0.0.1:{site.port}": "HTTP 404; is it a unibus node? check the URL, including any base path",
+    }.items():
+        ada.environment["UNIBUS_URL"] = url
+        assert cause in problems(ada, 1)["http"]
+        assert cause in ada.run_error("whoami")
+    ada.environment["UNIBUS_URL"] = site.url
+    assert problems(ada, 1)["identity"].endswith(f"this node expects the URL {public_url}")
+
+
+def test_forward_proxy_responses_are_explained(site: Site) -> None:
+    config = f"Port {site.port}\nListen 127.0.0.1\nBasicAuth ada secret\nLogLevel Critical\n"
+    site.serve(site.port, "tinyproxy", "-d", "-c", "config", config=config)
+    eve = site.user("eve", f"http://{ANY}:{site.http_port}")
+    eve.run_ok("identity", "new")
+    for login, cause in {
+        "": "HTTP 407; check the user and password in HTTP_PROXY",
+        "ada:secret2@": "; check the user and password in HTTP_PROXY",
+        "ada:secret@": f"HTTP 500; check that the proxy can resolve and may connect to {ANY}:{site.http_port}",
+    }.items():
+        eve.environment["HTTP_PROXY"] = f"http://{login}127.0.0.1:{site.port}"
+        for message in (problems(eve, 1)["http"], eve.run_error("whoami")):
+            assert f"through the proxy http://127.0.0.1:{site.port}: HTTP " in message
+            assert cause in message
+            assert "secret" not in message
 
 
 def test_forwarded_ports(site: Site) -> None:

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import signal
 import stat
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from contextlib import asynccontextmanager, closing
@@ -12,10 +13,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 import unibus
-from unibus._util.platforms import LINUX
+from unibus._util.platforms import LINUX, WINDOWS
 from unibus.cli.output import format_table, print_json, print_line, print_note
 from unibus.cli.start import exit_on_interrupt
-from unibus.errors import LogRolledBackError
+from unibus.errors import LogRolledBackError, explain_rollback
 
 if TYPE_CHECKING:
     import ssl
@@ -128,10 +129,7 @@ class CliContext:
             ) as client:
                 yield client
         except LogRolledBackError as error:
-            raise LogRolledBackError(
-                f"{error.message}: the server is withholding records or was restored from an older backup. only if "
-                f"someone you trust confirms a restore, move {self.state_path} aside and retry"
-            ) from error
+            raise explain_rollback(error, self.state_path) from error
 
     def run_with_client(self, operation: "Callable[[Client], Coroutine[Any, Any, T]]") -> T:
         """Connect, run `operation` with the client and return its result."""
@@ -173,6 +171,34 @@ def run(operation: Coroutine[Any, Any, T]) -> T:
             runner.get_loop()
         with runner:
             return runner.run(operation)
+
+
+def run_with_cleanup(operation: Coroutine[Any, Any, T]) -> T:
+    """Like `run`, but SIGTERM and SIGHUP cancel `operation` as Ctrl-C does, so that it removes its temporary files."""
+    received: list[int] = []
+
+    async def cancel_on_signal() -> T:
+        import asyncio
+
+        task = asyncio.ensure_future(operation)
+
+        def cancel(signum: int) -> None:
+            if not received:  # a closing terminal can send SIGHUP twice, which must not interrupt the cleanup
+                received.append(signum)
+                task.cancel()
+
+        for signum in () if WINDOWS else (signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(signum) != signal.SIG_IGN:  # nohup ignores SIGHUP
+                asyncio.get_running_loop().add_signal_handler(signum, cancel, signum)
+        try:
+            return await task
+        except asyncio.CancelledError:
+            if received:
+                raise click.exceptions.Exit(128 + received[0]) from None
+            raise
+
+    with closing(operation):
+        return run(cancel_on_signal())
 
 
 async def run_until_stdout_closes(operation: Callable[[], Coroutine[Any, Any, T]]) -> T:

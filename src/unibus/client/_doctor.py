@@ -1,6 +1,7 @@
 """Checks each step of connecting to a node, for `unibus doctor`. It changes nothing, locally or on the bus."""
 
 import asyncio
+import contextlib
 import socket
 import ssl
 import time
@@ -11,28 +12,35 @@ from typing import Literal, NamedTuple
 from nats.errors import Error as NatsError
 from yarl import URL
 
+from unibus._util.tasks import for_each
 from unibus.client._http.api import ControlApi
 from unibus.client._http.bus_id import verify_bus_id
 from unibus.client._http.health import fetch_health
 from unibus.client._http.proxy import proxy_for
+from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
+from unibus.client._logs.replica import LogReplica
 from unibus.client._nats.connection import BrokerConnection, open_connection
 from unibus.client._nats.dialer import Dialer, NatsAddress, nats_addresses
-from unibus.client._state.trust_store import TrustStore
+from unibus.client._state.trust_store import TrustStore, check_writable
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.crypto.identity import Identity
 from unibus.crypto.nats_login import NatsLogin
 from unibus.errors import (
     CertificateRejectedError,
+    LogRolledBackError,
+    NotFoundError,
     TlsDowngradedError,
     UnibusError,
     UnknownUserError,
+    WrongBusError,
     describe_os_error,
+    explain_rollback,
 )
 from unibus.model.addresses import is_loopback
 from unibus.model.api.health import Health
 from unibus.model.api.schemas import BusView
 
-CHECKS = ("dns", "tls", "http", "clock", "identity", "nats", "websocket")
+CHECKS = ("dns", "tls", "http", "clock", "identity", "state", "nats", "websocket")
 TIMEOUT = 5.0
 _TRANSPORT_FIXES = {
     "nats": "open that port, or give the daemon its forwarded address with --nats-advertise",
@@ -49,15 +57,15 @@ class Check(NamedTuple):
 
 
 async def diagnose(
-    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity], state: Path | None
+    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity], state: Path, bus: str | None
 ) -> list[Check]:
-    """Return the outcome of every check. Those that depend on a failed one are skipped."""
-    results = {check.name: check async for check in _run_checks(node, tls, load_identity, state)}
+    """Return the outcome of every check. Those that depend on a failed one are skipped. `bus` is the expected id."""
+    results = {check.name: check async for check in _run_checks(node, tls, load_identity, state, bus)}
     return [results.get(name, Check(name, "skip", "depends on a check that failed")) for name in CHECKS]
 
 
 async def _run_checks(
-    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity], state: Path | None
+    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity], state: Path, bus: str | None
 ) -> AsyncIterator[Check]:
     yield (dns := await _check_dns(node))
     if dns.status == "fail":
@@ -77,14 +85,22 @@ async def _run_checks(
     if clock.status == "fail":
         return
     try:
-        view, login = await _authenticate(node, tls, load_identity(), state)
+        identity = load_identity()
+        api = ControlApi(str(node), identity.signing, time.time, TIMEOUT, tls)
+        await api.open()
+        try:
+            view, bus = await _authenticate(api, bus)
+            state_check = await _check_state(api, state, bus, identity.user)
+        finally:
+            await api.close()
     except UnknownUserError:
         yield Check("identity", "fail", "unknown to this bus, or revoked; ask an admin for an invite")
     except UnibusError as error:
         yield Check("identity", "fail", error.message)
     else:
-        yield Check("identity", "ok", f"{login.user[:12]}… is a user of this bus")
-        for check in await _check_transports(node, view, tls, login):
+        yield Check("identity", "ok", f"{identity.user[:12]}… is a user of this bus")
+        yield state_check
+        for check in await _check_transports(node, view, tls, identity.nats_login(bus)):
             yield check
 
 
@@ -120,20 +136,37 @@ def check_clock(node_time: float | None, now: float) -> Check:
     return Check("clock", "fail" if skew > MAX_CLOCK_SKEW else "warn", f"{detail}; enable NTP on both machines")
 
 
-async def _authenticate(
-    node: URL, tls: ssl.SSLContext | None, identity: Identity, state: Path | None
-) -> tuple[BusView, NatsLogin]:
-    api = ControlApi(str(node), identity.signing, time.time, TIMEOUT, tls)
-    await api.open()
+async def _authenticate(api: ControlApi, expected_bus: str | None) -> tuple[BusView, str]:
+    """Send a signed request, and return the bus's description and its verified id."""
+    view = await api.get_bus()
+    api.nodes.update([])  # a failover would hide this node's problem
+    bus = api.bus = verify_bus_id(view)
+    if expected_bus not in {None, bus}:
+        raise WrongBusError(f"this daemon serves the bus {bus}, not {expected_bus}; check the URL and the profile")
+    await api.list_rooms("")
+    return view, bus
+
+
+async def _check_state(api: ControlApi, path: Path, bus: str, user: str) -> Check:
+    """Verify the node's logs against the state file as other commands do, but without saving it."""
+
+    async def sync_room(room: str) -> None:
+        with contextlib.suppress(NotFoundError):  # no longer a member
+            await replica.sync_room(room)
+
     try:
-        view = await api.get_bus()
-        api.nodes.update([])  # a failover would hide this node's problem
-        api.bus = verify_bus_id(view)
-        TrustStore(state).pin_bus(api.bus)  # compared, but not saved
-        await api.list_rooms("")
-        return view, identity.nats_login(api.bus)
-    finally:
-        await api.close()
+        trust_store = TrustStore(path)
+        trust_store.detach()
+        check_writable(path)
+        trust_store.pin_bus(bus)
+        replica = LogReplica(api, trust_store, bus, user)
+        await replica.sync_directory()
+        await for_each(sync_room, trust_store.joined_rooms(), MAX_CONCURRENT_FETCHES)
+    except LogRolledBackError as error:
+        return Check("state", "fail", explain_rollback(error, path).message)
+    except UnibusError as error:
+        return Check("state", "fail", error.message)
+    return Check("state", "ok", f"{path} is writable and agrees with the node's logs")
 
 
 async def _check_transports(node: URL, view: BusView, tls: ssl.SSLContext | None, login: NatsLogin) -> list[Check]:

@@ -154,7 +154,7 @@ def full_disk() -> Iterator[None]:
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, hard))
     try:
-        with pytest.raises(KeyStoreError, match="cannot write"):
+        with pytest.raises(KeyStoreError, match=r"cannot write .*; free up disk space, or .* --state"):
             yield
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))

@@ -12,8 +12,8 @@ from unibus.cli.output import examples, print_line, sanitize, with_global_option
 def command(context: click.Context, cli: CliContext) -> None:
     """Diagnose the connection to a bus.
 
-    Checks DNS, TLS, HTTP, the clock, your identity and both NATS transports of each node, and says how to fix what
-    fails. Exits with status 1 if a node cannot be used. One working transport is enough.
+    Checks DNS, TLS, HTTP, the clock, your identity, your state file and both NATS transports of each node, and says
+    how to fix what fails. Exits with status 1 if a node cannot be used. One working transport is enough.
     """
     from unibus.client._doctor import diagnose
     from unibus.client._http.nodes import parse_urls
@@ -22,7 +22,7 @@ def command(context: click.Context, cli: CliContext) -> None:
     for node in nodes:
         if len(nodes) > 1 and not cli.json:
             print_line(str(node))
-        for name, status, detail in run(diagnose(node, cli.tls, cli.load_identity, cli.state_path)):
+        for name, status, detail in run(diagnose(node, cli.tls, cli.load_identity, cli.state_path, cli.profile.bus)):
             failed |= status == "fail"
             cli.print_result(
                 {"url": str(node), "check": name, "status": status, "detail": detail},

@@ -6,6 +6,8 @@ atomically under a lock, so processes with the same identity can share it.
 
 import contextlib
 import json
+import os
+import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,12 +15,12 @@ from typing import NamedTuple
 
 from filelock import FileLock, Timeout
 
-from unibus._util.files import replace, retry_while_shared
+from unibus._util.files import replace, retry_while_shared, write_new
 from unibus.client._state.fork_evidence import ForkEvidence, load_fork_evidence
 from unibus.client._state.replay_state import ReplayState, load_replay_state
 from unibus.crypto.encoding import load_json, unb64u
 from unibus.crypto.heads import Head
-from unibus.errors import InvalidInputError, KeyStoreError, WrongBusError, describe_os_error
+from unibus.errors import InvalidInputError, KeyStoreError, WrongBusError, describe_os_error, is_disk_full
 from unibus.model.names import check_room_id
 
 LOCK_TIMEOUT = 5.0
@@ -85,6 +87,10 @@ class TrustStore:
     def path(self) -> Path | None:
         """The state file, if there is one."""
         return self._path
+
+    def detach(self) -> None:
+        """Keep all further changes in memory only."""
+        self._path = None
 
     def pin_bus(self, bus: str) -> bool:
         """Pin the bus id, and return whether this is the first contact.
@@ -222,17 +228,38 @@ class TrustStore:
         self.fork_evidence.merge(other.fork_evidence)
 
 
+def check_writable(path: Path) -> None:
+    """Check that a state file could be saved at `path`, leaving no file or directory behind.
+
+    Raises:
+        KeyStoreError: It could not.
+    """
+    try:
+        directory = next(parent for parent in path.absolute().parents if os.path.lexists(parent))
+        probe = directory / f".unibus-{secrets.token_hex(8)}"
+        write_new(probe, b"\n")
+        probe.unlink()
+        with contextlib.suppress(FileNotFoundError):
+            _lock_path(path).open("r+b").close()
+    except OSError as error:
+        raise _access_error("write", path, error) from error
+
+
+def _lock_path(path: Path) -> Path:
+    return path.with_name(f"{path.name}.lock")
+
+
 @contextlib.contextmanager
 def _locked(path: Path, lock_timeout: float) -> Iterator[None]:
     """Lock a separate file. A lock on the state file would be lost when it is replaced."""
-    lock = FileLock(path.with_name(f"{path.name}.lock"), mode=0o600)
+    lock = FileLock(_lock_path(path), mode=0o600)
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         acquired = lock.acquire(timeout=lock_timeout, poll_interval=0.005)
     except Timeout as error:
         raise KeyStoreError(f"another process holds the lock on {path}; stop it or use another state file") from error
     except OSError as error:
-        raise _write_error(path, error) from error
+        raise _access_error("write", path, error) from error
     with acquired:
         yield
 
@@ -243,9 +270,7 @@ def _read(path: Path) -> bytes | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise KeyStoreError(
-            f"cannot read {path}: {describe_os_error(error)}; move it away to reset the client state"
-        ) from error
+        raise _access_error("read", path, error) from error
 
 
 def _parse(path: Path, content: bytes | None) -> _State:
@@ -334,11 +359,14 @@ def _write(path: Path, state: _State) -> bytes:
     try:
         replace(path, content)
     except OSError as error:
-        raise _write_error(path, error) from error
+        raise _access_error("write", path, error) from error
     return content
 
 
-def _write_error(path: Path, error: OSError) -> KeyStoreError:
-    return KeyStoreError(
-        f"cannot write {path}: {describe_os_error(error)}; free up disk space or use another state file"
-    )
+def _access_error(action: str, path: Path, error: OSError) -> KeyStoreError:
+    fix = "choose another state file with --state or UNIBUS_STATE"
+    if is_disk_full(error):
+        fix = f"free up disk space, or {fix}"
+    elif isinstance(error, PermissionError):
+        fix = f"give this user access to it, its lock file and its directory, or {fix}"
+    return KeyStoreError(f"cannot {action} {path}: {describe_os_error(error)}; {fix}")

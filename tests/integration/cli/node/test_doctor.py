@@ -1,0 +1,75 @@
+"""`unibus doctor` fails where the state file would make other commands fail."""
+
+import json
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.conftest import UserFactory
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
+from unibus.client._state.trust_store import TrustStore
+from unibus.client.identities.identity_file import state_path
+from unibus.crypto.heads import Head
+from unibus.model.records import DIRECTORY, room_log
+
+
+def failures(output: str) -> dict[str, str]:
+    return {row["check"]: row["detail"] for row in map(json.loads, output.splitlines()) if row["status"] == "fail"}
+
+
+def run_unprivileged(user: CliUser, *arguments: str) -> subprocess.CompletedProcess[str]:
+    # Root ignores file modes unless it drops its capabilities.
+    drop_privileges = () if os.geteuid() else ("setpriv", "--bounding-set=-all", "--inh-caps=-all")
+    command = [*drop_privileges, str(UNIBUS), "--json", *arguments]
+    return subprocess.run(
+        command, env=user.environment, capture_output=True, text=True, check=False, timeout=COMMAND_TIMEOUT
+    )
+
+
+def test_doctor_creates_no_state(ada: CliUser, tmp_path: Path) -> None:
+    rows = ada.run_json("doctor", "--state", str(tmp_path / "new" / "state"))
+    assert [row["status"] for row in rows if row["check"] == "state"] == ["ok"]
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("state", "restricted", "mode"),
+    [("state", ".", 0o500), ("new/state", ".", 0o500), ("state", ".", 0), ("state", "state.lock", 0o400)],
+)
+def test_inaccessible_state(ada: CliUser, tmp_path: Path, state: str, restricted: str, mode: int) -> None:
+    (tmp_path / "state.lock").touch()
+    (tmp_path / restricted).chmod(mode)
+    doctor = run_unprivileged(ada, "doctor", "--state", str(tmp_path / state))
+    send = run_unprivileged(ada, "send", "ops", "hello", "--state", str(tmp_path / state))
+    tmp_path.chmod(0o700)
+    message = json.loads(send.stderr.splitlines()[-1])["message"]
+    assert "permission denied; give this user access" in message
+    assert "--state or UNIBUS_STATE" in message
+    assert (doctor.returncode, failures(doctor.stdout)) == (1, {"state": message})
+
+
+def test_rollback_is_detected(add_user: UserFactory, tmp_path: Path) -> None:
+    user = add_user("rolled-back")
+    room = user.run_json("room", "create", "rolled-back")[0]["room"]
+    path = tmp_path / "state"
+    for log in (DIRECTORY, room_log(room)):
+        path.write_bytes(state_path(user.identity).read_bytes())
+        trust_store = TrustStore(path)
+        head = trust_store.heads[log]
+        trust_store.record_head(log, Head(head.sequence + 1, head.digest))
+        trust_store.save()
+        message = user.run_error("send", room, "hello", "--state", str(path))
+        assert f"{log} log ends at {head.sequence}" in message
+        result = user.run("--json", "doctor", "--state", str(path))
+        assert (result.status, failures(result.out)) == (1, {"state": message})
+
+
+def test_profile_of_another_bus_is_detected(add_user: UserFactory) -> None:
+    user = add_user("other-bus")
+    user.run_ok("profile", "save", "default")
+    path = user.identity.parent / "profiles" / "default.json"
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"bus": "A" * 43}))
+    assert f"not {'A' * 43}" in failures(user.run("--json", "doctor").out)["identity"]

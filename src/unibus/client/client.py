@@ -357,7 +357,7 @@ class Client:
         Raises:
             ForbiddenError: This identity is not an admin.
             DataDamagedError: The node's data failed verification.
-            InvalidInputError: `path` exists or cannot be written.
+            InvalidInputError: `path` exists, cannot be written, or is being written by another process.
             LimitReachedError: Another backup or verification is running.
         """
         return await fetch_backup(

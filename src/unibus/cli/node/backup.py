@@ -1,14 +1,17 @@
 """`unibus backup`: back up a running bus to a file."""
 
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import click
 
-from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
+from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
 from unibus.cli.node.verify import note_partial_check
 from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
-from unibus.errors import BackupInvalidError
+from unibus.errors import BackupInvalidError, InvalidInputError
 from unibus.model.sizes import format_size
 
 
@@ -29,7 +32,9 @@ def command(cli: CliContext, file: Path, allow_message_loss: bool, nats_server: 
     from unibus.server.backup.verify_file import verify_backup
 
     async def check(download: Path) -> None:
-        if damage := await verify_backup(download, progress=progress, nats_server=nats_server, scratch=file.parent):
+        with _scratch_directory(download) as scratch:
+            damage = await verify_backup(download, progress=progress, nats_server=nats_server, scratch=scratch)
+        if damage:
             raise BackupInvalidError(f"the downloaded backup cannot be restored and was discarded: {damage[0].detail}")
 
     async def download_backup() -> tuple[str, int]:
@@ -40,8 +45,23 @@ def command(cli: CliContext, file: Path, allow_message_loss: bool, nats_server: 
             )
 
     with progress_bar() as progress:
-        bus_id, size = run(download_backup())
+        bus_id, size = run_with_cleanup(download_backup())
     note_partial_check()
     cli.print_result(
         {"bus": bus_id, "path": str(file), "bytes": size}, f"wrote {sanitize(str(file))}, {format_size(size)}"
     )
+
+
+@contextmanager
+def _scratch_directory(download: Path) -> Iterator[Path]:
+    """Create a directory named after `download`. That file is locked, so an existing one is from a killed backup."""
+    directory = download.with_suffix(".verify")
+    shutil.rmtree(directory, ignore_errors=True)  # does not follow symbolic links
+    try:
+        directory.mkdir(mode=0o700)
+    except FileExistsError as error:
+        raise InvalidInputError(f"{directory} already exists; remove it or choose another path") from error
+    try:
+        yield directory
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)

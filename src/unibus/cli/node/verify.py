@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 from unibus._util.platforms import SERVER_SUPPORTED
-from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
+from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
 from unibus.cli.output import examples, format_table, print_note
 from unibus.cli.progress import progress_bar
 from unibus.errors import DataDamagedError
@@ -36,7 +36,7 @@ def command(cli: CliContext, backup: Path | None, nats_server: Path | None) -> N
         else:
             from unibus.server.backup.verify_file import verify_backup
 
-            damage = run(verify_backup(backup, progress=progress, nats_server=nats_server))
+            damage = run_with_cleanup(verify_backup(backup, progress=progress, nats_server=nats_server))
             note_partial_check()
     rows = [(item.kind, item.name or "-", item.detail) for item in damage]
     lines = format_table(("kind", "name", "problem"), rows) if damage else ["no damage found"]

@@ -15,6 +15,7 @@ from typing import BinaryIO
 from yarl import URL
 
 from unibus._util.files import rename_durably
+from unibus._util.partial_files import close_on_windows, open_partial
 from unibus.client._context import ClientContext
 from unibus.client._http.progress import STREAM_TIMEOUT, read_progress, read_result
 from unibus.errors import InvalidInputError, VerificationError, describe_os_error
@@ -41,30 +42,23 @@ async def fetch_backup(
     """Implement `Client.backup`."""
     url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
     partial = path.with_name(f".{path.name[:50]}.part")  # file names have 255 bytes, a character up to 4
-    descriptor = _create_partial(path, partial)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            await _receive(context, url, file, path, progress)
-            size = file.tell()
-        if check is not None:
-            await check(partial)
-        await asyncio.to_thread(rename_durably, partial, path)
-    except OSError as error:
-        raise _write_error(path, error) from error
-    finally:
-        partial.unlink(missing_ok=True)
+    with open_partial(path, partial) as file:
+        try:
+            file.truncate(0)  # a killed backup may have left data
+            with os.fdopen(file.fileno(), "wb", closefd=False) as buffered:
+                await _receive(context, url, buffered, path, progress)
+                size = buffered.tell()
+            close_on_windows(file)
+            if check is not None:
+                await check(partial)
+            await asyncio.to_thread(rename_durably, partial, path)
+        except BaseException as error:
+            close_on_windows(file)
+            partial.unlink(missing_ok=True)  # not after the rename, when the name may belong to another backup
+            if isinstance(error, OSError):
+                raise _write_error(path, error) from error
+            raise
     return size
-
-
-def _create_partial(path: Path, partial: Path) -> int:
-    if os.path.lexists(path):
-        raise InvalidInputError(f"{path} already exists; choose another path")
-    try:
-        return os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    except FileExistsError as error:
-        raise InvalidInputError(f"{partial} already exists; remove it unless another backup is running") from error
-    except OSError as error:
-        raise _write_error(path, error) from error
 
 
 def _write_error(path: Path, error: OSError) -> InvalidInputError:

@@ -5,19 +5,17 @@ change to that file between attempts. An existing destination is never overwritt
 """
 
 import asyncio
-import contextlib
 import os
-import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from hashlib import sha256
 from io import FileIO
 from pathlib import Path
 
 import aiohttp
-from filelock import lock_descriptor
 
 from unibus._util.file_streaming import DoubleBuffer
-from unibus._util.platforms import O_NOFOLLOW, WINDOWS
+from unibus._util.partial_files import close_on_windows, open_partial
+from unibus._util.platforms import WINDOWS
 from unibus.client._backoff import backoff_delays
 from unibus.client._blobs.manifests import Blob
 from unibus.client._blobs.upload import STALL_TIMEOUT, TransferProgress, blob_path
@@ -113,44 +111,18 @@ class BlobDownload:
 async def download_blob(api: ControlApi, room: str, blob: Blob, path: Path, progress: TransferProgress) -> None:
     """Download `blob` to a new file at `path`. See `Room.get_blob` for the errors."""
     partial = path.with_name(f".{path.name[:50]}.{blob.id[:16]}.part")  # file names have 255 bytes, a character up to 4
-    with _open_partial(path, partial) as file:
+    with open_partial(path, partial) as file:
         download = BlobDownload(blob, file)
         try:
             await asyncio.to_thread(download.resume)
             await _receive(api, room, blob, download, progress)
             await asyncio.to_thread(download.finish)
         except BlobInvalidError:
-            _close_on_windows(file)
+            close_on_windows(file)
             partial.unlink()
             raise
-        _close_on_windows(file)
+        close_on_windows(file)
         _rename_exclusive(partial, path)
-
-
-def _close_on_windows(file: FileIO) -> None:
-    """Windows cannot rename or delete an open file. Elsewhere the file stays open, to keep its lock."""
-    if WINDOWS:
-        file.close()
-
-
-@contextlib.contextmanager
-def _open_partial(path: Path, partial: Path) -> Iterator[FileIO]:
-
-    if os.path.lexists(path):
-        raise InvalidInputError(f"{path} already exists; choose another path")
-    try:
-        file = FileIO(partial, "r+", opener=lambda name, flags: os.open(name, flags | os.O_CREAT | O_NOFOLLOW, 0o600))
-    except OSError as error:
-        raise InvalidInputError(f"cannot create a temporary file next to {path}: {describe_os_error(error)}") from error
-    with file:
-        status = os.fstat(file.fileno())
-        foreign = partial.is_symlink() if WINDOWS else status.st_uid != os.geteuid()
-        if foreign or not stat.S_ISREG(status.st_mode) or status.st_nlink != 1:
-            # Another user could have planted it, to read the plaintext or to have a linked file overwritten.
-            raise InvalidInputError(f"{partial} exists and was not created by unibus; remove it or choose another path")
-        if not lock_descriptor(file.fileno(), blocking=False):
-            raise InvalidInputError(f"another process is downloading this blob to {path}")
-        yield file
 
 
 def _rename_exclusive(partial: Path, path: Path) -> None:

@@ -4,8 +4,11 @@ import asyncio
 import json
 import os
 import resource
+import signal
 import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -13,10 +16,11 @@ import pytest
 from tests.integration.cli.conftest import UserFactory
 from tests.integration.client.fake_control_plane import serve_control_plane
 from tests.support.builders import identity, with_flipped_bit
-from tests.support.cli import UNIBUS, CliDaemon, CliUser
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser
 from tests.support.world import world_with_history
 from unibus.client.identities.identity_file import save_identity
 from unibus.model.records import DIRECTORY
+from unibus.server.broker.process import binary
 
 
 def list_names(directory: Path) -> list[str]:
@@ -121,6 +125,68 @@ def test_killed_restore_can_be_retried(ada: CliUser) -> None:
     assert set(list_names(ada.home / "killed")) <= {"format-2", "lock", "restoring"}
     ada.run_ok("restore", "killed.backup", "--data-dir", "killed")
     assert list_names(ada.home / "killed") == ["blobs", "format-2", "lock", "nats", "unibus.sqlite3"]
+
+
+@contextmanager
+def paused_backup(ada: CliUser, path: Path, *wrapper: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Start a backup, and hold it in its last check for the duration of the block."""
+    gate = path.parent.with_name("gate")
+    os.mkfifo(gate)
+    server = gate.with_name("nats-server")
+    server.write_text(f'#!/bin/sh\n[ -p {gate} ] && read -r _ < {gate}\nexec {binary.find(None)} "$@"\n')
+    server.chmod(0o700)
+    path.parent.mkdir()
+    command = [*wrapper, str(UNIBUS), "backup", str(path), "--nats-server", str(server)]
+    process = subprocess.Popen(
+        command, env=ada.environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+    )
+    with gate.open("w"):
+        gate.unlink()
+        yield process
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGHUP])
+def test_terminated_backup_leaves_no_files(ada: CliUser, tmp_path: Path, signum: int) -> None:
+    path = tmp_path / "backups" / "x.backup"
+    with paused_backup(ada, path, "env", "--default-signal=HUP") as process:
+        process.send_signal(signum)
+        process.wait(COMMAND_TIMEOUT)
+    assert ada.finish(process).status == 128 + signum
+    assert list_names(path.parent) == []
+
+
+@pytest.mark.system
+def test_backup_under_nohup_survives_sighup(ada: CliUser, tmp_path: Path) -> None:
+    path = tmp_path / "backups" / "x.backup"
+    with paused_backup(ada, path, "nohup") as process:
+        process.send_signal(signal.SIGHUP)
+    assert ada.finish(process).status == 0
+    assert list_names(path.parent) == ["x.backup"]
+
+
+@pytest.mark.system
+def test_backup_can_be_repeated_once_it_is_killed(ada: CliUser, tmp_path: Path) -> None:
+    path = tmp_path / "backups" / "x.backup"
+    with paused_backup(ada, path) as process:
+        assert "another process is downloading" in ada.run_error("backup", str(path))
+        process.kill()
+    ada.finish(process)
+    assert list_names(path.parent) == [".x.backup.part", ".x.backup.verify"]
+    os.truncate(path.with_name(".x.backup.part"), 2**30)
+    (backup,) = ada.run_json("backup", str(path))
+    assert list_names(path.parent) == ["x.backup"]
+    assert path.stat().st_size == backup["bytes"]
+
+
+@pytest.mark.parametrize(("name", "target"), [(".x.part", "precious/file"), (".x.verify", "precious")])
+@pytest.mark.system
+def test_backup_does_not_follow_planted_links(ada: CliUser, tmp_path: Path, name: str, target: str) -> None:
+    (tmp_path / "precious").mkdir()
+    (tmp_path / "precious" / "file").write_text("precious")
+    (tmp_path / name).symlink_to(target)
+    assert name in ada.run_error("backup", str(tmp_path / "x"))
+    assert [path.read_text() for path in (tmp_path / "precious").iterdir()] == ["precious"]
 
 
 @pytest.mark.usefixtures("large_blob")

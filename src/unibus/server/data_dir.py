@@ -89,7 +89,7 @@ class DataDir:
     def __enter__(self) -> Self:
         try:
             ensure_private_dir(self.path)
-            self._check_format()
+            self.check_format()
             self._lock_fd = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
             hint = _HINTS.get(error.errno or 0, "")
@@ -116,7 +116,8 @@ class DataDir:
             raise StartupError(f"cannot prepare the data directory {self.path}: {describe_os_error(error)}") from error
         return self
 
-    def _check_format(self) -> None:
+    def check_format(self) -> None:
+        """Raise StartupError if the directory has another format. This needs no lock and changes nothing."""
         if self.needs_format_file and not (self.path / FORMAT_FILE).exists():
             raise StartupError(
                 f"the data directory {self.path} was written by an incompatible version of unibus "

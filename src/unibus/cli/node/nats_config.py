@@ -34,8 +34,9 @@ def command(cli: CliContext, data_dir: Path) -> None:
     from unibus.server.broker.external.config import render
     from unibus.server.broker.external.key_file import load_or_create_keys
     from unibus.server.broker.settings.options import BrokerOptions
-    from unibus.server.data_dir import ensure_private_dir
+    from unibus.server.data_dir import DataDir, ensure_private_dir
 
     ensure_private_dir(data_dir)
+    DataDir(data_dir).check_format()  # without the lock, which a running daemon holds
     text = render(load_or_create_keys(data_dir, os.urandom), BrokerOptions(data_dir).max_payload)
     cli.print_result({"config": text}, text.rstrip("\n"))

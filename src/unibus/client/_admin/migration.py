@@ -15,7 +15,7 @@ from typing import Protocol
 from unibus._util.tasks import for_each
 from unibus.client._admin.migration_api import MigrationClient
 from unibus.errors import ConstraintError, UnibusError, UnreachableError, VerificationError
-from unibus.model.api.schemas import MAX_REQUEST_BYTES
+from unibus.model.api.schemas import MAX_REQUEST_BYTES, BusView
 from unibus.model.backup import BlobPart
 from unibus.model.migration import BusTotals, MigrationFile, MigrationStatus
 
@@ -51,6 +51,10 @@ class MigratableBus(Protocol):
     def digest(self) -> str:
         """A digest of the snapshot, used to detect changes between attempts."""
 
+    @property
+    def marked_digest(self) -> str | None:
+        """The digest that an earlier attempt wrote to the migration marker, if any."""
+
     async def copy(self, progress: MigrationProgress) -> BusTotals:
         """Take a snapshot, verify it, and return its totals."""
 
@@ -60,8 +64,8 @@ class MigratableBus(Protocol):
     def read(self, blob: BlobPart, start: int, stop: int) -> AsyncGenerator[bytes, None]:
         """Stream a byte range of a blob."""
 
-    def mark_migrated(self, to: str, *, done: bool) -> None:
-        """Write the migration marker, which prevents a daemon from serving the source."""
+    def mark_migrated(self, to: str, source: str, *, done: bool) -> None:
+        """Write the migration marker, which prevents a daemon from serving the data with the digest `source`."""
 
     def clear_marker(self) -> None:
         """Remove the migration marker after an attempt that uploaded nothing."""
@@ -95,40 +99,51 @@ async def migrate(
         dry_run: Run all checks, but change nothing.
 
     Returns:
-        The result, or None if the target already serves this bus.
+        The result, or None if an earlier attempt has finished.
 
     Raises:
-        ConstraintError: The target has another bus, or the source changed since an earlier attempt.
+        ConstraintError: The target has another bus or another copy of this one, or the source changed since an
+            earlier attempt.
         BootstrapTokenError: The target rejected the token.
         BackupInvalidError: The source failed verification.
     """
 
-    def mark(*, done: bool) -> None:
+    def mark(digest: str, *, done: bool) -> None:
         if mark_source and not dry_run:
-            source.mark_migrated(destination, done=done)
+            source.mark_migrated(destination, digest, done=done)
 
-    served_bus = await target.fetch_bus_id()
-    if served_bus == source.bus:
-        mark(done=True)
+    if (served := await target.fetch_served_bus()) is not None:
+        mark(_confirm_migrated(source, served, destination), done=True)
         return None
-    if served_bus is not None:
-        raise ConstraintError(f"{destination} already serves another bus ({served_bus}); migrate to an empty cluster")
     status = await target.fetch_status()
     resumed = status.stage == "started"
     if resumed and status.bus != source.bus:
         raise ConstraintError(f"bus {status.bus} is being migrated to {destination}; finish that migration first")
     totals = await source.copy(progress)
-    if resumed and status.source != source.digest:
+    digest = source.digest
+    if resumed and status.source != digest:
         raise ConstraintError(
             "the source changed since the migration started; empty the target nodes' data directories and start again"
         )
     if dry_run:
         return MigrationResult(totals, resumed)
-    mark(done=False)
+    mark(digest, done=False)
     await _upload(source, target, progress)
-    await _wait_until_served(source, target)
-    mark(done=True)
+    await _wait_until_served(target)
+    mark(digest, done=True)
     return MigrationResult(totals, resumed)
+
+
+def _confirm_migrated(source: MigratableBus, served: BusView, destination: str) -> str:
+    """Return the source's digest if the target was filled with exactly its data. All copies share the bus id."""
+    if served.bus != source.bus:
+        raise ConstraintError(f"{destination} already serves another bus ({served.bus}); migrate to an empty cluster")
+    if source.marked_digest is None or source.marked_digest != served.migrated_from:
+        raise ConstraintError(
+            f"{destination} already serves bus {served.bus}, but from another copy, which may lack this directory's "
+            "messages and revocations; nothing was changed: to migrate this directory, use an empty target"
+        )
+    return source.marked_digest
 
 
 async def _upload(source: MigratableBus, target: MigrationClient, progress: MigrationProgress) -> None:
@@ -204,10 +219,10 @@ async def _send_blob(
             return
 
 
-async def _wait_until_served(source: MigratableBus, target: MigrationClient) -> None:
+async def _wait_until_served(target: MigrationClient) -> None:
     try:
         async with asyncio.timeout(ACTIVATION_TIMEOUT):
-            while await target.fetch_bus_id() != source.bus:  # noqa: ASYNC110 - polls a remote node
+            while await target.fetch_served_bus() is None:  # noqa: ASYNC110 - polls a remote node
                 await asyncio.sleep(_POLL_INTERVAL)
     except TimeoutError as error:
         raise UnreachableError(

@@ -67,12 +67,13 @@ class MigrationClient:
         self._get_token = get_token
         self._session = session
 
-    async def fetch_bus_id(self) -> str | None:
-        """Return the id of the bus that the node serves, if any."""
+    async def fetch_served_bus(self) -> BusView | None:
+        """Describe the bus that the node serves, if any."""
         try:
-            return (await self._request(BusView, "GET", URL("/v1/bus"), authenticated=False)).bus
+            view = await self._request(BusView, "GET", URL("/v1/bus"), authenticated=False)
         except StorageUnavailableError:
             return None
+        return view if view.bus is not None else None
 
     async def fetch_status(self) -> MigrationStatus:
         """Fetch the migration's status. Fails if the token is wrong or the node cannot import a bus."""

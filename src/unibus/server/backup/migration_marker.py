@@ -18,7 +18,10 @@ EMBEDDED = "the embedded nats-server"
 
 
 class MigrationMarker(BaseModel):
-    """The bus ID, the target node, when the migration started (Unix seconds), and whether it has finished."""
+    """The bus ID, the target node, when the migration started (Unix seconds), and whether it has finished.
+
+    `source` is the digest of the data that was sent. The marker of a finished conversion has none.
+    """
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -26,6 +29,7 @@ class MigrationMarker(BaseModel):
     to: str
     at: int
     done: bool
+    source: str | None = None
 
 
 def read_marker(data_dir: Path, name: str = MIGRATION_MARKER_FILE) -> MigrationMarker | None:

@@ -51,7 +51,10 @@ Progress = Callable[[str, int, int | None], object]
 
 
 class LocalMigrationSource:
-    """A stopped bus. Call `copy` before accessing its contents."""
+    """A stopped bus. Call `copy` before accessing its contents.
+
+    `marked_digest` is the digest in the marker of an earlier attempt, if there is one.
+    """
 
     def __init__(
         self,
@@ -70,6 +73,7 @@ class LocalMigrationSource:
         self._messages = messages
         marker = read_marker(data_dir)
         self._had_marker = marker is not None
+        self.marked_digest = marker.source if marker is not None else None
         # Reuse the first attempt's timestamp, so that a resumed migration sends the same manifest.
         self._started_at = marker.at if marker is not None else int(clock())
 
@@ -119,10 +123,11 @@ class LocalMigrationSource:
         """Stream a blob's bytes from `start` up to `stop`."""
         return self._blobs.read(blob.room, blob.id, start, stop)
 
-    def mark_migrated(self, to: str, *, done: bool) -> None:
+    def mark_migrated(self, to: str, source: str, *, done: bool) -> None:
         """Write the migration marker, after which no daemon starts in this directory."""
+        marker = MigrationMarker(bus=self.bus, to=to, at=self._started_at, done=done, source=source)
         with translate_disk_errors(self._data_dir):
-            write_marker(self._data_dir, MigrationMarker(bus=self.bus, to=to, at=self._started_at, done=done))
+            write_marker(self._data_dir, marker)
 
     def clear_marker(self) -> None:
         """Remove the marker after a migration failed to start, unless an earlier attempt wrote it."""

@@ -89,6 +89,11 @@ class StateCache:
         return started or self._migration_log_latest > self._migration_log_loaded
 
     @property
+    def migrated_from(self) -> str | None:
+        """The digest of the data that a finished migration brought into this store."""
+        return self._migration.source if self._migration is not None and self._migration.stage == "finished" else None
+
+    @property
     def migration_cutoff(self) -> int:
         """The Unix time up to which requests need a server nonce, as the migration's source may have accepted them."""
         return self._migration.replay_cutoff if self._migration is not None else 0

@@ -112,6 +112,29 @@ async def test_members_resume_after_migration(source_bus: SourceBus, node: Daemo
     assert f"was migrated to {node.url}" in stderr
 
 
+async def test_target_filled_from_another_copy_is_rejected(source_bus: SourceBus, node: Daemon, tmp_path: Path) -> None:
+    source, rehearsal = source_bus.copy(tmp_path / "source"), source_bus.copy(tmp_path / "rehearsal")
+    async with (
+        open_node(node_options(source)) as old_node,
+        connect(f"http://127.0.0.1:{old_node.http_port}", identity("ada")) as ada,
+    ):
+        await ada.revoke_user("bob")
+    interrupted = shutil.copytree(source, tmp_path / "interrupted")
+    async with StallingProxy(node.http_port, *INTERRUPTIONS[0]) as proxy:
+        command = await start_migration(interrupted, proxy.url, token_path(node))
+        await proxy.reached.wait()
+        command.kill()
+        await command.communicate()
+    marker = (interrupted / "migrated").read_bytes()
+    assert (await migrate(rehearsal, node.url, token_path(node))).status == 0
+
+    for data_dir, flags in ((source, ["--dry-run"]), (source, []), (interrupted, [])):
+        result = await migrate(data_dir, node.url, tmp_path / "spent", *flags)
+        assert (result.status, "from another copy" in result.err) == (1, True), result
+    assert not (source / "migrated").exists()
+    assert (interrupted / "migrated").read_bytes() == marker
+
+
 async def test_standalone_kv_node_can_be_the_source(start_named_daemon: Start, node: Daemon, tmp_path: Path) -> None:
     """After a crash, records missing from the local replica are read from nats-server."""
     standalone = await start_named_daemon("alone")

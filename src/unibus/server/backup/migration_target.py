@@ -265,7 +265,7 @@ class MigrationService:
         plan = self._require_started()
         path = await self._accept_upload("messages", plan.messages)
         progress("restoring messages", 0, None)
-        await self._messages.import_snapshot(path, plan.state)
+        await self._messages.import_snapshot(path, plan.state, plan.source)
         path.unlink()
 
     def _verify(self, plan: MigrationPlan, progress: ProgressHandler) -> bytes:

@@ -56,11 +56,11 @@ class StreamAdmin:
         """Return whether the stream matches `state` on a majority of its replicas."""
         return await stream_import.is_replicated(self._supervisor.writable().conns, state)
 
-    async def import_snapshot(self, path: Path, state: StreamState) -> None:
-        """Replace the unused stream with the snapshot at `path`."""
+    async def import_snapshot(self, path: Path, state: StreamState, source: str) -> None:
+        """Replace the unused stream, or an unfinished import of `source`, with the snapshot at `path`."""
         session = self._supervisor.writable()
         async with session.monitor.poll_lock:  # a stream that is being replaced would be reported as lost
-            await stream_import.import_snapshot(session.conns, self._options, path, state)
+            await stream_import.import_snapshot(session.conns, self._options, path, state, source)
 
 
 class ClusterAdmin:

@@ -224,12 +224,13 @@ class MessageImporter(Protocol):
             BrokerUnavailableError: nats-server does not respond.
         """
 
-    async def import_snapshot(self, path: Path, state: StreamState) -> None:
+    async def import_snapshot(self, path: Path, state: StreamState, source: str) -> None:
         """Import a stream snapshot, preserving its sequence numbers. Idempotent.
 
         Args:
             path: The snapshot file.
             state: Its expected contents.
+            source: The migration's digest. What an interrupted import with this digest left behind is replaced.
 
         Raises:
             ConstraintError: The stream already contains other messages.

@@ -34,7 +34,8 @@ class FakeMessageImporter:
     async def matches(self, state: StreamState) -> bool:
         return self.state == state
 
-    async def import_snapshot(self, path: Path, state: StreamState) -> None:
+    async def import_snapshot(self, path: Path, state: StreamState, source: str) -> None:
+        assert source
         if self.state.last and self.state != state:
             raise ConstraintError("the bus has messages already")
         assert await asyncio.to_thread(path.read_bytes) == FRAMES

@@ -18,6 +18,7 @@ from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.stream.disk import decode_limit
 from unibus.server.broker.stream.jsz import fetch_jsz
+from unibus.server.broker.stream.rooms_stream import is_unfinished_import
 from unibus.server.broker.system_connections import SystemConnections
 
 STORAGE_FULL = (
@@ -139,6 +140,8 @@ class RecordReserve:
         config = await self._conns.js.stream_config(STREAM)
         if config is None:
             raise BrokerUnavailableError(f"the message stream {STREAM} is missing: restore a backup")
+        if is_unfinished_import(config.get("subjects")):  # an update could undo the end of the import
+            raise BrokerUnavailableError("the messages are being imported")
         await self._conns.js.update_stream({**config, "max_bytes": limit})
 
     async def _fetch_all_usage(self) -> tuple[list[ServerUsage], int]:

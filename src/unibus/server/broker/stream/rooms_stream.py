@@ -1,7 +1,7 @@
 """Configures and inspects the JetStream stream that stores all rooms' frames. Never deletes anything."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from nats.js.api import StreamInfo
@@ -15,6 +15,8 @@ from unibus.server.services.interfaces import StreamState
 DUPLICATE_WINDOW = 600
 """Seconds for which JetStream deduplicates messages by id."""
 _DISCONTINUITIES_KEY = "unibus-discontinuities"
+_IMPORT_PREFIX = "unfinished-import."
+"""With a migration's digest, the stream's only subject until its import is complete. No frame can be added meanwhile."""
 _NANOSECONDS_PER_SECOND = 1_000_000_000
 _MAX_CONSUMERS = 1_000_000
 """Must be set: by default nats-server 2.15 allows 1,000, which one member's deliveries could use up."""
@@ -54,13 +56,33 @@ def build_config(max_payload: int, replicas: int = 1) -> dict[str, object]:
     }
 
 
+def import_subject(source: str) -> str:
+    """Return the subject that marks the stream as an unfinished import of the migration with the digest `source`."""
+    return _IMPORT_PREFIX + source
+
+
+def is_unfinished_import(subjects: Sequence[str] | None) -> bool:
+    """Return whether a stream with these subjects holds only what an unfinished import has stored."""
+    return any(subject.startswith(_IMPORT_PREFIX) for subject in subjects or ())
+
+
+async def finish_import(conns: SystemConnections) -> None:
+    """Let an imported stream accept frames. It is never replaced after this.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
+    info = await conns.js.request(f"STREAM.INFO.{STREAM}")
+    await conns.js.update_stream({**info["config"], "subjects": [STORED]})
+
+
 def differs(config: Mapping[str, object], settings: Mapping[str, object]) -> bool:
     """Return whether `config` differs from `settings`. JetStream omits false values."""
     return any(config.get(name, False) != value for name, value in settings.items())
 
 
 async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, *, keep_max_bytes: bool) -> None:
-    """Create the stream, or update its settings.
+    """Create the stream, or update its settings. An unfinished import is left as it is.
 
     Args:
         conns: The daemon's connections to the server.
@@ -74,6 +96,8 @@ async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, 
     config = await conns.js.stream_config(STREAM)
     if config is None:
         await conns.js.add_stream(build_config(max_payload, replicas))
+        return
+    if is_unfinished_import(config.get("subjects")):
         return
     settings = build_config(max_payload, config.get("num_replicas", 1))
     if keep_max_bytes:
@@ -110,6 +134,8 @@ def _read_numbering(metadata: Mapping[str, str] | None) -> Numbering:
 async def fetch_state(conns: SystemConnections) -> StreamState:
     """Fetch the stream's state from its leader. A follower's may be older than what readers have seen.
 
+    An unfinished import counts as an unused stream, because it will be replaced.
+
     Raises:
         BrokerUnavailableError: The stream is missing or has no leader, or the request failed.
     """
@@ -118,6 +144,8 @@ async def fetch_state(conns: SystemConnections) -> StreamState:
         raise BrokerUnavailableError("the message stream is missing: restore a backup")
     if info.cluster is None or not info.cluster.leader:
         raise BrokerUnavailableError("the message stream is electing a leader: try again")
+    if is_unfinished_import(info.config.subjects):
+        return StreamState(messages=0, bytes=0, first=1, last=0)
     return state_of(info)
 
 

@@ -13,7 +13,7 @@ from typing import BinaryIO
 import nats.errors
 
 from unibus.errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
-from unibus.model.subjects import STREAM
+from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
@@ -65,10 +65,13 @@ async def save(conns: SystemConnections, path: Path) -> StreamState:
     return state
 
 
-async def load(conns: SystemConnections, path: Path, state: StreamState, options: BrokerOptions) -> StreamState:
+async def load(
+    conns: SystemConnections, path: Path, state: StreamState, options: BrokerOptions, *, subject: str = STORED
+) -> StreamState:
     """Create the stream from a snapshot and return its state. Its settings come from `options`, not the snapshot.
 
-    `state` is the stream's state when `save` started. Only messages deleted since then may be missing.
+    `state` is the stream's state when `save` started. Only messages deleted since then may be missing. The new
+    stream listens on `subject`.
 
     Raises:
         BackupInvalidError: The snapshot is unreadable or does not match `state`.
@@ -77,7 +80,7 @@ async def load(conns: SystemConnections, path: Path, state: StreamState, options
     """
     config = rooms_stream.build_config(options.max_payload, options.cluster.replicas if options.cluster else 1)
     request = {
-        "config": rooms_stream.with_numbering(config, state.numbering),
+        "config": rooms_stream.with_numbering({**config, "subjects": [subject]}, state.numbering),
         "state": {"messages": state.messages, "bytes": state.bytes, "first_seq": state.first, "last_seq": state.last},
     }
     response = await conns.js.request(f"STREAM.RESTORE.{STREAM}", request)

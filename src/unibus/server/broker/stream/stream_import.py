@@ -1,11 +1,14 @@
 """Imports the messages of a migrating bus and waits until a majority of replicas has them.
 
-A stream that has ever held a message is never replaced, in case the migration has the wrong target.
+A stream that has ever held a message is never replaced, in case the migration has the wrong target. The exception is
+this migration's own unfinished import. Its subject identifies it, and keeps it from receiving any other message.
 """
 
 import asyncio
 import os
 from pathlib import Path
+
+from nats.js.api import StreamInfo
 
 from unibus.errors import BackupInvalidError, BrokerUnavailableError, ConstraintError
 from unibus.model.subjects import STREAM
@@ -19,6 +22,10 @@ REPLICATION_TIMEOUT = 300.0
 _POLL_INTERVAL = 0.2
 
 
+def _is_imported(info: StreamInfo, state: StreamState) -> bool:
+    return not rooms_stream.is_unfinished_import(info.config.subjects) and rooms_stream.state_of(info) == state
+
+
 async def is_replicated(conns: SystemConnections, state: StreamState) -> bool:
     """Return whether the stream matches `state` on a majority of its replicas.
 
@@ -26,29 +33,33 @@ async def is_replicated(conns: SystemConnections, state: StreamState) -> bool:
         BrokerUnavailableError: The request to nats-server failed.
     """
     info = await conns.js.stream_info(STREAM)
-    if info is None or rooms_stream.state_of(info) != state:
+    if info is None or not _is_imported(info, state):
         return False
     replication = replication_state(info)
     return replication.quorum and replication.replicas - len(replication.behind) > replication.replicas // 2
 
 
-async def import_snapshot(conns: SystemConnections, options: BrokerOptions, path: Path, state: StreamState) -> None:
-    """Import the snapshot at `path`, unless the stream already matches `state`.
+async def import_snapshot(
+    conns: SystemConnections, options: BrokerOptions, path: Path, state: StreamState, source: str
+) -> None:
+    """Import the snapshot at `path`, unless the stream already matches `state`. `source` is the migration's digest.
 
     Raises:
         ConstraintError: The stream has been used.
         BackupInvalidError: The snapshot is unreadable or incomplete.
         BrokerUnavailableError: The import failed or was not replicated in time.
     """
-    current = await snapshot.current_state(conns)
-    if current != state:
-        if current is not None and current.last:
-            raise ConstraintError("the target bus already has messages: restart it with empty data directories")
-        if current is not None:
+    subject = rooms_stream.import_subject(source)
+    info = await conns.js.stream_info(STREAM)
+    if info is None or not _is_imported(info, state):
+        if info is not None:
+            if info.state.last_seq and info.config.subjects != [subject]:
+                raise ConstraintError("the target bus already has messages: restart it with empty data directories")
             await conns.js.delete_stream(STREAM)
-        if await snapshot.load(conns, path, state, options) != state:
+        if await snapshot.load(conns, path, state, options, subject=subject) != state:
             raise BackupInvalidError("the snapshot lacks messages that the source bus had")
         await asyncio.to_thread(os.sync)  # JetStream does not sync a restored stream
+        await rooms_stream.finish_import(conns)
     try:
         async with asyncio.timeout(REPLICATION_TIMEOUT):
             while not await is_replicated(conns, state):  # noqa: ASYNC110 - the server has no event for this

@@ -34,12 +34,14 @@ class MigrationStatus(StrictModel):
     """The status of a migration into this cluster.
 
     `source` is the digest of the migrated data, and `messages` is true once the messages are imported.
+    `capacity` is the number of bytes available for messages and blobs. It is reported only before the start.
     """
 
     stage: Literal["none", "started", "finished"]
     bus: Digest | None = None
     source: Digest | None = None
     messages: bool = False
+    capacity: int | None = None
 
 
 def manifest_digest(lines: Iterable[ManifestLine]) -> str:

@@ -26,6 +26,10 @@ if TYPE_CHECKING:
 
     from unibus.client._admin.migration import MigratableBus, MigrationResult
 
+_IN_PLACE_SPACE_HINT = "free up disk space; a tenth of the disk must stay free, and more is reserved for records"
+_EXTERNAL_SPACE_HINT = "free up disk space there, or raise its max_file_store"
+_CLUSTER_SPACE_HINT = "free up disk space on the target nodes, or raise their --nats-max-store"
+
 
 @click.command(
     "migrate-to-kv",
@@ -100,10 +104,11 @@ def _convert_in_place(
     ca = click.get_current_context().find_root().params["ca"]  # a profile's CA is for the bus, not for this server
     external = None if nats_url is None else parse_migration_url(nats_url, ca)
     destination = str(external or f"the KV store in {data_dir}")
+    hint = _IN_PLACE_SPACE_HINT if external is None else _EXTERNAL_SPACE_HINT
 
     async def transfer(source: "MigratableBus", url: str, token: str) -> "MigrationResult | None":
         return await _transfer(
-            source, URL(url), lambda: token, None, destination, mark_source=external is not None, dry_run=dry_run
+            source, URL(url), lambda: token, None, destination, hint, mark_source=external is not None, dry_run=dry_run
         )
 
     bus_id, outcome = run(convert(data_dir, transfer, nats_url=external, nats_server=nats_server, dry_run=dry_run))
@@ -126,7 +131,10 @@ def _migrate_to_cluster(
 
     async def run_migration() -> "tuple[str, MigrationResult | None]":
         async with open_source(data_dir, nats_server=nats_server, clock=time.time) as source:
-            return source.bus, await _transfer(source, node, get_token, cli.tls, destination, dry_run=dry_run)
+            result = await _transfer(
+                source, node, get_token, cli.tls, destination, _CLUSTER_SPACE_HINT, dry_run=dry_run
+            )
+            return source.bus, result
 
     bus_id, outcome = run(run_migration())
     next_step = f"{data_dir} is kept as a copy; a daemon will not start on it"
@@ -139,6 +147,7 @@ async def _transfer(
     get_token: Callable[[], str],
     tls: "SSLContext | None",
     destination: str,
+    space_hint: str,
     *,
     mark_source: bool = True,
     dry_run: bool,
@@ -150,10 +159,16 @@ async def _transfer(
         try:
             with progress_bar() as progress:
                 return await migrate(
-                    source, target, progress, destination=destination, mark_source=mark_source, dry_run=dry_run
+                    source,
+                    target,
+                    progress,
+                    destination=destination,
+                    space_hint=space_hint,
+                    mark_source=mark_source,
+                    dry_run=dry_run,
                 )
         except (StorageUnavailableError, BrokerUnavailableError) as error:
-            raise type(error)(f"{error.message}{await _describe_target_problems(node, tls)}") from error
+            raise type(error)(f"{error.message}{await _describe_target_problems(node, tls, space_hint)}") from error
 
 
 def _print_outcome(
@@ -175,14 +190,16 @@ def _print_outcome(
     )
 
 
-async def _describe_target_problems(node: "URL", tls: "SSLContext | None") -> str:
+async def _describe_target_problems(node: "URL", tls: "SSLContext | None", space_hint: str) -> str:
     """Return the target's health problems as an error suffix. They often show the root cause, such as a full disk."""
     from unibus.client._http.health import fetch_health
     from unibus.model.migration import MIGRATION_IN_PROGRESS
+    from unibus.server.broker.stream.reserve import STORAGE_FULL
 
     try:
         reasons = (await fetch_health(str(node), REQUEST_TIMEOUT, tls)).reasons
     except UnibusError:
         return ""
     problems = "; ".join(reason for reason in reasons if reason != MIGRATION_IN_PROGRESS)
+    problems = problems.replace(STORAGE_FULL, f"storage is full: {space_hint}")  # its own advice is for a running bus
     return f"; the target node reports: {problems}" if problems else ""

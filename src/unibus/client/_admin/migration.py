@@ -18,6 +18,7 @@ from unibus.errors import ConstraintError, UnibusError, UnreachableError, Verifi
 from unibus.model.api.schemas import MAX_REQUEST_BYTES, BusView
 from unibus.model.backup import BlobPart
 from unibus.model.migration import BusTotals, MigrationFile, MigrationStatus
+from unibus.model.sizes import format_size
 
 MAX_CONCURRENT_UPLOADS = 4
 MAX_RETRIES = 2
@@ -85,6 +86,7 @@ async def migrate(
     progress: MigrationProgress,
     *,
     destination: str,
+    space_hint: str,
     mark_source: bool = True,
     dry_run: bool = False,
 ) -> MigrationResult | None:
@@ -95,15 +97,16 @@ async def migrate(
         target: The cluster node that imports it.
         progress: Progress callback.
         destination: The target's name in errors and in the source's marker.
-        mark_source: Write that marker. Unnecessary if the target is discarded after an interruption.
+        space_hint: What to do if the target is too small.
+        mark_source: Write the marker. Unnecessary if the target is discarded after an interruption.
         dry_run: Run all checks, but change nothing.
 
     Returns:
         The result, or None if an earlier attempt has finished.
 
     Raises:
-        ConstraintError: The target has another bus or another copy of this one, or the source changed since an
-            earlier attempt.
+        ConstraintError: The target has another bus or another copy of this one or is too small, or the source changed
+            since an earlier attempt.
         BootstrapTokenError: The target rejected the token.
         BackupInvalidError: The source failed verification.
     """
@@ -124,6 +127,12 @@ async def migrate(
     if resumed and status.source != digest:
         raise ConstraintError(
             "the source changed since the migration started; empty the target nodes' data directories and start again"
+        )
+    size = totals.message_bytes + totals.blob_bytes
+    if status.capacity is not None and size > status.capacity:
+        raise ConstraintError(
+            f"the messages and blobs take {format_size(size)}, but {destination} has room for "
+            f"{format_size(status.capacity)}: {space_hint}"
         )
     if dry_run:
         return MigrationResult(totals, resumed)

@@ -96,8 +96,14 @@ class MigrationService:
             )
 
     async def status(self, token: str) -> MigrationStatus:
-        """Return the migration's progress."""
+        """Return the migration's progress and, if it has not started, the available space."""
         self.check(token)
+        status = await self._progress()
+        if status.stage != "none":
+            return status
+        return status.model_copy(update={"capacity": await self._messages.capacity()})
+
+    async def _progress(self) -> MigrationStatus:
         _, entry = await last_migration(self._store)
         has_messages = self._plan is not None and await self._messages.matches(self._plan.state)
         status = MigrationStatus(stage="none", messages=has_messages)
@@ -122,7 +128,7 @@ class MigrationService:
                 await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
                 await asyncio.to_thread(self._work_dir.mkdir, mode=0o700)
             await asyncio.to_thread(_write_part, self._upload_path(file), offset, data)
-        return await self.status(token)
+        return await self._progress()
 
     async def import_file(self, token: str, file: MigrationFile, progress: ProgressHandler) -> MigrationStatus:
         """Verify and import an uploaded file. After the records, no node serves until the migration finishes.
@@ -141,7 +147,7 @@ class MigrationService:
                     await self._import_records(progress)
                 case "messages":
                     await self._import_messages(progress)
-        return await self.status(token)
+        return await self._progress()
 
     async def upload_status(self, token: str, room: str, blob: str) -> Upload | BlobInfo:
         """Return a blob's upload progress, or the blob if it is complete.

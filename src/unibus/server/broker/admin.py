@@ -9,7 +9,7 @@ from unibus.server.broker.cluster import scaling
 from unibus.server.broker.process.temporary import trial_restore
 from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.stream import retention, rooms_stream, snapshot, stream_import
+from unibus.server.broker.stream import reserve, retention, rooms_stream, snapshot, stream_import
 from unibus.server.broker.stream.loss import LossDetector, describe_unreadable
 from unibus.server.services.interfaces import StreamState
 
@@ -51,6 +51,14 @@ class StreamAdmin:
         await self._loss_detector.update(conns)
         restored = await trial_restore(path, state, self._options.binary)
         return self._options.redact_paths(self._loss_detector.loss) or describe_unreadable(state, current, restored)
+
+    async def capacity(self) -> int:
+        """Return the bytes that messages and new blobs can take together."""
+        session, cluster = self._supervisor.running(), self._options.cluster
+        if session.reserve is not None:
+            return max(0, await session.reserve.fetch_capacity(cluster.replicas if cluster else 1))
+        usage = await reserve.fetch_usage(session.conns, session.monitor.name)
+        return max(0, usage.capacity - usage.other_bytes)
 
     async def matches(self, state: StreamState) -> bool:
         """Return whether the stream matches `state` on a majority of its replicas."""

@@ -217,6 +217,13 @@ class ClusterControl(Protocol):
 class MessageImporter(Protocol):
     """Broker operations for the target of a migration."""
 
+    async def capacity(self) -> int:
+        """Return the bytes that messages and new blobs can take together.
+
+        Raises:
+            BrokerUnavailableError: nats-server does not respond.
+        """
+
     async def matches(self, state: StreamState) -> bool:
         """Return whether the message stream matches `state`.
 

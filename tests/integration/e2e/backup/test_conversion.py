@@ -187,6 +187,16 @@ async def test_interrupted_conversion_to_external_server(
 
 
 @pytest.mark.slow
+async def test_too_small_external_server_is_rejected(operator: CliUser, options: Options, tmp_path: Path) -> None:
+    config, home = await asyncio.to_thread(operator.run_ok, "nats-config"), tmp_path / "server"
+    jetstream = f'jetstream {{ store_dir: "{home}/js", sync_interval: always, max_file_store: 6MB }}'
+    async with nats_server(home, f"{jetstream}\n{config}") as server:
+        error = await asyncio.to_thread(operator.run_error, "migrate-to-kv", "--nats-url", server.url)
+    assert "raise its max_file_store" in error
+    assert not (options.data_dir / "migrated").exists()
+
+
+@pytest.mark.slow
 async def test_messages_already_in_the_external_server_stay(operator: CliUser, tmp_path: Path) -> None:
     config, home = await asyncio.to_thread(operator.run_ok, "nats-config"), tmp_path / "server"
     async with nats_server(home, f"{jetstream_config(home)}\n{config}") as server:

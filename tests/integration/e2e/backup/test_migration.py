@@ -1,6 +1,7 @@
 """Migrate a standalone node into another node's KV store, using the real command and daemons."""
 
 import asyncio
+import io
 import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -239,6 +240,26 @@ async def test_full_source_disk_is_reported_and_changes_nothing(source_bus: Sour
         async with open_source(source, nats_server=None, clock=time.time) as opened_source:
             await opened_source.copy(lambda *_: None)
     assert contents(source).keys() - {"lock"} == before.keys() - {"lock"}
+
+
+async def test_too_small_target_is_rejected_before_marking(
+    source_bus: SourceBus, start_named_daemon: Start, tmp_path: Path
+) -> None:
+    source = source_bus.copy(tmp_path / "source")
+    small = await start_named_daemon("small", "--store", "kv", "--nats-max-store", "64M")
+    await small.wait_for_log("this bus has no users yet")
+    async with (
+        open_node(node_options(source)) as old_node,
+        connect(f"http://127.0.0.1:{old_node.http_port}", identity("ada")) as ada,
+    ):
+        await (await ada.room("hall")).put_blob(io.BytesIO(bytes(30 * 2**20)), "large")
+    for flags in (["--dry-run"], []):
+        result = await migrate(source, small.url, token_path(small), *flags)
+        assert (result.status, "has room for" in result.err, "--nats-max-store" in result.err) == (1, True, True), (
+            result
+        )
+    assert not (source / "migrated").exists()
+    assert await migration_stage(small) == "none"
 
 
 async def test_running_source_is_rejected(start_named_daemon: Start, node: Daemon) -> None:

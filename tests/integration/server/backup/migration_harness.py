@@ -31,6 +31,9 @@ class FakeMessageImporter:
 
     state: StreamState = field(default_factory=lambda: StreamState(0, 0, 1, 0))
 
+    async def capacity(self) -> int:
+        return 2**30
+
     async def matches(self, state: StreamState) -> bool:
         return self.state == state
 

@@ -49,6 +49,17 @@ class ServerUsage:
         return min(max(self.capacity // RESERVE_DIVISOR, MIN_RESERVE_BYTES), self.capacity // 2)
 
 
+async def fetch_usage(conns: SystemConnections, server: str) -> ServerUsage:
+    """Fetch the usage of the server with this name.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
+    jsz = await fetch_jsz(conns, server)
+    other_bytes = sum(replica.bytes for stream, replica in jsz.replicas.items() if stream != STREAM)
+    return ServerUsage(other_bytes, decode_limit(jsz.config.max_storage))
+
+
 def message_budget(servers: Sequence[ServerUsage], replicas: int) -> int:
     """Return the bytes available to messages; negative if records and blobs already use the reserve.
 
@@ -107,6 +118,15 @@ class RecordReserve:
                 self._log.debug("cannot update the record reserve", reason=error.message)
             await asyncio.sleep(POLL_INTERVAL)
 
+    async def fetch_capacity(self, replicas: int) -> int:
+        """Return the bytes that messages and new blobs can take before storage counts as full.
+
+        Raises:
+            BrokerUnavailableError: The request to nats-server failed.
+        """
+        servers, _ = await self._fetch_all_usage()
+        return message_budget(servers, replicas) - FULL_THRESHOLD
+
     async def _poll(self) -> None:
         info = await self._conns.js.stream_info(STREAM)
         if info is None:
@@ -146,15 +166,10 @@ class RecordReserve:
 
     async def _fetch_all_usage(self) -> tuple[list[ServerUsage], int]:
         """Return the usage of each responding server, ours first, and the number of servers queried."""
-        results = await asyncio.gather(self._fetch_usage(self._name), *map(self._try_fetch_usage, self._peers()))
+        results = await asyncio.gather(fetch_usage(self._conns, self._name), *map(self._try_fetch_usage, self._peers()))
         return [usage for usage in results if usage is not None], len(results)
 
     async def _try_fetch_usage(self, name: str) -> ServerUsage | None:
         with contextlib.suppress(BrokerUnavailableError):
-            return await self._fetch_usage(name)
+            return await fetch_usage(self._conns, name)
         return None
-
-    async def _fetch_usage(self, name: str) -> ServerUsage:
-        jsz = await fetch_jsz(self._conns, name)
-        other_bytes = sum(replica.bytes for stream, replica in jsz.replicas.items() if stream != STREAM)
-        return ServerUsage(other_bytes, decode_limit(jsz.config.max_storage))

@@ -12,11 +12,13 @@ from tests.integration.e2e.backup.test_conversion import convert, healthy_node
 from tests.support.broker.external import jetstream_config
 from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
+from tests.support.cluster import open_cluster
 from tests.support.daemon import Daemon, fork
 from tests.support.migration import TIMEOUT, SourceBus, assert_migrated, migrate, populate_bus, start_migration
 from tests.support.nats_server import nats_server
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
+from unibus.model.migration import MIGRATION_IN_PROGRESS
 from unibus.server.daemon.config.broker import parse_url
 from unibus.server.daemon.node import open_node
 
@@ -107,3 +109,24 @@ async def test_into_node(source_bus: SourceBus, tmp_path: Path) -> None:
         assert result.status == 0, result
         await assert_migrated(source_bus, url, tmp_path / "members")
         assert not (await node.health.report()).reasons
+
+
+@pytest.mark.system
+async def test_into_cluster(source_bus: SourceBus, tmp_path: Path) -> None:
+    source = source_bus.copy(tmp_path / "source")
+    async with open_cluster(tmp_path / "cluster") as nodes:
+        await nodes.start()
+        await nodes["n2"].running.wait_for_log("this bus has no users yet")
+        url, token, options = nodes["n2"].url, nodes.token_path("n2"), ("--ca", str(nodes.ca))
+        command = await start_migration(source, url, token, options=options)
+        await wait_import_started(nodes.base)
+        await asyncio.gather(*(node.kill() for node in nodes.nodes))
+        await command.communicate()
+        await asyncio.gather(*(wait_nats_server_exit(node.data_dir) for node in nodes.nodes))
+        assert_partly_imported(nodes.base)
+        await asyncio.gather(*(node.start() for node in nodes.nodes))
+        await nodes.wait_for(lambda health: health["reasons"] == [MIGRATION_IN_PROGRESS])
+        result = await migrate(source, url, token, options=options)
+        assert result.status == 0, result
+        await nodes.wait_for(lambda health: health["status"] == "ok" and health["initialized"])
+        await assert_migrated(source_bus, url, tmp_path / "members", nodes.ca)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.cli import UNIBUS
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon
 from tests.support.health_checks import assert_serving, get_health, is_healthy, populate_bus, wait_for_health
@@ -21,6 +22,7 @@ from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus.errors import BrokerUnavailableError, LimitReachedError
 from unibus.server.daemon.node import open_node
+from unibus.server.data_dir import FORMAT_FILE
 
 DISK_SIZE = 24 * 2**20
 FREE_BYTES = 2**20
@@ -36,6 +38,7 @@ def nats_dir(data_dir: Path) -> Path:
     path = data_dir / "nats"
     path.mkdir(parents=True, mode=0o700)
     data_dir.chmod(0o700)
+    (data_dir / FORMAT_FILE).touch()
     return path
 
 
@@ -128,6 +131,27 @@ async def test_migration_reports_a_full_target_disk(data_dir: Path, nats_dir: Pa
         result = await migrate(source, daemon.url, data_dir / "bootstrap-token")
     assert result.status == 1
     assert "the target node reports: the disk for messages has" in result.err
+
+
+@pytest.mark.faults
+async def test_conversion_reports_a_too_small_disk(data_dir: Path, tmp_path: Path) -> None:
+    source = tmp_path / "source"
+    async with open_node(node_options(source)) as node:
+        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", source)
+        await endpoint.bootstrap()
+        async with endpoint.connect_as("ada") as ada:
+            await (await ada.create_room("ops")).put_blob(io.BytesIO(bytes(40 * 2**20)), "large")
+    await asyncio.to_thread(data_dir.mkdir)
+    script = 'mount -t tmpfs -o size=100M tmpfs "$1" && cp -a "$2/." "$1" && exec "$3" migrate-to-kv --from "$1"'
+    command = await asyncio.create_subprocess_exec(
+        *("unshare", "--mount", "sh", "-c", script, "sh", data_dir, source, UNIBUS),
+        stderr=asyncio.subprocess.PIPE,
+        env={"HOME": str(tmp_path), "PATH": os.environ["PATH"]},
+    )
+    _, error = await command.communicate()
+    assert command.returncode == 1
+    assert f"the KV store in {data_dir} has room for" in error.decode()
+    assert "free up disk space; a tenth" in error.decode()
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ DUPLICATE_WINDOW = 600
 """Seconds for which JetStream deduplicates messages by id."""
 _DISCONTINUITIES_KEY = "unibus-discontinuities"
 _IMPORT_PREFIX = "unfinished-import."
-"""With a migration's digest, the stream's only subject until its import is complete. No frame can be added meanwhile."""
+"""With a migration's digest, the stream's only subject until its import is complete, so no frame can be added."""
 _NANOSECONDS_PER_SECOND = 1_000_000_000
 _MAX_CONSUMERS = 1_000_000
 """Must be set: by default nats-server 2.15 allows 1,000, which one member's deliveries could use up."""

@@ -244,7 +244,7 @@ def _storage_errors() -> Iterator[None]:
 
 def _storage_error(error: APIError) -> StorageUnavailableError:
     if error.err_code in jetstream.FULL:
-        return StorageUnavailableError("the cluster's disks or quotas are full: free some space and try again")
+        return StorageUnavailableError("the bus's disks or quotas are full: free some space and try again")
     # NAME_IN_USE: another node is creating the bucket with a different replica count.
     if isinstance(error, ServiceUnavailableError) or error.err_code == jetstream.NAME_IN_USE:
         return NoQuorumError(NO_QUORUM)

@@ -379,7 +379,7 @@ class ObjectBlobStore:
             return await self._bucket.write(*writes)
         except BucketFullError as error:
             await self._purge_upload(state, sequence)
-            raise StorageUnavailableError("the cluster's disks are full: free some space and try again") from error
+            raise StorageUnavailableError("the bus's disks are full: free some space and try again") from error
 
     async def _purge_upload(self, state: UploadState, sequence: int) -> bool:
         """Delete an upload without writing. Return False if its state has changed since `sequence`."""

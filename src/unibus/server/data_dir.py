@@ -50,6 +50,7 @@ CONVERSION_MARKER_FILE = "kv-store"
 OLD_MESSAGES_DIR = "nats-before-kv"
 """The messages as they were before a conversion."""
 COMMITTED_BLOBS = Path(BLOBS_DIR) / "committed"
+_DATA_NAMES = (STORE_FILE, BLOBS_DIR, MESSAGES_DIR, TOKEN_FILE, CONVERSION_MARKER_FILE)
 _CLUSTER_META_DIR = Path(MESSAGES_DIR) / "jetstream" / "SYS" / "_js_" / "_meta_"
 """Where nats-server stores a cluster's Raft metadata."""
 _POLL_INTERVAL = 1.0  # seconds
@@ -73,6 +74,11 @@ def ensure_private_dir(path: Path) -> None:
     path.mkdir(parents=True, exist_ok=True, mode=0o700)
     if problem := find_directory_problem(path, inspect_access(path, path.stat()), os.geteuid()):
         raise StartupError(f"{path} {problem}")
+
+
+def _is_empty_volume(path: Path) -> bool:
+    """Return whether `path` is an unused directory, such as a new disk that is mounted for messages or blobs."""
+    return path.is_dir() and all(entry.name == "lost+found" for entry in path.iterdir())
 
 
 class DataDir:
@@ -167,13 +173,13 @@ class DataDir:
     @property
     def has_data(self) -> bool:
         """Whether the directory contains any data of a bus."""
-        names = (STORE_FILE, BLOBS_DIR, MESSAGES_DIR, TOKEN_FILE, CONVERSION_MARKER_FILE)
-        return any((self.path / name).exists() for name in names)
+        return any((self.path / name).exists() for name in _DATA_NAMES)
 
     @property
     def needs_format_file(self) -> bool:
         """Whether the directory contains anything that depends on the format version."""
-        return self.has_data or any((self.path / name).exists() for name in (REPLICA_FILE, RESTORED_DIR))
+        paths = [self.path / name for name in (*_DATA_NAMES, REPLICA_FILE, RESTORED_DIR)]
+        return any(path.exists() and not _is_empty_volume(path) for path in paths)
 
     def commit_restore(self) -> None:
         """Install the staged, synced restore. Once the first rename is durable, a crash no longer rolls it back."""

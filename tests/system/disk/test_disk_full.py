@@ -22,7 +22,6 @@ from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus.errors import BrokerUnavailableError, LimitReachedError
 from unibus.server.daemon.node import open_node
-from unibus.server.data_dir import FORMAT_FILE
 
 DISK_SIZE = 24 * 2**20
 FREE_BYTES = 2**20
@@ -38,7 +37,6 @@ def nats_dir(data_dir: Path) -> Path:
     path = data_dir / "nats"
     path.mkdir(parents=True, mode=0o700)
     data_dir.chmod(0o700)
-    (data_dir / FORMAT_FILE).touch()
     return path
 
 

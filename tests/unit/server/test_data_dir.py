@@ -34,6 +34,8 @@ def test_other_format_is_rejected_untouched(tmp_path: Path, data: str, marker: t
 
 def test_directory_without_a_bus_gets_the_current_format(tmp_path: Path) -> None:
     (tmp_path / "node.crt").touch()
+    (tmp_path / "nats" / "lost+found").mkdir(parents=True)  # a separate disk for messages
+    (tmp_path / "blobs").mkdir()
     with DataDir(tmp_path):
         (tmp_path / STORE_FILE).touch()
     with DataDir(tmp_path) as data_dir:

@@ -5,6 +5,7 @@ change to that file between attempts. An existing destination is never overwritt
 """
 
 import asyncio
+import contextlib
 import os
 from collections.abc import Sequence
 from hashlib import sha256
@@ -91,6 +92,13 @@ class BlobDownload:
             for start in range(0, len(view), _DECRYPT_BYTES):
                 size = self._decryptor.update(view[start : start + _DECRYPT_BYTES], self._plaintext)
                 self._write(self._plaintext[:size])
+        self._start_writeback()
+
+    def _start_writeback(self) -> None:
+        """Have the kernel write to disk during the download, instead of all at once in the final fsync."""
+        if hasattr(os, "posix_fadvise"):  # not available on every client platform
+            with contextlib.suppress(OSError):  # only a hint; the fsync reports real errors
+                os.posix_fadvise(self._file.fileno(), 0, self._written, os.POSIX_FADV_DONTNEED)
 
     def finish(self) -> None:
         """Write the last chunk, verify the blob's hash and size, and sync the file."""

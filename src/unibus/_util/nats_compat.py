@@ -147,7 +147,7 @@ class _SocketTransport(TcpTransport):
     """nats-py's TCP transport, with fixes for TLS and for closing a broken connection."""
 
     def __init__(self, client: Nats) -> None:
-        super().__init__()  # type: ignore[no-untyped-call]
+        super().__init__()  # type: ignore[no-untyped-call]  # untyped in nats-py
         self._client = client
 
     def __bool__(self) -> bool:
@@ -164,11 +164,11 @@ class _SocketTransport(TcpTransport):
 
     def writelines(self, payload: list[bytes]) -> None:
         with contextlib.suppress(RuntimeError):  # uvloop raises this for a closed transport; `drain` reports it
-            super().writelines(payload)  # type: ignore[no-untyped-call]
+            super().writelines(payload)  # type: ignore[no-untyped-call]  # untyped in nats-py
 
     async def drain(self) -> None:
         try:
-            await super().drain()  # type: ignore[no-untyped-call]
+            await super().drain()  # type: ignore[no-untyped-call]  # untyped in nats-py
         except OSError:
             if not self._client.is_closed:  # if its last flush fails, nats-py never runs the close callbacks
                 raise

@@ -20,7 +20,7 @@ class Plan:
     kills: int = 7  # failover rounds
     users: int = 1000  # connected during a revocation
     revocations: int = 30  # of each kind
-    members: int = 1000
+    members: int = 500
     rooms: int = 100000
     idle_seconds: float = 2.0
     requests: int = 5000

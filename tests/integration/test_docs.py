@@ -37,7 +37,6 @@ from unibus.server.http.auth import Authenticator
 from unibus.server.http.limits import BURST_SECONDS, HttpLimits
 from unibus.server.http.nonces import ServerNonces
 from unibus.server.http.routes import records as api
-from unibus.server.services import staged_keys
 from unibus.server.services.authorizer import MAX_ROOMS_PER_CONNECTION
 from unibus.server.services.claims import ClaimService
 from unibus.server.services.interfaces import Grants
@@ -250,8 +249,7 @@ def numbers(text: str) -> list[int]:
     [
         ("record", [jws.MAX_BYTES]),
         ("body with a record", [LIMITS.record_body]),
-        ("body with a record and sealed keys", [schemas.MAX_REQUEST_BYTES, schemas.MAX_KEYS_PER_REQUEST]),
-        ("staged sealed keys", [staged_keys.MAX_KEYS_PER_USER, staged_keys.MAX_KEYS, staged_keys.IDLE_TIMEOUT]),
+        ("body with a record and sealed keys", [schemas.MAX_REQUEST_BYTES, MAX_ROOM_MEMBERS]),
         ("members of a room", [MAX_ROOM_MEMBERS]),
         ("records, ids or keys in one page", [schemas.MAX_PAGE_SIZE]),
         ("request target", [LIMITS.max_target_bytes]),

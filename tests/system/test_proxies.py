@@ -35,12 +35,11 @@ from unibus import connect, load_identity
 from unibus.client._blobs import upload
 from unibus.client._blobs.source import PART_SIZE
 from unibus.deploy.ports import free_ports
-from unibus.errors import DataDamagedError
+from unibus.errors import ConstraintError, DataDamagedError
+from unibus.model.bodies import MAX_ROOM_MEMBERS
 from unibus.server.backup import export, migration_target
 from unibus.server.backup.verify import verify
 from unibus.server.daemon.node import Node, open_node
-from unibus.server.http.limits import HttpLimits
-from unibus.server.services.staged_keys import StagedKeys
 from unibus.server.store.blobs.files import FileBlobStore
 
 CLI_REFERENCE = ROOT / "docs" / "reference" / "cli.md"
@@ -290,22 +289,31 @@ def outlast_the_proxy() -> None:
     time.sleep(READ_TIMEOUT + 0.5)
 
 
-async def test_rotation_in_a_large_room(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node loses the first batch of keys, and its rate limit allows only one batch at a time."""
-    members = [identity(f"user-{number}") for number in range(1050)]
-    bus = build_bus(identity("ada"), [(f"user-{number}", member) for number, member in enumerate(members)])
-    large = build_room(bus, bus.signer, "large", members=members)
-    await write_store(site.home / "data", [*bus.changes, *large.changes()])
-    monkeypatch.setattr(StagedKeys, "add", lambda *_: monkeypatch.undo())
-    site.nginx()
-    async with site.node(limits=HttpLimits(append_burst=6)):
+@pytest.mark.parametrize("store", ["sqlite", "kv"])
+async def test_rotation_in_a_full_room(site: Site, store: str) -> None:
+    """It fits in nginx's default limit of 1 MiB."""
+    users = [identity(f"user-{number}") for number in range(MAX_ROOM_MEMBERS)]
+    bus = build_bus(identity("ada"), [(f"user-{number}", user) for number, user in enumerate(users)])
+    full = build_room(bus, bus.signer, "full", members=users[1:])
+    await write_store(site.home / "data", [*bus.changes, *full.changes()])
+    site.nginx(without="client_max_body_size")
+    if store == "kv":
+        async with site.node():  # creates the message stream
+            pass
+        site.user("operator", site.url).run_ok("migrate-to-kv", "--data-dir", str(site.home / "data"))
+    async with site.node(store=store):
         async with connect(site.url, identity("ada"), ca=site.authority.ca) as ada:
-            room = await ada.room(large.id)
-            await room.remove("user-0")
+            room = await ada.room(full.id)
+            with pytest.raises(ConstraintError, match=r"at most 500 members.*remove a member first"):
+                await room.add("user-0")
+            await room.remove("user-1")
+            await room.add("user-0")
+            await room.rotate()
             await room.send("new key")
-        async with connect(site.url, members[-1], ca=site.authority.ca) as member:
-            room = await member.room(large.id)
-            assert (room.state.epoch.number, (await room.history(1))[0].text) == (2, "new key")
+        async with connect(site.url, users[0], ca=site.authority.ca) as member:
+            room = await member.room(full.id)
+            assert (len(room.members), room.state.epoch.number) == (MAX_ROOM_MEMBERS, 3)
+            assert (await room.history(1))[0].text == "new key"
 
 
 @pytest.mark.parametrize("proxy", ["nginx", "caddy"])

@@ -13,8 +13,8 @@ from unibus.errors import InvalidInputError
 Role = Literal["admin", "member"]
 RoomRole = Literal["owner", "member", "reader"]
 History = Literal["shared", "since-join"]
-MAX_ROOM_MEMBERS = 10_000
-"""Bounded because a new room key is sealed to every member in a single request."""
+MAX_ROOM_MEMBERS = 500
+"""Bounded because a new room key is sealed to every member, and all must fit in one request and one KV message."""
 
 
 def _validate_nkey(text: str) -> str:

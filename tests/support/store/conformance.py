@@ -36,7 +36,8 @@ NAMES = [
     "\uffff",
     "\U0001f600",
 ]
-MIB = 1024 * 1024
+LARGE = 900_000
+"""Bytes. More than the largest record with its sealed keys."""
 
 
 async def fill(store: Store, log: str, length: int) -> None:
@@ -55,7 +56,7 @@ class StoreConformance(RacingConformance):
         assert await store.index_entries("", "", 10) == []
 
     async def test_entries_round_trip(self, store: Store) -> None:
-        values = [b"", b"\0", b"'; DROP TABLE logs; --", bytes(range(256)), b"\xff" * MIB]
+        values = [b"", b"\0", b"'; DROP TABLE logs; --", bytes(range(256)), b"\xff" * LARGE]
         for position, value in enumerate(values, 1):
             await store.append(Append("log", position, value))
         expected = [Entry(position, value) for position, value in enumerate(values, 1)]
@@ -84,15 +85,15 @@ class StoreConformance(RacingConformance):
         assert await store.entries("log", 5, 9) == []
 
     async def test_page_byte_limit(self, store: Store) -> None:
-        half, full_page = b"x" * (PAGE_BYTES // 2), b"y" * PAGE_BYTES
-        for position, value in enumerate((b"v", half, half, half, full_page, b"w"), 1):
+        half = b"x" * (PAGE_BYTES // 2)
+        for position, value in enumerate((b"v", half, half, half, half, b"w"), 1):
             await store.append(Append("log", position, value))
         pages, after = [], 0
         while batch := await store.entries("log", after, 500):
             pages.append([entry.position for entry in batch])
             after = pages[-1][-1]
         assert pages == [[1, 2, 3], [4, 5], [6]]
-        assert [entry.position for entry in await store.entries("log", 4, 500)] == [5]
+        assert [entry.position for entry in await store.entries("log", 4, 500)] == [5, 6]
 
     @pytest.mark.parametrize("number", [-1, -(2**63), -(2**80)])
     async def test_negative_arguments(self, store: Store, number: int) -> None:
@@ -192,10 +193,10 @@ class StoreConformance(RacingConformance):
     async def test_attachments(self, store: Store) -> None:
         await store.append(Append("log", 1, b"v", {"ann": b"1a", "bob": b""}))
         await store.append(Append("log", 2, b"v"))
-        await store.append(Append("log", 3, b"v", {"ann": b"a" * MIB}))
+        await store.append(Append("log", 3, b"v", {"ann": b"a" * LARGE}))
         await store.append(Append("other", 1, b"v", {"ann": b"o"}))
-        assert await store.attachments("log", "ann", 0, 10) == [Entry(1, b"1a"), Entry(3, b"a" * MIB)]
-        assert await store.attachments("log", "ann", 1, 10) == [Entry(3, b"a" * MIB)]
+        assert await store.attachments("log", "ann", 0, 10) == [Entry(1, b"1a"), Entry(3, b"a" * LARGE)]
+        assert await store.attachments("log", "ann", 1, 10) == [Entry(3, b"a" * LARGE)]
         assert await store.attachments("log", "ann", 0, 1) == [Entry(1, b"1a")]
         assert await store.attachments("log", "bob", 0, 10) == [Entry(1, b"")]
         assert await store.attachments("log", "a%", 0, 10) == []
@@ -287,10 +288,10 @@ class StoreConformance(RacingConformance):
         assert await other.claim("nonce", 210)
 
     async def test_data_survives_reopen(self, store: Store, reopen: Reopen) -> None:
-        await store.append(Append("log", 1, b"v" * (MIB - 1), {"a": b"x"}, {"m": b"y", "n": b"z"}))
+        await store.append(Append("log", 1, b"v" * LARGE, {"a": b"x"}, {"m": b"y", "n": b"z"}))
         await store.append(Append("log", 2, b"w", {}, {"n": None}))
         store = await reopen(store)
-        assert await store.entries("log", 0, 10) == [Entry(1, b"v" * (MIB - 1)), Entry(2, b"w")]
+        assert await store.entries("log", 0, 10) == [Entry(1, b"v" * LARGE), Entry(2, b"w")]
         assert await store.attachments("log", "a", 0, 10) == [Entry(1, b"x")]
         assert await store.index_entries("", "", 10) == [("m", b"y")]
         with pytest.raises(PositionConflictError):
@@ -306,7 +307,7 @@ class StoreConformance(RacingConformance):
     async def test_snapshot_has_everything_but_claims(self, store: Store, tmp_path: Path) -> None:
         for log in NAMES:
             await store.append(Append(log, 1, log.encode(), {name: b"x" + name.encode() for name in NAMES}))
-        await store.append(Append("log", 1, b"v" * (MIB - 1), {"a": b"x"}, dict.fromkeys(NAMES, b"m")))
+        await store.append(Append("log", 1, b"v" * LARGE, {"a": b"x"}, dict.fromkeys(NAMES, b"m")))
         await store.append(Append("log", 2, b"w", {}, {NAMES[0]: None}))
         assert await store.claim("spent", 2**40)
         await store.snapshot(tmp_path / "copy")
@@ -315,7 +316,7 @@ class StoreConformance(RacingConformance):
             assert [(log, position) for log, position, _ in copy.heads()] == sorted(
                 [("log", 2), *((name, 1) for name in NAMES)], key=lambda head: head[0].encode()
             )
-            assert list(copy.entries("log")) == [(1, b"v" * (MIB - 1), {"a": b"x"}), (2, b"w", {})]
+            assert list(copy.entries("log")) == [(1, b"v" * LARGE, {"a": b"x"}), (2, b"w", {})]
             assert list(copy.index_entries()) == [(name, b"m") for name in NAMES[1:]]
             for log in NAMES:
                 attachments = {name: b"x" + name.encode() for name in NAMES}

@@ -461,5 +461,5 @@ def test_member_limit(room: RoomBuilder) -> None:
     roles = room.state.roles
     roles |= dict.fromkeys(map(str, range(MAX_ROOM_MEMBERS - 1 - len(roles))), "reader")
     room.add("cyd")
-    with pytest.raises(ConstraintError, match="at most 10,000 members"):
+    with pytest.raises(ConstraintError, match="at most 500 members"):
         room.add("dan")

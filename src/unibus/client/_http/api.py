@@ -10,7 +10,6 @@ import asyncio
 import logging
 import ssl
 import time
-from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TypeVar
@@ -34,12 +33,10 @@ from unibus.errors import (
     ServerTimeoutError,
     UnibusError,
     UnreachableError,
-    UploadConflictError,
     VerificationError,
     WrongBusError,
 )
 from unibus.model.api.schemas import (
-    MAX_KEYS_PER_REQUEST,
     AppendRequest,
     AuditPage,
     BusView,
@@ -174,27 +171,11 @@ class ControlApi:
         )
 
     async def append(self, log_name: str, record: bytes, sealed: Mapping[str, bytes]) -> HeadView:
-        """Append a record with the sealed keys that it commits to.
-
-        If they do not fit in one request, all but the last batch are first staged on the node that gets the record.
-        """
-        *batches, last = _append_bodies(record, sealed)
-        keys_path, records_path = URL(_log_path(log_name, "keys")), URL(_log_path(log_name, "records"))
-        staged: Counter[URL] = Counter()  # starting over after each rate limit error might never finish
-
-        async def attempt(node: URL, timeout: aiohttp.ClientTimeout | None) -> HeadView:
-            for body in batches[staged[node] :]:
-                async with self._session.request(
-                    node, "POST", keys_path, body, JSON_HEADERS, bus=self.bus, timeout=timeout
-                ):
-                    staged[node] += 1
-            try:
-                return await self._call_node(node, HeadView, "POST", records_path, last, timeout=timeout)
-            except UploadConflictError as error:  # the node restarted, or the batches expired
-                del staged[node]
-                raise UnreachableError(error.message) from error
-
-        return await self._with_failover(attempt)
+        """Append a record with the sealed keys that it commits to."""
+        request = AppendRequest(record=record.decode("ascii"), sealed={user: b64u(key) for user, key in sealed.items()})
+        return await self.call(
+            HeadView, "POST", URL(_log_path(log_name, "records")), request.model_dump_json().encode()
+        )
 
     async def get_keys(self, log_name: str, after: int) -> KeysPage:
         """Fetch the room keys that were sealed to this identity after record `after`."""
@@ -378,14 +359,6 @@ class ControlApi:
                 f"invalid response from {path}: expected a {model.__name__}; "
                 "check that the client and the node run the same unibus version"
             ) from error
-
-
-def _append_bodies(record: bytes, sealed: Mapping[str, bytes]) -> list[bytes]:
-    """Return one request body for each batch of sealed keys, or a single one if there are none."""
-    keys = [(user, b64u(key)) for user, key in sealed.items()]
-    batches = [dict(keys[start : start + MAX_KEYS_PER_REQUEST]) for start in range(0, len(keys), MAX_KEYS_PER_REQUEST)]
-    requests = [AppendRequest(record=record.decode("ascii"), sealed=batch) for batch in batches or [{}]]
-    return [request.model_dump_json().encode() for request in requests]
 
 
 def _log_path(log_name: str, resource: str) -> str:

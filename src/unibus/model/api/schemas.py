@@ -11,13 +11,12 @@ from pydantic import Field
 from unibus.crypto.blobs import sealed_size
 from unibus.crypto.jws import MAX_BYTES
 from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
-from unibus.model.bodies import Digest, StrictModel, UserText
+from unibus.model.bodies import MAX_ROOM_MEMBERS, Digest, StrictModel, UserText
 from unibus.model.names import NODE
 
 MAX_PAGE_SIZE = 500  # records or IDs per response
 MAX_REQUEST_BYTES = 960 * 1024
 """The largest body that a client needs to send. nginx allows 1 MiB by default."""
-MAX_KEYS_PER_REQUEST = 500
 _MIN_BLOB_BYTES = sealed_size(0)
 _JWS = r"^[A-Za-z0-9_.-]+$"
 JwsText = Annotated[str, Field(max_length=MAX_BYTES, pattern=_JWS)]
@@ -62,11 +61,11 @@ class CreateBusRequest(StrictModel):
 
 
 class AppendRequest(StrictModel):
-    """A record that extends a log, and all or one batch of the sealed keys that it commits to, by recipient."""
+    """A record that extends a log, and the sealed keys that it commits to, by recipient."""
 
     record: JwsText
     sealed: dict[UserText, Annotated[str, Field(max_length=2048)]] = Field(
-        default_factory=dict, max_length=MAX_KEYS_PER_REQUEST
+        default_factory=dict, max_length=MAX_ROOM_MEMBERS
     )
 
 

@@ -19,7 +19,6 @@ from unibus.server.services.maintenance import (
     report_usage,
     run_periodically,
     sweep,
-    sweep_parts,
 )
 from unibus.server.store.kv.engine import KvStore
 
@@ -102,8 +101,6 @@ def start_replication(tasks: BackgroundTasks, state: NodeState, broker: Broker, 
     tasks.spawn(follower.run(), "follower")
     # Quotas are cluster-wide, so include what other nodes store and delete.
     tasks.spawn(run_periodically(state.blobs.recount, "cannot recount blobs"), "blob recount")
-    part_sweep = sweep_parts(state.claims, kv.sweep_parts, time.time, state.cache.check_current)
-    tasks.spawn(part_sweep, "record part sweep")
     if state.stores.blob_connection is not None:
         tasks.spawn(state.stores.blob_connection.run(), "blob connection")
     tasks.spawn(join(), "cluster join", may_finish=True)

@@ -22,8 +22,6 @@ PAGE_SIZE = 500
 SWEEP_INTERVAL = 3600.0  # seconds
 SWEEP_RETRY_INTERVAL = 15.0
 """Initial delay in seconds before retrying a failed sweep. It doubles after each failure."""
-INCOMPLETE_WRITE_TIMEOUT = 86_400.0
-"""Seconds after which an unfinished write counts as abandoned."""
 
 log = structlog.stdlib.get_logger("unibus.maintenance")
 
@@ -69,22 +67,6 @@ async def sweep(
             log.warning("sweep failed", job=job, reason=error.message)
             await asyncio.sleep(min(interval, backoff))
             backoff = min(SWEEP_INTERVAL, 2 * backoff)
-
-
-async def sweep_parts(
-    claims: ClaimService,
-    drop: Callable[[float], Awaitable[int]],
-    clock: Callable[[], float],
-    check_ready: Callable[[], None],
-    interval: float = SWEEP_INTERVAL,
-) -> None:
-    """Sweep incomplete records. `drop` deletes those older than a Unix time and returns their number."""
-
-    async def work() -> None:
-        if dropped := await drop(clock() - INCOMPLETE_WRITE_TIMEOUT):
-            log.info("deleted incomplete records", records=dropped)
-
-    await sweep(claims, "parts", work, clock, check_ready, interval)
 
 
 async def enforce_retention(

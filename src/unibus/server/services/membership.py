@@ -29,9 +29,7 @@ from unibus.errors import (
     RateLimitedError,
     UnibusError,
     UnknownUserError,
-    UploadConflictError,
 )
-from unibus.model.api.schemas import MAX_KEYS_PER_REQUEST
 from unibus.model.bodies import (
     RoomAdd,
     RoomCreate,
@@ -53,7 +51,6 @@ from unibus.server.services.authorizer import check_invite_after_restore, member
 from unibus.server.services.effects import Action, directory_actions, perform, revoked_access, room_actions
 from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
-from unibus.server.services.staged_keys import StagedKeys
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
 
@@ -92,7 +89,6 @@ class MembershipService:
         self._on_created = on_created
         self._monotonic = monotonic
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
-        self._staged = StagedKeys()
         self._tasks: set[asyncio.Task[Head]] = set()
 
     def check_token(self, token: str) -> None:
@@ -144,38 +140,16 @@ class MembershipService:
             actor: The authenticated user, who must have signed the record.
             room: The room ID.
             raw: The signed record.
-            sealed: The sealed keys that the record commits to, by recipient, except those given to `stage_keys`.
+            sealed: The sealed keys that the record commits to, by recipient.
 
         Returns:
             The new head.
 
         Raises:
             ConstraintError: The sealed keys do not match the record.
-            UploadConflictError: Staged keys are missing.
             UnibusError: `VerifiedRoom.check` rejects the record.
         """
         return await asyncio.shield(self._start_append(self._parse_record(actor, raw, sealed, room_log(room)), sealed))
-
-    async def stage_keys(self, actor: str, room: str, raw: bytes, sealed: Mapping[str, bytes]) -> None:
-        """Hold a batch of sealed keys for `append_room`, if `actor` could append the record now.
-
-        Raises:
-            ConstraintError: A key is not for one of the record's recipients.
-            RateLimitedError: Too many keys are held.
-            UnibusError: `VerifiedRoom.check` rejects the record.
-        """
-        record = self._parse_record(actor, raw, sealed, room_log(room))
-        async with self._cache.lock(record.log):
-            state = await self._cache.room(room)
-            if await self._is_duplicate(record, state.head):
-                return
-            self._check_room_record(record, state)
-            recipients = state.recipients(record, self._cache.directory)
-            if not sealed or not sealed.keys() <= recipients:
-                raise ConstraintError("a batch must have one or more sealed keys, all for the record's recipients")
-            _check_key_sizes(sealed)
-            self._staged.discard(record.log, state.head.sequence)  # another node may have extended the log
-            self._staged.add(record, sealed, len(recipients))
 
     def _parse_record(self, actor: str, raw: bytes, sealed: Mapping[str, bytes], log: str) -> Record:
         record = read_record(raw)
@@ -274,29 +248,15 @@ class MembershipService:
         cache = self._cache
         if await self._is_duplicate(record, state.head):
             return ()
-        self._check_room_record(record, state)
-        sealed = self._with_staged_keys(record, state, sealed)
+        self._check_member(record, state)
+        self._check_time(record)
+        self._check_rules(record, state)
         check_sealed_keys(state, record, sealed, cache.directory)
         self._limit_unprivileged(record, privileged=state.roles.get(record.signer) == "owner")
         index_entries = index_changes(record, state)
         with self._audit_entry(record) as entry:
             await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
-        self._staged.discard(record.log, record.sequence)
         return room_actions(record, state, cache.directory, sealed)
-
-    def _check_room_record(self, record: Record, state: VerifiedRoom) -> None:
-        self._check_member(record, state)
-        self._check_time(record)
-        self._check_rules(record, state)
-
-    def _with_staged_keys(self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes]) -> dict[str, bytes]:
-        keys = {**self._staged.get(record), **sealed}
-        expected = len(state.recipients(record, self._cache.directory))
-        if expected > MAX_KEYS_PER_REQUEST and len(keys) < expected:
-            raise UploadConflictError(
-                f"this node has {len(keys)} of the record's {expected} sealed keys: send all batches again", offset=0
-            )
-        return keys
 
     async def _load_room_for(self, record: Record, room: str) -> VerifiedRoom:
         bus = self._cache.directory.bus
@@ -397,15 +357,11 @@ def check_sealed_keys(state: VerifiedRoom, record: Record, sealed: Mapping[str, 
         InvalidInputError: A key has the wrong size.
     """
     check_recipients(state, record, sealed, directory)
-    _check_key_sizes(sealed)
+    if any(len(key) != SEALED_BYTES for key in sealed.values()):
+        raise InvalidInputError(f"a sealed key must be {SEALED_BYTES} bytes")
     expected_digest = getattr(record.body, "sealed", None)
     if expected_digest is not None and sealed_digest(sealed) != unb64u(expected_digest):
         raise ConstraintError("the sealed keys do not match the digest in the record")
-
-
-def _check_key_sizes(sealed: Mapping[str, bytes]) -> None:
-    if any(len(key) != SEALED_BYTES for key in sealed.values()):
-        raise InvalidInputError(f"a sealed key must be {SEALED_BYTES} bytes")
 
 
 def index_changes(record: Record, state: VerifiedRoom) -> dict[str, bytes | None]:

@@ -5,13 +5,11 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from bench.rows.revocation import REVOCATIONS, busy_bus, large_room, measure_disconnect
+from bench.rows.revocation import REVOCATIONS, busy_bus, measure_disconnect
 
 from tests.support.clients import tail
 from tests.support.many_rooms import ManyRooms, login_error, many_rooms, measure_login
 from unibus import connect
-from unibus.errors import ConstraintError
-from unibus.model.bodies import MAX_ROOM_MEMBERS
 
 MAX_LOGIN_ROOMS = 500
 ROOM_COUNT = 250  # more than the client puts in one NATS login
@@ -81,16 +79,3 @@ async def test_revocation_disconnects_on_a_busy_bus(tmp_path: Path, revocation: 
                 await measure_disconnect(
                     setup, *victim, REVOCATIONS[revocation]
                 )  # returns once the victim is disconnected
-
-
-@pytest.mark.large
-@pytest.mark.timeout(180)
-async def test_full_room_rejects_new_members(tmp_path: Path) -> None:
-    async with large_room(tmp_path / "busy_bus", MAX_ROOM_MEMBERS + 1, MAX_ROOM_MEMBERS) as (room, users):
-        non_member = users[-1].user
-        with pytest.raises(ConstraintError, match="remove a member first"):
-            await room.add(non_member)
-        await room.remove("user-0")
-        await room.add(non_member)
-        await room.rotate()
-        assert (len(room.members), room.state.epoch.number) == (MAX_ROOM_MEMBERS, 3)

@@ -22,7 +22,7 @@ from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 from unibus.server.services.authorizer import retention_index_key
 from unibus.server.services.blobs import GRACE_PERIOD, BlobService
 from unibus.server.services.claims import ClaimService
-from unibus.server.services.maintenance import enforce_retention, run_periodically, sweep, sweep_parts
+from unibus.server.services.maintenance import enforce_retention, run_periodically, sweep
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey
@@ -175,32 +175,14 @@ async def test_recount_sees_peer_uploads(node: ServiceHarness, files: FileBlobSt
         await eventually(lambda: blobs.stored_bytes == 0)
 
 
-async def test_part_sweep_uses_one_day_cutoff_and_retries(node: ServiceHarness) -> None:
-    cutoffs: list[float] = []
-    failing = [StorageUnavailableError("not now")]
-
-    async def sweep(before: float) -> int:
-        cutoffs.append(before)
-        if failing:
-            raise failing.pop()
-        return 1
-
-    now = time.time() * 1e6
-    rounds = RoundCounter()
-    async with run_loops(sweep_parts(claims(node), sweep, lambda: now + rounds.count, rounds, INTERVAL)):
-        await eventually(lambda: len(cutoffs) > 2)
-    assert all(now - 86_400 < before < now - 86_400 + rounds.count + 1 for before in cutoffs)
-
-
 async def test_failed_sweep_is_retried_within_period(node: ServiceHarness) -> None:
     attempts, rounds, now = RoundCounter(), RoundCounter(), time.time()
     attempts.error = StorageUnavailableError("not now")
 
-    async def sweep(_before: float) -> int:
+    async def work() -> None:
         attempts()
-        return 0
 
-    async with run_loops(sweep_parts(claims(node), sweep, lambda: now, rounds, INTERVAL)):
+    async with run_loops(sweep(claims(node), "job", work, lambda: now, rounds, INTERVAL)):
         await attempts.wait_rounds()
         attempts.error = None
         await rounds.wait_rounds()

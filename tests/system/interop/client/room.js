@@ -108,7 +108,7 @@ export class Room {
     switch (type) {
       case "room.add":
         check(onBus(body.user) && !roles.has(body.user), "the user is not on the bus, or in the room already");
-        check(roles.size < 10_000, "the room is full");
+        check(roles.size < 500, "the room is full");
         check(body.epoch != null || this.history === "shared", "an addition must begin an epoch in this room");
         roles.set(body.user, body.role);
         return { roles, archived, holders: body.epoch != null ? startEpoch() : [body.user] };

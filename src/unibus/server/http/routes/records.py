@@ -21,7 +21,6 @@ from unibus.errors import (
     NotFoundError,
     StorageUnavailableError,
     UnknownUserError,
-    UploadConflictError,
     WrongBusError,
 )
 from unibus.model.api.schemas import (
@@ -210,16 +209,6 @@ class RecordsApi:
                 [head],
                 request_body=AppendRequest,
                 parameters=(ROOM,),
-                errors=(*_APPEND_ERRORS, NotFoundError, UploadConflictError),
-            ),
-            Operation(
-                "POST",
-                "/v1/rooms/{room}/keys",
-                self.stage_room_keys,
-                Auth.USER,
-                [ResponseSpec(204, "The node holds the keys")],
-                request_body=AppendRequest,
-                parameters=(ROOM,),
                 errors=(*_APPEND_ERRORS, NotFoundError),
             ),
             Operation(
@@ -319,23 +308,12 @@ class RecordsApi:
 
         Idempotent: resending a stored record returns the original response.
         """
-        user, room, body = await self._read_room_append(request)
-        return json_response(_head_view(await self._membership.append_room(user, room, *_decode_append(body))), 201)
-
-    async def stage_room_keys(self, request: web.Request) -> web.Response:
-        """Upload a batch of sealed keys for a record with too many for one request. Requires the right to append it.
-
-        This node holds the keys in memory for a minute. Append the record there, with the last batch.
-        """
-        user, room, body = await self._read_room_append(request)
-        await self._membership.stage_keys(user, room, *_decode_append(body))
-        return web.Response(status=204)
-
-    async def _read_room_append(self, request: web.Request) -> tuple[str, str, AppendRequest]:
         caller = await self._authenticator.authenticate(request, MAX_REQUEST_BYTES)
         # Sealed keys are stored permanently too, so a large body counts as several records.
         self._limit_appends(caller.user, max(1, len(caller.body) // self._limits.record_body))
-        return caller.user, check_room_id(request.match_info["room"]), parse_model(AppendRequest, caller.body)
+        room, body = check_room_id(request.match_info["room"]), parse_model(AppendRequest, caller.body)
+        head = await self._membership.append_room(caller.user, room, *_decode_append(body))
+        return json_response(_head_view(head), 201)
 
     async def list_room_keys(self, request: web.Request) -> web.Response:
         """List the room keys sealed to the caller."""

@@ -26,7 +26,7 @@ _GATE_TIMEOUT = 1.5  # below the callers' timeout, so that they learn that nothi
 _MAX_FETCH_MESSAGES = 512
 _MAX_FETCH_BYTES = 8 * 1024 * 1024
 _CONFLICT_CODES = jetstream.CONFLICT | {10176}  # 10176: incomplete atomic batch
-_FORMAT_KEY, _FORMAT_VERSION = "unibus-format", "2"  # also covers the blob bucket and the message stream
+_FORMAT_KEY, _FORMAT_VERSION = "unibus-format", "3"  # also covers the blob bucket and the message stream
 NO_QUORUM = "the cluster has no quorum now: try again in a moment"
 
 
@@ -140,12 +140,6 @@ class RecordBucket:
         with _storage_errors():
             return await self._js.purge(self._stream, self._prefix + pattern, before)
 
-    async def keys(self, pattern: str) -> set[str]:
-        """List the matching keys. The result may be stale."""
-        with _storage_errors():
-            listing = await self._js.list_subjects(self._stream, self._prefix + pattern)
-        return {subject.removeprefix(self._prefix) for subject in listing.counts}
-
     async def get_message(self, sequence: int) -> StreamMessage | None:
         """Return the leader's message at `sequence`, or None."""
         with _storage_errors():
@@ -156,11 +150,9 @@ class RecordBucket:
         with _storage_errors():
             return await self._js.get_message(self._stream, subject=self._prefix + key)
 
-    async def fetch_after(
-        self, sequence: int, pattern: str = ">", limit: int = _MAX_FETCH_MESSAGES
-    ) -> list[StreamMessage]:
-        """Fetch matching messages after `sequence`, in order, from a possibly lagging replica."""
-        return await self._get({"seq": sequence + 1, "next_by_subj": self._prefix + pattern}, limit)
+    async def fetch_after(self, sequence: int) -> list[StreamMessage]:
+        """Fetch the messages after `sequence`, in order, from a possibly lagging replica."""
+        return await self._get({"seq": sequence + 1, "next_by_subj": self._prefix + ">"})
 
     async def next_from_leader(self, sequence: int, pattern: str) -> StreamMessage | None:
         """Return the leader's first message after `sequence` whose key matches, or None if there is none."""
@@ -215,8 +207,8 @@ class RecordBucket:
         except nats.errors.NoRespondersError as error:
             raise NoQuorumError(NO_QUORUM) from error
 
-    async def _get(self, selector: Mapping[str, object], limit: int = _MAX_FETCH_MESSAGES) -> list[StreamMessage]:
-        query = {**selector, "batch": limit, "max_bytes": _MAX_FETCH_BYTES}
+    async def _get(self, selector: Mapping[str, object]) -> list[StreamMessage]:
+        query = {**selector, "batch": _MAX_FETCH_MESSAGES, "max_bytes": _MAX_FETCH_BYTES}
         try:
             return [message async for message in self._js.direct_get(self._stream, query)]
         except TimeoutError as error:

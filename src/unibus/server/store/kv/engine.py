@@ -22,10 +22,9 @@ from unibus.server.store.kv.claims import KvClaims
 from unibus.server.store.kv.entry import node_key
 from unibus.server.store.kv.follower import AppliedEntry, StoredHeartbeat
 from unibus.server.store.kv.node import Dial, KvNode
-from unibus.server.store.kv.parts import PartSweeper
 from unibus.server.store.kv.replica import open_replica
 from unibus.server.store.kv.status import build_status
-from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, check_names, cluster_request
+from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, check_appends, cluster_request
 from unibus.server.store.sqlite.errors import CLOSED
 from unibus.server.store.sqlite.plan import AppendGroup
 
@@ -54,7 +53,6 @@ class KvStore:
         self._node = node
         self._node.on_applied = self._on_applied
         self._writer = KvWriter(node)
-        self._sweeper = PartSweeper(node)
         self._claims = KvClaims(node, self._writer, clock)
         self._durable = durable
         self._pending_writes: set[asyncio.Task[Any]] = set()
@@ -149,15 +147,9 @@ class KvStore:
         async with cluster_request(OUTCOME_UNKNOWN):
             await self._node.remove_heartbeat()
 
-    async def sweep_parts(self, before: float) -> int:
-        """Delete orphaned parts stored before the Unix time `before`; see `PartSweeper.sweep`."""
-        self._require_open()
-        self.check_current()
-        return await self._sweeper.sweep(before)
-
     async def append(self, *changes: Append) -> None:
         """See `Store.append`."""
-        check_names(changes)
+        check_appends(changes)
         await self._run_write(self._writer.append(AppendGroup(changes)))
 
     async def last(self, log: str) -> Entry | None:

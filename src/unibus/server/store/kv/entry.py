@@ -3,15 +3,14 @@
 Keys are relative to the bucket prefix. All except `clock` and `node` are written only once:
 
     log.<log>.<position>   one entry
-    part.<tag>.<number>    part of an entry too large for one message; empty if it is a sweeper's fence (see `parts`)
     claim.<hash>           a claim's expiry in Unix seconds, keyed by the base64url SHA-256 of its name
     clock                  two Unix times that detect clock rollback (see `clock`)
     node.<node>            a node's latest heartbeat, opaque to the store
 
 Integers are big endian, and every field is prefixed with its 4-byte length:
 
-    entry = 0x01, tag (16 random bytes), part count (4 bytes), the body or else the SHA-256 of each of its parts
-    body  = fields: value, attachment count (4 bytes), name and value of each attachment and then each index update
+    entry  = 0x01, tag (16 random bytes), fields
+    fields = value, attachment count (4 bytes), name and value of each attachment and then each index update
 
 An index value is 0x01 followed by the data, or 0x00 for a deletion.
 """
@@ -19,45 +18,25 @@ An index value is 0x01 followed by the data, or 0x00 for a deletion.
 import hashlib
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 
 from unibus.crypto.encoding import b64u
 from unibus.errors import InvalidInputError
 from unibus.server.store.interface import INVALID_UNICODE, Append
 
-PART_BYTES = 512 * 1024
-"""Maximum body size per message, well below nats-server's limit of 1 MiB including headers."""
+MAX_ENTRY_BYTES = 960 * 1024
+"""Leaves room for headers in nats-server's 1 MiB. A record with a full room's keys and index takes under 750 kB."""
 TAG_BYTES = 16
 MAX_NAME_LENGTH = 1024
 """Limit for an escaped name. A key must fit in a 4 KiB NATS protocol line."""
 CLOCK_KEY = "clock"
 _VERSION = 1
-_DIGEST_BYTES = 32
 _TAG_END = 1 + TAG_BYTES
-_ENTRY_HEADER_BYTES = _TAG_END + 4
 _UNSAFE = re.compile(rb"[^A-Za-z0-9_/-]")
 _ESCAPED = re.compile(rb"=([0-9A-F]{2})")
 
 
 class DecodeError(Exception):
     """A key or entry is not in a known format."""
-
-
-@dataclass(frozen=True, slots=True)
-class PackedEntry:
-    """An encoded entry: `data` for its own key, and `parts` to store first under theirs."""
-
-    data: bytes
-    parts: tuple[bytes, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class EntryEnvelope:
-    """A parsed message: either an inline body or the digests of its parts."""
-
-    tag: bytes
-    body: bytes
-    digests: tuple[bytes, ...]
 
 
 def escape(name: str) -> str:
@@ -126,60 +105,32 @@ def node_key(name: str) -> str:
     return f"node.{escape(name)}"
 
 
-def part_key(tag: bytes, number: int | str) -> str:
-    """Return the key of an entry's part. Pass `*` to match all its parts."""
-    return f"part.{b64u(tag)}.{number}"
-
-
-def pack(append: Append, tag: bytes) -> PackedEntry:
+def pack(append: Append, tag: bytes) -> bytes:
     """Encode an entry with the writer's `tag`."""
     fields = [append.value, len(append.attachments).to_bytes(4, "big")]
     for name, value in append.attachments.items():
         fields += [name.encode(), value]
     for name, index_value in append.index_updates.items():
         fields += [name.encode(), b"\0" if index_value is None else b"\1" + index_value]
-    body = _join(fields)
-    start = bytes([_VERSION]) + tag
-    if len(body) <= PART_BYTES:
-        return PackedEntry(start + bytes(4) + body, ())
-    parts = tuple(body[first : first + PART_BYTES] for first in range(0, len(body), PART_BYTES))
-    digests = b"".join(hashlib.sha256(part).digest() for part in parts)
-    return PackedEntry(start + len(parts).to_bytes(4, "big") + digests, parts)
+    return bytes([_VERSION]) + tag + _join(fields)
 
 
-def parse_envelope(data: bytes) -> EntryEnvelope:
-    """Parse the output of `pack` without resolving its parts.
+def unpack(log: str, position: int, data: bytes) -> tuple[Append, bytes]:
+    """Decode an entry and its writer's tag.
 
     Raises:
         DecodeError: The data is malformed.
     """
-    if len(data) < _ENTRY_HEADER_BYTES or data[0] != _VERSION:
+    if len(data) < _TAG_END or data[0] != _VERSION:
         raise DecodeError("truncated entry or unknown version")
-    tag, rest = data[1:_TAG_END], data[_ENTRY_HEADER_BYTES:]
-    parts = int.from_bytes(data[_TAG_END:_ENTRY_HEADER_BYTES], "big")
-    if parts == 0:
-        return EntryEnvelope(tag, rest, ())
-    if len(rest) != parts * _DIGEST_BYTES:
-        raise DecodeError("part count does not match the digests")
-    return EntryEnvelope(
-        tag, b"", tuple(rest[offset : offset + _DIGEST_BYTES] for offset in range(0, len(rest), _DIGEST_BYTES))
-    )
-
-
-def unpack(log: str, position: int, body: bytes) -> Append:
-    """Decode the body of an entry.
-
-    Raises:
-        DecodeError: The body is malformed.
-    """
-    fields = _fields(body)
+    fields = _fields(data[_TAG_END:])
     try:
         value, count = next(fields), int.from_bytes(next(fields), "big")
         attachments = {next(fields).decode(): next(fields) for _ in range(count)}
         index_updates = {name.decode(): _parse_index_value(next(fields)) for name in fields}
     except (StopIteration, UnicodeDecodeError) as error:
         raise DecodeError("malformed entry body") from error
-    return Append(log, position, value, attachments, index_updates)
+    return Append(log, position, value, attachments, index_updates), data[1:_TAG_END]
 
 
 def _join(fields: Iterable[bytes]) -> bytes:

@@ -9,7 +9,6 @@ import hashlib
 import math
 from collections import deque
 from collections.abc import Callable, MutableMapping, Sequence
-from dataclasses import replace
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -23,9 +22,7 @@ from unibus.server.store.kv.clock import CachedClock
 from unibus.server.store.kv.entry import (
     CLOCK_KEY,
     DecodeError,
-    parse_envelope,
     parse_log_key,
-    part_key,
     unescape,
     unpack,
 )
@@ -40,7 +37,6 @@ _MAX_BATCH = 512
 _OVERHEAD = 2048  # approximate memory per message, excluding its payload
 REPLACED = "the cluster's record bucket was replaced"
 _POLL_INTERVAL = 0.02  # seconds between polls of a lagging server
-_PART_TIMEOUT = 2.0  # seconds
 
 
 class StoredHeartbeat(NamedTuple):
@@ -62,6 +58,17 @@ class AppliedEntry(NamedTuple):
 def digest(message: StreamMessage) -> bytes:
     """Return a hash that identifies a message."""
     return hashlib.sha256(message.key.encode() + b"\0" + message.data).digest()
+
+
+def _decode(message: StreamMessage) -> AppliedEntry:
+    try:
+        log, position = parse_log_key(message.key)
+        append, tag = unpack(log, position, message.data)
+    except DecodeError as error:
+        raise StorageUnavailableError(
+            f"cannot decode record {message.key}: upgrade this node, or restore a backup if it is up to date"
+        ) from error
+    return AppliedEntry(append, position, tag)
 
 
 class StreamReplacedError(StorageUnavailableError):
@@ -150,8 +157,6 @@ class BucketFollower:
         self._wake.set()
 
     def _enqueue(self, message: StreamMessage) -> None:
-        if message.key.startswith("part."):
-            message = replace(message, data=b"")  # fetched when its entry arrives
         if self._queued_bytes + len(message.data) + _OVERHEAD > MAX_QUEUED_BYTES:
             self.request_fetch(message.sequence)
             return
@@ -180,7 +185,7 @@ class BucketFollower:
                 if message.deleted:
                     self._log.error("record was deleted from the cluster; keeping the local copy", key=message.key)
                     continue
-                batch.append((message, await self._decode(message)))
+                batch.append((message, _decode(message)))
             else:
                 self._apply_metadata(message)
         self._advance(messages[-1], await self._commit(batch) if batch else [])
@@ -214,33 +219,6 @@ class BucketFollower:
             )
             return []
         return entries
-
-    async def _decode(self, message: StreamMessage) -> AppliedEntry:
-        try:
-            log, position = parse_log_key(message.key)
-            envelope = parse_envelope(message.data)
-            body = envelope.body + b"".join(
-                [
-                    await self._fetch_part(part_key(envelope.tag, number), expected_digest)
-                    for number, expected_digest in enumerate(envelope.digests)
-                ]
-            )
-            return AppliedEntry(unpack(log, position, body), position, envelope.tag)
-        except DecodeError as error:
-            raise StorageUnavailableError(
-                f"cannot decode record {message.key}: upgrade this node, or restore a backup if it is up to date"
-            ) from error
-
-    async def _fetch_part(self, key: str, expected_digest: bytes) -> bytes:
-        try:
-            async with asyncio.timeout(_PART_TIMEOUT):
-                while not (messages := await self._bucket.latest(key)):  # noqa: ASYNC110 - there is no event to wait for
-                    await asyncio.sleep(_POLL_INTERVAL)
-        except TimeoutError as error:
-            raise StorageUnavailableError(f"timed out fetching record part {key}") from error
-        if hashlib.sha256(messages[0].data).digest() != expected_digest:
-            raise StorageUnavailableError(f"record part {key} does not match its digest: restore a backup")
-        return messages[0].data
 
     def _apply_metadata(self, message: StreamMessage) -> None:
         if message.key == CLOCK_KEY:

@@ -14,17 +14,10 @@ from typing import Any, NamedTuple
 import nats.errors
 
 from unibus._util.tasks import resolve_future, retrieve_exception
-from unibus.errors import InvalidInputError, StorageUnavailableError
+from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError
 from unibus.server.store.interface import INVALID_UNICODE, Append, PositionConflictError
 from unibus.server.store.kv.bucket import REQUEST_TIMEOUT, NewKey
-from unibus.server.store.kv.entry import (
-    PART_BYTES,
-    TAG_BYTES,
-    PackedEntry,
-    log_key,
-    pack,
-    part_key,
-)
+from unibus.server.store.kv.entry import MAX_ENTRY_BYTES, TAG_BYTES, log_key, pack
 from unibus.server.store.kv.follower import AppliedEntry
 from unibus.server.store.kv.node import KvNode
 from unibus.server.store.kv.queue import QUEUE_TIMED_OUT, BatchQueue, QueuedWrite
@@ -36,8 +29,6 @@ MAX_BATCH_CLAIMS = 256
 MAX_UNBATCHED_CLAIMS = 8
 """Up to this many, concurrent single writes are faster than one batch."""
 _MAX_RECENT_CLAIMS = 16_384
-_MIN_READ_RATE = 2**20
-"""Worst-case bytes per second for reading parts back, which must finish before the write returns."""
 _RETRY_INTERVAL = 0.25  # before retrying a position that conflicted but was never written
 
 QueuedAppend = QueuedWrite[AppendGroup, None]
@@ -50,7 +41,7 @@ class _EntryMessage(NamedTuple):
     log: str
     position: int
     tag: bytes
-    entry: PackedEntry
+    entry: bytes
 
 
 def _build_message(append: Append, position: int) -> _EntryMessage:
@@ -64,10 +55,10 @@ class KvWriter:
     def __init__(self, node: KvNode) -> None:
         self._node = node
         self._appends: BatchQueue[AppendGroup, None] = BatchQueue(
-            self._write_all, MAX_BATCH_APPENDS, PART_BYTES, REQUEST_TIMEOUT
+            self._write_all, MAX_BATCH_APPENDS, MAX_ENTRY_BYTES, REQUEST_TIMEOUT
         )
         self._claims: BatchQueue[NewKey, bool] = BatchQueue(
-            self._claim_all, MAX_BATCH_CLAIMS, PART_BYTES, REQUEST_TIMEOUT
+            self._claim_all, MAX_BATCH_CLAIMS, MAX_ENTRY_BYTES, REQUEST_TIMEOUT
         )
         self._pending_tags: dict[tuple[str, int], asyncio.Future[bytes]] = {}
         self._recent_claims: OrderedDict[str, None] = OrderedDict()
@@ -155,14 +146,10 @@ class KvWriter:
             for waiter, positions in placements
             for append, position in zip(waiter.item.appends, positions, strict=True)
         ]
-        for item in packed:
-            await self._write_parts(item)
         if await self._commit(packed):
             for waiter, _ in placements:
                 resolve_future(waiter.future, None)
             return True
-        for item in packed:
-            await self._drop_parts(item)
         async with cluster_request(QUEUE_TIMED_OUT):
             await self._node.sync()
         return False
@@ -191,32 +178,17 @@ class KvWriter:
         lengths = await self._node.replica.lengths({append.log for waiter in appends for append in waiter.item.appends})
         return [(waiter, assign_positions(waiter.item.appends, lengths)) for waiter in appends]
 
-    async def _write_parts(self, packed: _EntryMessage) -> None:
-        """Store all parts but the last, which goes with the entry: a sweep's fence (see `parts`) then fails both."""
-        for number, part in enumerate(packed.entry.parts[:-1]):
-            async with cluster_request("timed out writing a large record to the cluster: try again"):
-                if await self._node.bucket.create([NewKey(part_key(packed.tag, number), part)]) is None:
-                    raise StorageUnavailableError("a large record's parts expired before the write finished: try again")
-
-    async def _drop_parts(self, packed: _EntryMessage) -> None:
-        if packed.entry.parts:
-            with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError):
-                await self._node.bucket.purge(part_key(packed.tag, "*"))
-
     async def _commit(self, packed: Sequence[_EntryMessage]) -> bool:
         """Write the entries atomically. Return False on a conflict."""
-        multipart = [(item.tag, item.entry.parts) for item in packed if item.entry.parts]
-        new_keys = [NewKey(part_key(tag, len(parts) - 1), parts[-1]) for tag, parts in multipart]
-        new_keys += [NewKey(log_key(item.log, item.position), item.entry.data) for item in packed]
+        new_keys = [NewKey(log_key(item.log, item.position), item.entry) for item in packed]
         last = packed[-1]
         slot = last.log, last.position
         winning_tag = self._pending_tags[slot] = asyncio.get_running_loop().create_future()
-        timeout = REQUEST_TIMEOUT + sum(len(part) for _, parts in multipart for part in parts) / _MIN_READ_RATE
         started_at = self._node.now()
         request = asyncio.create_task(self._node.bucket.create(new_keys))
         request.add_done_callback(retrieve_exception)
         try:
-            async with cluster_request(OUTCOME_UNKNOWN, timeout):
+            async with cluster_request(OUTCOME_UNKNOWN):
                 # The replica reveals who won the position, even if the acknowledgement is lost.
                 futures: list[asyncio.Future[Any]] = [request, winning_tag]
                 await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
@@ -238,25 +210,28 @@ def _is_ahead_of_replica(group: AppendGroup, conflict: PositionConflictError) ->
     return any(append.position is not None and append.position > conflict.length + 1 for append in group.appends)
 
 
-def check_names(appends: Sequence[Append]) -> None:
-    """Check that all names can be encoded.
+def check_appends(appends: Sequence[Append]) -> None:
+    """Check that each entry can be stored as one message.
 
     Raises:
         InvalidInputError: A log name is too long, or a name is not valid Unicode.
+        TooLargeError: An entry exceeds `MAX_ENTRY_BYTES`.
     """
     for append in appends:
         log_key(append.log, 1)
         try:
-            "".join((*append.attachments, *append.index_updates)).encode()
+            size = len(pack(append, bytes(TAG_BYTES)))
         except UnicodeEncodeError as error:
             raise InvalidInputError(INVALID_UNICODE) from error
+        if size > MAX_ENTRY_BYTES:
+            raise TooLargeError(f"an entry of {append.log} has {size} bytes, but the limit is {MAX_ENTRY_BYTES}")
 
 
 @contextlib.asynccontextmanager
-async def cluster_request(message: str, timeout: float = REQUEST_TIMEOUT) -> AsyncIterator[None]:
+async def cluster_request(message: str) -> AsyncIterator[None]:
     """Apply a timeout, and translate it and connection errors to `StorageUnavailableError(message)`."""
     try:
-        async with asyncio.timeout(timeout):
+        async with asyncio.timeout(REQUEST_TIMEOUT):
             yield
     except (TimeoutError, nats.errors.Error, OSError) as error:
         raise StorageUnavailableError(message) from error

@@ -18,8 +18,8 @@ async def test_entries_before_failure_are_reported_once(server: JetStreamServer,
     async with open_kv_store(server, replica, bucket) as store:
         for position in (1, 2):
             await store.append(Append("log", position, b"true"))
-    forged = pack(Append("log", 1, b"forged"), bytes(16)).data
-    after_gap = pack(Append("far", 9, b"of a log that is lost"), bytes(16)).data
+    forged = pack(Append("log", 1, b"forged"), bytes(16))
+    after_gap = pack(Append("far", 9, b"of a log that is lost"), bytes(16))
     async with open_kv_store(server, tmp_path / "other", bucket, name="other") as other:
         await other.append(Append("log", 3, b"a removal"))
     await put_raw(server, bucket, "log.log.1", forged)  # forces the batch to be applied message by message

@@ -6,7 +6,9 @@ import signal
 import sqlite3
 import time
 from contextlib import closing
+from itertools import product
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
@@ -21,14 +23,11 @@ from tests.support.store.kv_servers import (
     put_raw,
     run_servers,
 )
-from unibus.crypto.encoding import b64u
-from unibus.errors import StartupError, StorageUnavailableError
+from unibus.errors import StartupError, StorageUnavailableError, TooLargeError
 from unibus.server.store.interface import Append, Entry
 from unibus.server.store.kv.bucket import stream_config
 from unibus.server.store.kv.engine import boottime
-from unibus.server.store.kv.entry import pack
-
-MIB = 1024 * 1024
+from unibus.server.store.kv.entry import MAX_ENTRY_BYTES, TAG_BYTES, pack
 
 
 @pytest.mark.parametrize("keep_replica", [True, False], ids=["kept", "deleted"])
@@ -80,7 +79,7 @@ async def test_older_bucket_is_rejected_untouched(server: JetStreamServer, bucke
         async with asyncio.timeout(TIMEOUT):
             while not log.entries:  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.02)
-        with pytest.raises(StorageUnavailableError, match="format version 1, but this unibus reads only version 2"):
+        with pytest.raises(StorageUnavailableError, match="format version 1, but this unibus reads only version 3"):
             await store.append(Append("log", 1, b"v"))
     info = await jetstream(server, f"STREAM.INFO.KV_{bucket}")
     assert (info["config"], info["state"]["last_seq"]) == (created["config"], 1)
@@ -124,30 +123,19 @@ async def test_reconnects_after_server_restart(server: JetStreamServer, bucket: 
 
 
 @pytest.mark.system
-async def test_multipart_append(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
-    sealed = {f"member-{number:05}": number.to_bytes(2, "big") * 600 for number in range(10_000)}
-    async with open_kv_store(server, tmp_path / "replica", bucket) as store:
-        await store.append(Append("log", 1, b"v" * MIB, sealed, {"m": b"x"}))
-        assert len(await list_keys(server, bucket, "part.>")) > 20
-        assert await store.attachments("log", "member-09999", 0, 2) == [Entry(1, sealed["member-09999"])]
-    async with open_kv_store(server, tmp_path / "other", bucket) as other:
-        assert await other.last("log") == Entry(1, b"v" * MIB)
-        assert await other.attachments("log", "member-00007", 0, 2) == [Entry(1, sealed["member-00007"])]
-        assert await other.index_entries("", "", 10) == [("m", b"x")]
-
-
-async def test_losing_writer_deletes_its_parts(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
-    async with (
-        open_kv_store(server, tmp_path / "a", bucket) as a,
-        open_kv_store(server, tmp_path / "b", bucket, name="b") as b,
-    ):
-        outcomes = await asyncio.gather(
-            *(store.append(Append("log", 1, n * MIB)) for n, store in ((b"a", a), (b"b", b))), return_exceptions=True
-        )
-        assert sum(outcome is None for outcome in outcomes) == 1
-        assert len(await list_keys(server, bucket, "part.>")) == 3
-        await asyncio.gather(a.sync(), b.sync())
-        assert await a.last("log") == await b.last("log") == Entry(1, (b"a" if outcomes[0] is None else b"b") * MIB)
+async def test_largest_entry(servers: list[JetStreamServer], tmp_path: Path) -> None:
+    """It is replicated, fetched by a new node, and found again as the checkpoint after a restart."""
+    bucket, log = uuid4().hex, LogRecorder()
+    value = b"v" * (MAX_ENTRY_BYTES - len(pack(Append("log", 1, b""), bytes(TAG_BYTES))))
+    async with open_kv_store(servers[0], tmp_path / "replica", bucket, replicas=3) as store:
+        with pytest.raises(TooLargeError, match=f"has {MAX_ENTRY_BYTES + 1} bytes"):
+            await store.append(Append("audit", None, b"line"), Append("log", 1, value + b"v"))
+        await store.append(Append("log", 1, value))
+    for server, replica in product(servers, ("replica", "other")):
+        async with open_kv_store(server, tmp_path / replica, bucket, log=log.logger) as store:
+            assert (await store.last("log"), await store.last("audit")) == (Entry(1, value), None)
+    assert log.entries == []
+    await jetstream(servers[0], f"STREAM.DELETE.KV_{bucket}")
 
 
 async def test_batched_appends_get_consecutive_positions(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
@@ -326,7 +314,7 @@ async def test_overwritten_audit_entry_is_ignored(server: JetStreamServer, bucke
         for line in (b"one", b"two"):
             await store.append(Append("audit", None, line))
         forged = pack(Append("audit", None, b"forged"), bytes(16))
-        await put_raw(server, bucket, "log.audit.2", forged.data)
+        await put_raw(server, bucket, "log.audit.2", forged)
         await log.wait_for("record was overwritten in the cluster; keeping the original", log="audit", position=2)
         await store.append(Append("audit", None, b"three"))
         assert [line.value for line in await store.entries("audit", 0, 10)] == [b"one", b"two", b"three"]
@@ -340,7 +328,6 @@ async def test_overwritten_audit_entry_is_ignored(server: JetStreamServer, bucke
         ("log.log.1", b"\x02" + bytes(16) + b"\0\0\0\x01a\0\0\0\xffcut"),
         ("log.log.1", b"\x03" + bytes(20)),
         ("log.log.1", b"\x01" + bytes(20) + b"\0\0\0\xffcut"),
-        ("log.log.1", b"\x01" + bytes(16) + b"\0\0\0\x02" + bytes(32)),
         ("log.lo=6F.1", b"\x01" + bytes(20)),
         ("log.log.01", b"\x01" + bytes(20)),
     ],
@@ -355,18 +342,6 @@ async def test_undecodable_entry_stops_node(
                 await asyncio.sleep(0.02)
         with pytest.raises(StorageUnavailableError, match="upgrade this node"):
             await store.last("log")
-
-
-async def test_tampered_part_is_rejected(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
-    async with open_kv_store(server, tmp_path / "replica", bucket) as store:
-        await store.append(Append("log", 1, b"v" * MIB))
-    tag = (await get_raw(server, bucket, "log.log.1"))[1:17]
-    await put_raw(server, bucket, f"part.{b64u(tag)}.1", b"other")
-    log = LogRecorder()
-    async with open_kv_store(server, tmp_path / "other", bucket, log=log.logger, wait_current=False) as other:
-        await log.wait_for("cannot replicate records from the cluster")
-        with pytest.raises(StorageUnavailableError, match="does not match its digest"):
-            await other.last("log")
 
 
 async def test_persistent_error_is_logged_once(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:

@@ -7,16 +7,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.store.conformance import NAMES
+from unibus.crypto import jws
+from unibus.crypto.sealing import SEALED_BYTES
 from unibus.errors import InvalidInputError
+from unibus.model.bodies import MAX_ROOM_MEMBERS
+from unibus.server.services.authorizer import member_index_key
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.entry import (
-    PART_BYTES,
+    MAX_ENTRY_BYTES,
     DecodeError,
     claim_key,
     escape,
     log_key,
     pack,
-    parse_envelope,
     parse_log_key,
     unescape,
     unpack,
@@ -83,18 +86,15 @@ def test_entry_round_trip(change: Append) -> None:
     position = change.position
     assert position is not None
     assert parse_log_key(log_key(change.log, position)) == (change.log, position)
-    entry = pack(change, TAG)
-    envelope = parse_envelope(entry.data)
-    assert (envelope.tag, envelope.digests, entry.parts) == (TAG, (), ())
-    assert unpack(change.log, position, envelope.body) == change
+    assert unpack(change.log, position, pack(change, TAG)) == (change, TAG)
 
 
 @given(APPENDS, st.data())
 def test_truncated_entry(change: Append, data: st.DataObject) -> None:
-    original = pack(change, TAG).data
+    original = pack(change, TAG)
     truncated = original[: data.draw(st.integers(0, len(original) - 1))]
     try:
-        decoded = unpack(change.log, 1, parse_envelope(truncated).body)
+        decoded, _ = unpack(change.log, 1, truncated)
     except DecodeError:
         return
     # Truncation between index updates leaves a valid entry. JetStream guarantees whole messages.
@@ -122,29 +122,27 @@ MALFORMED_BODIES = {
 @pytest.mark.parametrize("case", MALFORMED_BODIES)
 def test_malformed_entry_is_rejected(case: str) -> None:
     with pytest.raises(DecodeError):
-        unpack("log", 1, MALFORMED_BODIES[case])
+        unpack("log", 1, b"\1" + TAG + MALFORMED_BODIES[case])
 
 
 @given(APPENDS, st.binary(min_size=1, max_size=8))  # the shortest index update has nine bytes
 def test_trailing_bytes_are_rejected(change: Append, trailing: bytes) -> None:
-    body = parse_envelope(pack(change, TAG).data).body
     with pytest.raises(DecodeError):
-        unpack(change.log, 1, body + trailing)
+        unpack(change.log, 1, pack(change, TAG) + trailing)
 
 
-@pytest.mark.parametrize("size", [PART_BYTES - 12, PART_BYTES - 11, 3 * PART_BYTES])
-def test_large_entry_is_split_into_parts(size: int) -> None:
-    entry = pack(Append("log", 1, b"v" * size), TAG)
-    envelope = parse_envelope(entry.data)
-    assert len(envelope.digests) == len(entry.parts) == (size + 12 > PART_BYTES) * -(-(size + 12) // PART_BYTES)
-    assert all(len(part) <= PART_BYTES for part in entry.parts)
-    assert unpack("log", 1, envelope.body + b"".join(entry.parts)) == Append("log", 1, b"v" * size)
+def test_largest_room_record_fits_in_one_entry() -> None:
+    """An import writes the room's whole index with its last record."""
+    users = [f"{number:056}" for number in range(MAX_ROOM_MEMBERS)]
+    keys = dict.fromkeys(users, bytes(SEALED_BYTES))
+    index = {member_index_key(user, "r" * 43): b"member" for user in users}
+    assert len(pack(Append("log", 1, bytes(jws.MAX_BYTES), keys, index), TAG)) < 750_000 < MAX_ENTRY_BYTES
 
 
 def test_other_versions_are_rejected() -> None:
-    entry = pack(Append("log", 1, b"value"), TAG).data
+    entry = pack(Append("log", 1, b"value"), TAG)
     with pytest.raises(DecodeError, match="unknown version"):
-        parse_envelope(b"\2" + entry[1:])
+        unpack("log", 1, b"\2" + entry[1:])
 
 
 def test_invalid_names_are_rejected() -> None:

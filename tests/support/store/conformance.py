@@ -244,7 +244,7 @@ class StoreConformance(RacingConformance):
         for name in ("", *NAMES):
             assert not await store.claim(name, 200)
 
-    async def test_duplicate_claim_does_not_fail_batch(self, store: Store, open_store: OpenStore) -> None:
+    async def test_duplicate_claim_does_not_fail_others(self, store: Store, open_store: OpenStore) -> None:
         other = await open_store()
         assert await other.claim("spent", 2**33)
         names = ["spent", *(f"{n}" for n in range(30)), "7"]

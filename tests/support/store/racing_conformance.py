@@ -122,7 +122,7 @@ class RacingConformance:
             assert await other.index_entries("m", "", 10) == [("m", b"%d" % position)]
             store, other = other, store
 
-    async def test_conflict_does_not_fail_batch(self, store: Store) -> None:
+    async def test_conflict_does_not_fail_other_appends(self, store: Store) -> None:
         positions = [1, 1, 2, 2, 9, 3, 3, 4]
         results = await asyncio.gather(
             *(store.append(Append(log, position, b"v")) for position in positions for log in ("a", "b")),

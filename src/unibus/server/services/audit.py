@@ -179,9 +179,11 @@ class AuditLog:
             self._appended = None
 
     async def _try_write(self, pending: _PendingEntry) -> None:
-        # Best effort: only successful actions are guaranteed an entry.
-        with contextlib.suppress(StorageUnavailableError), self._track_write(pending) as entry:
-            await self._store.append(entry)
+        try:
+            with self._track_write(pending) as entry:
+                await self._store.append(entry)
+        except StorageUnavailableError:  # only successful actions are guaranteed an entry
+            self._throttle.restore_suppressed(pending.throttle_key, 1)
 
 
 def _throttle_key(actor: str) -> str | None:

@@ -134,6 +134,19 @@ async def test_suppressed_count_survives_failed_write(node: ServiceHarness) -> N
     assert [entry.suppressed for entry in entries] == [0] * ACTOR_BURST + [5]
 
 
+async def test_unwritten_rejection_is_counted(node: ServiceHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def time_out(*_changes: Append) -> None:
+        raise StorageUnavailableError("the write timed out behind other writes")
+
+    log = TimedAuditLog(node)
+    monkeypatch.setattr(node.store, "append", time_out)
+    log.reject(user("bob"), 3)
+    await log.audit.close()
+    monkeypatch.undo()
+    await log.audit.record("room.rename", actor=user("bob"))
+    assert [entry.suppressed for entry in await log.entries()] == [3]
+
+
 async def test_wait_wakes_on_entry_written_with_record(node: ServiceHarness) -> None:
     log = TimedAuditLog(node)
     waiter = asyncio.create_task(log.audit.wait(0, 20))

@@ -61,7 +61,6 @@ class KvClaims:
             async with cluster_request(OUTCOME_UNKNOWN):
                 await self._node.bucket.purge(key)
             del self._expired[key]
-            self._writer.discard_claim(key)
         return len(expired)
 
     async def _update_clock(self, update: Callable[[ClaimClock], ClaimClock]) -> None:

@@ -26,7 +26,6 @@ from unibus.server.store.kv.replica import open_replica
 from unibus.server.store.kv.status import build_status
 from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, check_appends, cluster_request
 from unibus.server.store.sqlite.errors import CLOSED
-from unibus.server.store.sqlite.plan import AppendGroup
 
 LEASE_SECONDS = 5.0
 _STATUS_TIMEOUT = 1.0
@@ -150,7 +149,7 @@ class KvStore:
     async def append(self, *changes: Append) -> None:
         """See `Store.append`."""
         check_appends(changes)
-        await self._run_write(self._writer.append(AppendGroup(changes)))
+        await self._run_write(self._writer.append(changes))
 
     async def last(self, log: str) -> Entry | None:
         """See `Store.last`."""
@@ -197,8 +196,7 @@ class KvStore:
     async def sync(self) -> None:
         """See `Store.sync`. Fails if the cluster does not respond within 2 s."""
         self._require_open()
-        async with cluster_request("this node did not catch up with the cluster in time: try again"):
-            await self._node.sync()
+        await self._writer.sync()
 
     async def status(self) -> StoreStatus:
         """See `Store.status`."""

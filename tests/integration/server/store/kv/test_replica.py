@@ -138,7 +138,7 @@ async def test_largest_entry(servers: list[JetStreamServer], tmp_path: Path) -> 
     await jetstream(servers[0], f"STREAM.DELETE.KV_{bucket}")
 
 
-async def test_batched_appends_get_consecutive_positions(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+async def test_queued_appends_get_consecutive_positions(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     async with (
         open_kv_store(server, tmp_path / "a", bucket) as a,
         open_kv_store(server, tmp_path / "b", bucket, name="b") as b,
@@ -154,13 +154,28 @@ async def test_batched_appends_get_consecutive_positions(server: JetStreamServer
         assert await later.entries("audit", 0, 100) == entries
 
 
-async def test_concurrent_batches_never_overlap(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+async def test_append_that_times_out_in_the_queue_is_not_written(
+    server: JetStreamServer, bucket: str, tmp_path: Path
+) -> None:
+    async with open_kv_store(server, tmp_path / "replica", bucket) as store:
+        server.send_signal(signal.SIGSTOP)
+        try:
+            appends = [store.append(Append("audit", None, b"%d" % number)) for number in range(5)]
+            _, *queued = await asyncio.gather(*appends, return_exceptions=True)
+        finally:
+            server.send_signal(signal.SIGCONT)
+        assert all("timed out behind other writes" in str(error) for error in queued)
+        await store.append(Append("audit", None, b"later"))
+        assert [entry.value for entry in await store.entries("audit", 0, 9) if entry.value != b"0"] == [b"later"]
+
+
+async def test_two_writers_never_overlap(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     async with (
         open_kv_store(server, tmp_path / "a", bucket) as a,
         open_kv_store(server, tmp_path / "b", bucket, name="b") as b,
     ):
         values = {store: [b"%s %d" % (name, n) for n in range(60)] for name, store in ((b"a", a), (b"b", b))}
-        for start in range(0, 60, 20):  # both writers have a batch in flight
+        for start in range(0, 60, 20):  # both writers have appends in flight
             pending = [
                 store.append(Append("audit", None, value))
                 for store in (a, b)

@@ -252,40 +252,9 @@ class StoreConformance(RacingConformance):
         assert claimed == [False, *[True] * 30, False]
         assert not any(await asyncio.gather(*(other.claim(name, 2**33) for name in names)))
 
-    async def test_only_expired_claims_are_pruned(self, store: Store) -> None:
-        for expires_at in (99, 100, 101):
-            assert await store.claim(f"until {expires_at}", expires_at)
-        assert await store.prune_claims(100) == 1
-        assert await store.prune_claims(100) == 0
-        assert [await store.claim(f"until {expiry}", 200) for expiry in (99, 100, 101)] == [True, False, False]
-
-    async def test_repeated_claim_does_not_extend_expiry(self, store: Store) -> None:
-        assert await store.claim("name", 100)
-        assert not await store.claim("name", 1000)
-        assert await store.prune_claims(101) == 1
-
     async def test_expired_claim_holds_until_pruned(self, store: Store) -> None:
         assert await store.claim("name", -5)
         assert not await store.claim("name", 100)
-
-    async def test_clock_rollback_does_not_revive_pruned_claim(
-        self, store: Store, reopen: Reopen, open_store: OpenStore
-    ) -> None:
-        assert await store.pruned_until() == 0
-        assert await store.claim("nonce", 99)
-        assert await store.claim("later", 200)
-        assert await store.prune_claims(150) == 1
-        other = await open_store()
-        store = await reopen(store)
-        assert await store.prune_claims(20) == 0
-        for handle in (store, other):
-            await handle.sync()
-            assert 99 <= await handle.pruned_until() < 150
-            assert not await handle.claim("nonce", 99)  # a replay whose timestamp looks fresh again
-            assert not await handle.claim("another old nonce", 98)
-            assert not await handle.claim("later", 200)
-        assert await store.claim("new nonce", 150)
-        assert await other.claim("nonce", 210)
 
     async def test_data_survives_reopen(self, store: Store, reopen: Reopen) -> None:
         await store.append(Append("log", 1, b"v" * LARGE, {"a": b"x"}, {"m": b"y", "n": b"z"}))
@@ -357,7 +326,6 @@ class StoreConformance(RacingConformance):
             store.index_entries("", "", 1),
             store.claim("name", 1),
             store.prune_claims(1),
-            store.pruned_until(),
             store.sync(),
             store.snapshot(tmp_path / "copy"),
             store.status(),

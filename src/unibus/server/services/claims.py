@@ -50,10 +50,7 @@ class ClaimService:
         if self._standalone:
             return True
         period = int(now // interval)
-        # The store rejects claims that expire by `pruned_until`, as it may have deleted them. That time lies in the
-        # future if the clock was set back, so make the claim outlast it.
-        expires_at = max(int((period + 2) * interval), await self._store.pruned_until() + 1)
-        return await self.claim(f"maintenance/{job}/{period}", expires_at)
+        return await self.claim(f"maintenance/{job}/{period}", int((period + 2) * interval))
 
     async def catch_up(self) -> None:
         """Update the directory to include everything that any node has acknowledged.

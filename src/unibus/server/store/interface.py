@@ -115,15 +115,11 @@ class Store(Protocol):
             expires_at: Unix time after which the engine may prune the claim.
 
         Returns:
-            True only for the first attempt. Claims that expire by `pruned_until` are always rejected, so setting the
-                clock back cannot make a pruned name claimable again.
+            True only for the first attempt, until the claim is pruned.
         """
 
     async def prune_claims(self, now: int) -> int:
-        """Delete the claims that expired before the Unix time `now` and return the count."""
-
-    async def pruned_until(self) -> int:
-        """Return the Unix time up to which claims may have been pruned, or 0 if none were."""
+        """Delete the claims that expired before the Unix time `now`, unless they expire by themselves. Count them."""
 
     async def sync(self) -> None:
         """Wait until every write that any node acknowledged before this call is readable here."""

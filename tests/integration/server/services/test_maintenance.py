@@ -215,10 +215,3 @@ async def test_one_node_runs_each_period(tmp_path: Path) -> None:
                         await ready.wait_rounds()
                     assert len(effects.calls) == period
                     now[0] += INTERVAL
-
-
-async def test_job_can_be_claimed_after_clock_correction(node: ServiceHarness) -> None:
-    now = time.time()
-    await node.store.prune_claims(int(now) + 3600)
-    results = [await claims(node).claim_job("blobs", 60, now) for _ in range(2)]
-    assert results == [True, False]

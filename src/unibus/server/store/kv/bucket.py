@@ -126,29 +126,14 @@ class RecordBucket:
             raise StorageUnavailableError(f"the cluster rejected a write to {key}: check the nats-server log")
         return sequence
 
-    async def replace(self, key: str, value: bytes, sequence: int) -> int | None:
-        """Write a key if it is still at `sequence` (0 if new). Return its new sequence, or None on conflict."""
-        headers = {"Nats-Expected-Last-Subject-Sequence": str(sequence)}
-        return await self._write(Publication(self._prefix + key, value, headers))
-
     async def delete(self, key: str) -> None:
         """Write a delete marker for the key (NATS ADR-8)."""
         await self._write(Publication(self._prefix + key, b"", {"KV-Operation": "DEL"}))
-
-    async def purge(self, pattern: str, before: int = 0) -> int:
-        """Delete keys matching `pattern`, optionally only below sequence `before`, and return the count."""
-        with _storage_errors():
-            return await self._js.purge(self._stream, self._prefix + pattern, before)
 
     async def get_message(self, sequence: int) -> StreamMessage | None:
         """Return the leader's message at `sequence`, or None."""
         with _storage_errors():
             return await self._js.get_message(self._stream, sequence=sequence)
-
-    async def last(self, key: str) -> StreamMessage | None:
-        """Return the leader's last message for `key`, or None."""
-        with _storage_errors():
-            return await self._js.get_message(self._stream, subject=self._prefix + key)
 
     async def fetch_after(self, sequence: int) -> list[StreamMessage]:
         """Fetch the messages after `sequence`, in order, from a possibly lagging replica."""

@@ -18,7 +18,6 @@ from unibus._util.tasks import retrieve_exception
 from unibus.errors import StorageUnavailableError
 from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import Append, Entry, LogCounts
-from unibus.server.store.kv.claims import KvClaims
 from unibus.server.store.kv.entry import node_key
 from unibus.server.store.kv.follower import AppliedEntry, StoredHeartbeat
 from unibus.server.store.kv.node import Dial, KvNode
@@ -52,7 +51,7 @@ class KvStore:
         self._node = node
         self._node.on_applied = self._on_applied
         self._writer = KvWriter(node)
-        self._claims = KvClaims(node, self._writer, clock)
+        self._clock = clock
         self._durable = durable
         self._pending_writes: set[asyncio.Task[Any]] = set()
         self._closing: asyncio.Task[None] | None = None
@@ -181,17 +180,12 @@ class KvStore:
 
     async def claim(self, name: str, expires_at: int) -> bool:
         """See `Store.claim`."""
-        return await self._run_write(self._claims.claim(name, expires_at))
+        return await self._run_write(self._writer.claim(name, expires_at - self._clock()))
 
-    async def prune_claims(self, now: int) -> int:
-        """See `Store.prune_claims`."""
-        return await self._run_write(self._claims.prune(now))
-
-    async def pruned_until(self) -> int:
-        """See `Store.pruned_until`."""
+    async def prune_claims(self, now: int) -> int:  # noqa: ARG002 - required by `Store`
+        """Return 0, because nats-server deletes expired claims."""
         self._require_open()
-        self.check_current()
-        return self._claims.pruned_until
+        return 0
 
     async def sync(self) -> None:
         """See `Store.sync`. Fails if the cluster does not respond within 2 s."""
@@ -205,13 +199,7 @@ class KvStore:
         with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
             info = await self._node.bucket.info(_STATUS_TIMEOUT)
         durable = await self._durable()
-        return build_status(
-            info,
-            self.stale_reason(),
-            self._node.progress.applied,
-            durable=durable,
-            pruned_until=self._claims.pruned_until or None,
-        )
+        return build_status(info, self.stale_reason(), self._node.progress.applied, durable=durable)
 
     async def close(self) -> None:
         """See `Store.close`."""

@@ -1,10 +1,9 @@
 """Key and value encoding for the KV engine.
 
-Keys are relative to the bucket prefix. All except `clock` and `node` are written only once:
+Keys are relative to the bucket prefix. All except `node` are written only once:
 
     log.<log>.<position>   one entry
-    claim.<hash>           a claim's expiry in Unix seconds, keyed by the base64url SHA-256 of its name
-    clock                  two Unix times that detect clock rollback (see `clock`)
+    claim.<hash>           an empty value with a TTL, keyed by the base64url SHA-256 of its name
     node.<node>            a node's latest heartbeat, opaque to the store
 
 Integers are big endian, and every field is prefixed with its 4-byte length:
@@ -28,7 +27,6 @@ MAX_ENTRY_BYTES = 960 * 1024
 TAG_BYTES = 16
 MAX_NAME_LENGTH = 1024
 """Limit for an escaped name. A key must fit in a 4 KiB NATS protocol line."""
-CLOCK_KEY = "clock"
 _VERSION = 1
 _TAG_END = 1 + TAG_BYTES
 _UNSAFE = re.compile(rb"[^A-Za-z0-9_/-]")

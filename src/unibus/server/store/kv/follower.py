@@ -18,9 +18,7 @@ from unibus.errors import StorageUnavailableError
 from unibus.server.store.interface import Append, PositionConflictError
 from unibus.server.store.jetstream import StreamMessage
 from unibus.server.store.kv.bucket import RecordBucket
-from unibus.server.store.kv.clock import CachedClock
 from unibus.server.store.kv.entry import (
-    CLOCK_KEY,
     DecodeError,
     parse_log_key,
     unescape,
@@ -85,7 +83,6 @@ class BucketFollower:
         progress: ReplicaProgress,
         stream: str,
         nodes: MutableMapping[str, StoredHeartbeat],
-        clock: CachedClock,
         on_applied: Callable[[Sequence[AppliedEntry]], None],
         log: FilteringBoundLogger,
     ) -> None:
@@ -94,7 +91,6 @@ class BucketFollower:
         self._progress = progress
         self._stream = stream
         self._nodes = nodes
-        self._clock = clock
         self._on_applied = on_applied
         self._log = log
         self._queue: deque[StreamMessage] = deque()
@@ -104,15 +100,10 @@ class BucketFollower:
         self._wake = asyncio.Event()
 
     async def load(self) -> None:
-        """Load the shared clock and the latest heartbeats."""
-        clock_message = await self._bucket.last(CLOCK_KEY)
-        if clock_message is None:
-            self._clock.reset(b"", 0)
-        else:
-            self._clock.reset(clock_message.data, clock_message.sequence)
+        """Load the latest heartbeats."""
         self._nodes.clear()
         for message in await self._bucket.latest("node.*"):
-            self._apply_metadata(message)
+            self._apply_heartbeat(message)
 
     def on_message(self, message: StreamMessage) -> None:
         """Queue a republished message.
@@ -187,7 +178,7 @@ class BucketFollower:
                     continue
                 batch.append((message, _decode(message)))
             else:
-                self._apply_metadata(message)
+                self._apply_heartbeat(message)
         self._advance(messages[-1], await self._commit(batch) if batch else [])
 
     def _advance(self, message: StreamMessage, entries: Sequence[AppliedEntry]) -> None:
@@ -220,9 +211,7 @@ class BucketFollower:
             return []
         return entries
 
-    def _apply_metadata(self, message: StreamMessage) -> None:
-        if message.key == CLOCK_KEY:
-            self._clock.update(message.data, message.sequence)
+    def _apply_heartbeat(self, message: StreamMessage) -> None:
         kind, _, token = message.key.partition(".")
         if kind != "node":
             return

@@ -17,7 +17,6 @@ from unibus._util import nats_compat
 from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store.kv.bucket import NO_QUORUM, RecordBucket
-from unibus.server.store.kv.clock import CachedClock
 from unibus.server.store.kv.entry import node_key
 from unibus.server.store.kv.follower import (
     REPLACED,
@@ -64,7 +63,6 @@ class KvNode:
         self.replica = replica
         self.progress = ReplicaProgress(lease)
         self.nodes: dict[str, StoredHeartbeat] = {}
-        self.clock = CachedClock()
         self.on_applied: Callable[[Sequence[AppliedEntry]], None] = lambda _: None
         """Called with entries once they are in the replica."""
         self._path = path
@@ -191,9 +189,7 @@ class KvNode:
         except TimeoutError as error:
             raise NoQuorumError(NO_QUORUM) from error
         await self._reconcile_replica(bucket, stream)
-        follower = BucketFollower(
-            bucket, self.replica, self.progress, stream, self.nodes, self.clock, self.on_applied, self._log
-        )
+        follower = BucketFollower(bucket, self.replica, self.progress, stream, self.nodes, self.on_applied, self._log)
         wait_feed = await bucket.subscribe(follower.on_message)
         await follower.load()
         self._bucket, self._follower = bucket, follower

@@ -10,14 +10,7 @@ _MAX_IDLE = 5_000_000_000  # nanoseconds
 _MAX_LAG = 100  # operations
 
 
-def build_status(
-    info: StreamInfo | None,
-    stale_reason: str | None,
-    applied: int,
-    *,
-    durable: bool,
-    pruned_until: int | None = None,
-) -> StoreStatus:
+def build_status(info: StreamInfo | None, stale_reason: str | None, applied: int, *, durable: bool) -> StoreStatus:
     """Build the store's status. A lag of a few writes is not reported as a problem.
 
     Args:
@@ -25,14 +18,11 @@ def build_status(
         stale_reason: Why this node cannot serve, if it cannot.
         applied: The last sequence in the local replica.
         durable: Whether nats-server syncs before acknowledging.
-        pruned_until: See `Store.pruned_until`.
     """
     reasons = [stale_reason] if stale_reason else []
     if info is None:
         reasons += [] if stale_reason else ["the cluster's record bucket is not responding"]
-        return StoreStatus(
-            engine="kv", durable=durable, quorum=False, reasons=reasons, claims_pruned_until=pruned_until
-        )
+        return StoreStatus(engine="kv", durable=durable, quorum=False, reasons=reasons)
     replicas = info.config.num_replicas or 1
     cluster = info.cluster or ClusterInfo()
     peers = cluster.replicas or []
@@ -51,7 +41,6 @@ def build_status(
         lag=max(0, info.state.last_seq - applied),
         ha=min(replicas, node_count) >= MIN_HA_REPLICAS,
         reasons=reasons,
-        claims_pruned_until=pruned_until,
     )
 
 

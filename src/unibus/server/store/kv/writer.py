@@ -6,6 +6,7 @@ have been applied.
 
 import asyncio
 import contextlib
+import math
 import os
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
@@ -17,13 +18,16 @@ from unibus._util.tasks import retrieve_exception
 from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError
 from unibus.server.store.interface import INVALID_UNICODE, Append, PositionConflictError
 from unibus.server.store.kv.bucket import REQUEST_TIMEOUT, NewKey
-from unibus.server.store.kv.entry import MAX_ENTRY_BYTES, TAG_BYTES, log_key, pack
+from unibus.server.store.kv.entry import MAX_ENTRY_BYTES, TAG_BYTES, claim_key, log_key, pack
 from unibus.server.store.kv.follower import AppliedEntry
 from unibus.server.store.kv.node import KvNode
 from unibus.server.store.sqlite.plan import assign_positions
 
 OUTCOME_UNKNOWN = "the cluster did not respond, so the outcome of the write is unknown: it is safe to retry"
 _QUEUE_TIMED_OUT = "the write timed out behind other writes to the cluster: try again"
+_CLAIM_TTL_MARGIN = 600
+"""Seconds that a claim outlives its expiry, so that it holds for a node whose clock is behind or was set back."""
+_MAX_CLAIM_TTL = 10 * 365 * 86_400
 _RETRY_INTERVAL = 0.25  # before retrying a position that conflicted but was never written
 
 
@@ -44,11 +48,13 @@ class KvWriter:
                     await locks.enter_async_context(self._log_locks.setdefault(log, asyncio.Lock()))
             await self._write(appends)
 
-    async def claim(self, key: str, value: bytes, ttl: int | None) -> bool:
-        """Create `key` with a lifetime of `ttl` seconds. Return False if it already exists."""
+    async def claim(self, name: str, lifetime: float) -> bool:
+        """Claim `name` for `lifetime` seconds, after which nats-server deletes it. Return False if it is taken."""
+        ttl = max(0, math.ceil(lifetime)) + _CLAIM_TTL_MARGIN
+        new_key = NewKey(claim_key(name), b"", ttl if ttl < _MAX_CLAIM_TTL else None)
         async with cluster_request(OUTCOME_UNKNOWN):
             started_at = self._node.now()
-            sequence = await self._node.bucket.create([NewKey(key, value, ttl)])
+            sequence = await self._node.bucket.create([new_key])
             return await self._confirm(sequence, started_at)
 
     async def sync(self) -> None:

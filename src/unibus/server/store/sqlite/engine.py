@@ -169,7 +169,10 @@ class SqliteStore:
         return await self._writer.write(PruneRequest(_clamp(now)))
 
     async def pruned_until(self) -> int:
-        """See `Store.pruned_until`."""
+        """Return the Unix time up to which claims were pruned, or 0.
+
+        Claims that expire by then are rejected, so setting the clock back cannot make a pruned name claimable again.
+        """
         ((until,),) = await self._read(_PRUNED_UNTIL, WATERMARK_NAME)
         return int(until or 0)
 

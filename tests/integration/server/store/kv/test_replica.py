@@ -211,8 +211,8 @@ async def test_existing_bucket_keeps_replica_count(server: JetStreamServer, buck
         assert (await store.status()).replicas == 1
         # Stock clients read what is there.
         assert b"v" in ((await kv.get("log.log.1")).value or b"")
-        assert {key.partition(".")[0] for key in await kv.keys()} == {"log", "claim", "clock", "node"}
-        assert (await kv.status()).values == 4
+        assert {key.partition(".")[0] for key in await kv.keys()} == {"log", "claim", "node"}
+        assert (await kv.status()).values == 3
     async with open_kv_store(server, tmp_path / "replica", bucket) as store:  # the format version was recorded
         assert await store.last("log") == Entry(1, b"v")
     await client.close()

@@ -235,13 +235,14 @@ class Broker:
         if self._peers is not None:
             await self._peers.wait_confirmed(log, position, revoked)
 
-    async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> None:
-        """Apply a room's retention limits. A failure is logged, and the next maintenance run retries."""
+    async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
+        """Apply a room's retention limits, and return whether work remains. A failure is only logged."""
         try:
             session = self.supervisor.writable()
-            await session.retention.apply(room, seconds, size, session.context.clock())
+            return await session.retention.apply(room, seconds, size, session.context.clock())
         except BrokerUnavailableError as error:
             self._log.warning("cannot apply room retention", room=room, reason=error.message)
+            return False  # the next sweep retries
 
     async def disconnect(self, user: str) -> None:
         """Close all connections and deliveries of a user before returning."""

@@ -121,13 +121,16 @@ class BrokerEffects(Protocol):
                 consumers.
         """
 
-    async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> None:
+    async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
         """Delete a room's oldest messages on a best-effort basis. A later call deletes what this one could not.
 
         Args:
             room: The room ID.
             seconds: The maximum age, or None for no limit.
             size: The maximum total bytes, or None for no limit.
+
+        Returns:
+            Whether the room has more frames than one call can count, so that it should be repeated now.
         """
 
 

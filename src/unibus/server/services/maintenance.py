@@ -4,7 +4,8 @@ Every loop logs storage failures and continues until it is cancelled.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 import structlog
 
@@ -30,8 +31,10 @@ async def run_periodically(
     work: Callable[[], Awaitable[object]], failure_event: str, interval: float = DEFAULT_INTERVAL
 ) -> None:
     """Call `work` every `interval` seconds, logging `failure_event` if the store is unavailable."""
+    started_at = time.monotonic()
     while True:
-        await asyncio.sleep(interval)
+        await asyncio.sleep(started_at + interval - time.monotonic())
+        started_at = time.monotonic()
         try:
             await work()
         except StorageUnavailableError as error:
@@ -60,6 +63,7 @@ async def sweep(
         try:
             claimed = claimed or await claims.claim_job(job, interval, clock())
             if claimed:
+                await claims.catch_up()  # the claim proves nothing about this node's records on a retry
                 await work()
             claimed, backoff = False, SWEEP_RETRY_INTERVAL
             await asyncio.sleep(interval)
@@ -77,34 +81,52 @@ async def enforce_retention(
     check_ready: Callable[[], None],
     interval: float = DEFAULT_INTERVAL,
 ) -> None:
-    """Apply every room's retention policy periodically, while `check_ready` passes.
+    """Apply every room's retention policy to its messages periodically, while `check_ready` passes.
 
-    The check keeps messages from being deleted before a migration's final comparison.
+    The check keeps messages from being deleted before a migration's final comparison. Busy rooms take turns until they
+    are within their limits or the period ends.
     """
     failing: set[str] = set()
 
     async def drop() -> None:
         check_ready()
-        if await claims.claim_job("messages", interval, clock()):
-            after = ""
-            while page := await store.index_entries(retention_index_key(), after, PAGE_SIZE):
-                for after, policy in page:
-                    await _apply_retention(effects, after.removeprefix(retention_index_key()), policy, failing)
+        deadline = time.monotonic() + interval
+        if not await claims.claim_job("messages", interval, clock()):
+            return
+        busy = {
+            room async for room, policy in _policies(store) if await _apply_retention(effects, room, policy, failing)
+        }
+        while busy and time.monotonic() < deadline:
+            await claims.catch_up()  # an owner may have raised a limit through another node
+            policies = {room: policy async for room, policy in _policies(store) if room in busy}
+            busy = {room for room, policy in policies.items() if await _apply_retention(effects, room, policy, failing)}
 
     await run_periodically(drop, "retention sweep failed", interval)
 
 
-async def _apply_retention(effects: BrokerEffects, room: str, policy: bytes, failing: set[str]) -> None:
-    """Apply one room's policy without raising. Log a failure once, tracking it in `failing` until it recovers."""
+async def _policies(store: Store) -> AsyncIterator[tuple[str, bytes]]:
+    """Yield each room that has a retention limit, and its encoded `RoomRetention`."""
+    after = ""
+    while page := await store.index_entries(retention_index_key(), after, PAGE_SIZE):
+        for after, policy in page:
+            yield after.removeprefix(retention_index_key()), policy
+
+
+async def _apply_retention(effects: BrokerEffects, room: str, policy: bytes, failing: set[str]) -> bool:
+    """Apply one room's policy without raising, and return whether work remains.
+
+    A failure is logged once, and tracked in `failing` until the room recovers.
+    """
     try:
         limits = RoomRetention.model_validate_json(policy)
-        await effects.apply_retention(room, limits.seconds, limits.bytes)
+        unfinished = await effects.apply_retention(room, limits.seconds, limits.bytes)
     except Exception:  # member-controlled data must never crash the node
         if room not in failing:
             log.exception("cannot apply room retention", room=room)
         failing.add(room)
-    else:
-        failing.discard(room)
+        return False
+    failing.discard(room)
+    return unfinished
 
 
 async def report_usage(

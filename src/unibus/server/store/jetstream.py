@@ -11,7 +11,7 @@ import json
 import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self, TypeVar
 
 import nats.errors
@@ -172,6 +172,14 @@ class JetStream:
             return None
         timestamp = raw.time.timestamp() if raw.time else 0.0
         return StreamMessage(raw.subject or "", raw.seq or 0, raw.data or b"", raw.headers or {}, timestamp)
+
+    async def find_sequence_at(self, stream: str, subject: str, timestamp: float) -> int | None:
+        """Ask the stream leader for the first message on `subject` stored at or after a Unix `timestamp`."""
+        # nats.js has no start_time.
+        start = datetime.fromtimestamp(timestamp, UTC).isoformat()
+        call, body = f"STREAM.MSG.GET.{stream}", {"next_by_subj": subject, "start_time": start}
+        response = await self._run(lambda: _ignoring(self._request(call, body), _MESSAGE_NOT_FOUND))
+        return None if response is None else int(response["message"]["seq"])
 
     async def direct_get(self, stream: str, query: Mapping[str, object]) -> AsyncGenerator[StreamMessage, None]:
         """Yield the messages that match `query` from the nearest replica (NATS ADR-31), which may be behind."""

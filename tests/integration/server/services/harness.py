@@ -46,8 +46,9 @@ class RecordingEffects:
     async def disconnect(self, user: str) -> None:
         await self._record("truncated", user)
 
-    async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> None:
+    async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
         await self._record("retain", room, seconds, size)
+        return False
 
     async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> None:
         self.confirmations.append((log, position, tuple(revoked)))

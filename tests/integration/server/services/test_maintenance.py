@@ -98,6 +98,23 @@ async def test_retention_deletes_old_messages(node: ServiceHarness, tmp_path: Pa
         await broker.stop()
 
 
+async def test_busy_rooms_take_turns_within_one_sweep(node: ServiceHarness) -> None:
+    class BusyEffects(RecordingEffects):
+        async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
+            await super().apply_retention(room, seconds, size)
+            if len(self.calls) == 3:
+                await node.store.append(Append("test/lifted", 1, b"x", {}, {retention_index_key(room): None}))
+            return len(self.calls) < 6
+
+    first, second = sorted((ROOM, OTHER_ROOM))
+    for room in (first, second):
+        await set_retention(node.store, room, RoomRetention(bytes=2**16))
+    effects, now = BusyEffects(), time.time()  # the clock stands still, so there is only one sweep
+    async with run_loops(enforce_retention(node.store, claims(node), effects, lambda: now, RoundCounter(), 1.0)):
+        await eventually(lambda: len(effects.calls) == 6)
+    assert [call[1] for call in effects.calls] == [first, second, first, second, second, second]
+
+
 async def test_retention_pauses_during_migration(node: ServiceHarness) -> None:
     await set_retention(node.store, ROOM, RoomRetention(seconds=60))
     rounds, effects = RoundCounter(), RecordingEffects()

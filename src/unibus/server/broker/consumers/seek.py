@@ -4,20 +4,18 @@ JetStream reads only forwards, but it can count a room's frames after any sequen
 therefore a search over those counts, which takes a few requests however many frames other rooms have stored.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 
 import nats.errors
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.consumers.registry import Rewind
-from unibus.server.broker.stream.frame_sizes import FrameSize, count_after, scan_frames_after
+from unibus.server.broker.stream.frame_sizes import FrameSize, count_after, scan_frames_after, search_start
 from unibus.server.broker.system_connections import SystemConnections
 
 MAX_MEASURED_FRAMES = 1_000
 """Longer ranges are not trimmed, because nats-server reads each frame from disk to report its size."""
-MAX_OVERSHOOT = 4
-_SPAN_GROWTH = 16
 
 
 async def find_last(conns: SystemConnections, room: str) -> int:
@@ -50,20 +48,6 @@ async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, 
     except (nats.errors.Error, TimeoutError, OSError) as error:
         raise BrokerUnavailableError(f"cannot scan the history of room {room}: try again") from error
     return trim_start([frame for frame in frames if frame.sequence <= end], rewind) or start
-
-
-async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames: int) -> tuple[int, int]:
-    """Find a sequence whose `count` is 1 to `MAX_OVERSHOOT` times `frames`, or else 0. Return it and its count."""
-    low, high = max(0, end - frames), end
-    while (total := await count(low)) < frames and low > 0:
-        low, high = max(0, end - (end - low) * _SPAN_GROWTH), low
-    while total > MAX_OVERSHOOT * frames and high - low > 1:
-        middle = (low + high) // 2
-        if (middle_total := await count(middle)) < frames:
-            high = middle
-        else:
-            low, total = middle, middle_total
-    return low, total
 
 
 def trim_start(frames: Sequence[FrameSize], rewind: Rewind) -> int | None:

@@ -1,11 +1,14 @@
-"""Reads the sizes and senders of stored frames, without their payloads."""
+"""Reads the sizes, senders and positions of stored frames.
+
+JetStream places a consumer on any replica, even one that is catching up. Scans and counts may therefore omit frames,
+and prove only that the frames they include were stored.
+"""
 
 import asyncio
 import math
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from datetime import UTC, datetime
 from typing import NamedTuple
 
 from nats.aio.msg import Msg
@@ -16,11 +19,12 @@ from unibus.crypto.encoding import dump_json
 from unibus.crypto.frames import FRAME_OVERHEAD
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
-from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 
 MAX_SCAN_FRAMES = 5_000
 """Reading this many takes about a second."""
+MAX_OVERSHOOT = 4
+_SPAN_GROWTH = 16
 _IDLE_TIMEOUT = 10.0  # seconds after which an abandoned consumer expires
 _INITIAL_BATCH, _MAX_BATCH = 16, 512  # start small, because frames may be large
 _RETRY_INTERVAL = 0.02  # seconds
@@ -50,8 +54,7 @@ async def scan_frames_after(
     deadline, batch = time.monotonic() + time_limit, _INITIAL_BATCH
     inbox = await conns.core.subscribe(conns.core.new_inbox())
     try:
-        start = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=after + 1)
-        async with _header_consumer(conns, room, start) as (name, _, pending):
+        async with _header_consumer(conns, room, after) as (name, pending):
             while remaining := min(limit or MAX_SCAN_FRAMES, pending) - len(frames):
                 async with asyncio.timeout(_IDLE_TIMEOUT):
                     frames += await fetch_frames(conns, name, inbox, min(batch, remaining))
@@ -69,23 +72,43 @@ async def count_after(conns: SystemConnections, room: str, after: int) -> int:
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    start = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=after + 1)
-    async with _header_consumer(conns, room, start) as (_, _, pending):
+    async with _header_consumer(conns, room, after) as (_, pending):
         return pending
 
 
+async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames: int) -> tuple[int, int]:
+    """Find a sequence whose `count` is 1 to `MAX_OVERSHOOT` times `frames`, or else 0. Return it and its count."""
+    low, high = max(0, end - frames), end
+    while (total := await count(low)) < frames and low > 0:
+        low, high = max(0, end - (end - low) * _SPAN_GROWTH), low
+    while total > MAX_OVERSHOOT * frames and high - low > 1:
+        middle = (low + high) // 2
+        if (middle_total := await count(middle)) < frames:
+            high = middle
+        else:
+            low, total = middle, middle_total
+    return low, total
+
+
 async def find_last_before(conns: SystemConnections, room: str, timestamp: float) -> int:
-    """Return the sequence before the first frame of `room` (`*` for all) stored at or after a Unix `timestamp`.
+    """Return a sequence that separates the frames of `room` (`*` for all) stored before a Unix `timestamp`.
+
+    The result comes from the timestamp of a stored frame, never from the absence of one. A server that lags, such as a
+    deposed leader, can thus make it too low but never too high.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    last = (await rooms_stream.fetch_state(conns)).last  # read first, so that frames arriving meanwhile are excluded
-    start = ConsumerConfig(
-        deliver_policy=DeliverPolicy.BY_START_TIME, opt_start_time=datetime.fromtimestamp(timestamp, UTC)
-    )
-    async with _header_consumer(conns, room, start) as (_, before, pending):
-        return before if pending else last
+    for _ in range(2):  # a frame may arrive between the two requests
+        # Search all rooms, so that a damaged replica cannot skip past a quiet room's frames.
+        if (first := await conns.js.find_sequence_at(STREAM, room_messages("*"), timestamp)) is not None:
+            return first - 1
+        newest = await conns.js.get_message(STREAM, subject=room_messages(room))
+        if newest is None:
+            return 0
+        if newest.timestamp < timestamp:
+            return newest.sequence
+    raise BrokerUnavailableError("the message stream's leader is changing: try again")
 
 
 async def fetch_frames(conns: SystemConnections, consumer: str, inbox: Subscription, count: int) -> list[FrameSize]:
@@ -111,11 +134,11 @@ def _frame_size(message: Msg) -> FrameSize:
 
 
 @asynccontextmanager
-async def _header_consumer(
-    conns: SystemConnections, room: str, start: ConsumerConfig
-) -> AsyncIterator[tuple[str, int, int]]:
-    """Yield a temporary headers-only consumer: its name, the sequence before its first frame, and its frame count."""
-    config = start.evolve(
+async def _header_consumer(conns: SystemConnections, room: str, after: int) -> AsyncIterator[tuple[str, int]]:
+    """Yield the name and frame count of a temporary headers-only consumer that starts after the sequence `after`."""
+    config = ConsumerConfig(
+        deliver_policy=DeliverPolicy.BY_START_SEQUENCE,
+        opt_start_seq=after + 1,
         filter_subject=room_messages(room),
         ack_policy=AckPolicy.NONE,
         headers_only=True,
@@ -123,7 +146,7 @@ async def _header_consumer(
         mem_storage=True,
     )
     consumer = await conns.js.add_consumer(STREAM, config)
-    if consumer.delivered is None or consumer.num_pending is None:
+    if consumer.num_pending is None:
         raise BrokerUnavailableError("invalid CONSUMER.CREATE response from nats-server")
-    yield consumer.name, consumer.delivered.stream_seq, consumer.num_pending
+    yield consumer.name, consumer.num_pending
     await conns.js.delete_consumer(STREAM, consumer.name)

@@ -1,52 +1,97 @@
 """Applies a room's age and size limits by purging its oldest frames.
 
-Purges are filtered by subject, so they never affect another room. Each frame is read only twice: when it is counted and
-when it is deleted. To avoid deleting too much, a cached size is used only while the room's oldest frame is unchanged.
+Purges are filtered by subject, so they never affect another room. A frame is purged for size only if the newer frames
+that a scan has seen fill the limit. A lagging replica can therefore delay a purge, but never extend it.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 import nats.errors
 
+from unibus.crypto.frames import FRAME_OVERHEAD
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
-from unibus.server.broker.stream.frame_sizes import FrameSize, find_last_before, scan_frames_after
+from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.stream.frame_sizes import (
+    MAX_OVERSHOOT,
+    MAX_SCAN_FRAMES,
+    FrameSize,
+    count_after,
+    find_last_before,
+    scan_frames_after,
+    search_start,
+)
 from unibus.server.broker.system_connections import SystemConnections
+
+SEGMENT_FRAMES, SEGMENT_BYTES = 1_000, 16 << 20
+"""A segment is full at either limit. Each purge reads one segment again, to find the exact frame."""
+_SCAN_SECONDS = 1.0
+
+
+class Segment(NamedTuple):
+    """A run of a room's frames: its first and last sequence, the number of frames, and their size in bytes."""
+
+    first: int
+    last: int
+    frames: int
+    size: int
 
 
 @dataclass(frozen=True, slots=True)
 class RoomUsage:
-    """The size in bytes of a room's frames with the sequences `first` to `last`; both are 0 if there are none."""
+    """A room's counted frames, oldest first, and the sequence after which counting continues.
 
-    first: int = 0
+    Frames that were purged elsewhere may still be included. That is harmless, because they are the oldest.
+    """
+
+    segments: tuple[Segment, ...] = ()
     last: int = 0
-    size: int = 0
 
-    def add(self, frames: Sequence[FrameSize]) -> "RoomUsage":
+    def add(self, frames: Iterable[FrameSize]) -> "RoomUsage":
         """Return the usage with newer frames added."""
-        if not frames:
-            return self
-        size = self.size + sum(frame.size for frame in frames)
-        return RoomUsage(self.first or frames[0].sequence, frames[-1].sequence, size)
+        segments, last = list(self.segments), self.last
+        for last, size, _ in frames:
+            if segments and (newest := segments[-1]).frames < SEGMENT_FRAMES and newest.size < SEGMENT_BYTES:
+                segments[-1] = Segment(newest.first, last, newest.frames + 1, newest.size + size)
+            else:
+                segments.append(Segment(last, last, 1, size))
+        return RoomUsage(tuple(segments), last)
 
-    def drop(self, oldest: Sequence[FrameSize], max_bytes: int, end: int) -> "RoomUsage | None":
-        """Return the usage without the frames up to `end` and the oldest ones beyond `max_bytes`.
+    def after(self, sequence: int) -> "RoomUsage":
+        """Return the usage without the segments that end at or before `sequence`."""
+        return RoomUsage(tuple(part for part in self.segments if part.last > sequence), max(self.last, sequence))
 
-        Only frames in `oldest` can be dropped, and the newest frame always stays. The result is None if `oldest` does
-        not match the frames that were counted.
-        """
-        if not oldest or oldest[0].sequence != self.first:
-            return None
-        size = self.size
-        for frame in oldest:
-            if (frame.sequence > end and size <= max_bytes) or frame.sequence in {self.last, oldest[-1].sequence}:
-                return RoomUsage(frame.sequence, self.last, size)
-            size -= frame.size
+    def find_boundary(self, max_bytes: int) -> Segment | None:
+        """Return the newest segment that does not fit `max_bytes` together with all later ones."""
+        for segment in reversed(self.segments):
+            if (max_bytes := max_bytes - segment.size) < 0:
+                return segment
         return None
+
+    def trim(self, boundary: Segment, frames: Sequence[FrameSize], max_bytes: int) -> tuple["RoomUsage", int]:
+        """Return the usage within `max_bytes` and the last sequence to purge. The newest frame always stays.
+
+        `frames` is a new scan from the start of `boundary`. If it is incomplete, the segment is kept for another try.
+        """
+        later, end = self.after(boundary.last).segments, boundary.first - 1
+        frames = [frame for frame in frames if boundary.first <= frame.sequence <= boundary.last]
+        if not frames or frames[-1].sequence != boundary.last:
+            return self.after(end), end
+        size = sum(segment.size for segment in later)
+        for frame in reversed(frames):
+            size += frame.size
+            if size > max_bytes and frame.sequence != self.last:
+                end = frame.sequence
+                break
+        kept = RoomUsage().add(frame for frame in frames if frame.sequence > end)
+        return RoomUsage(kept.segments + later, self.last), end
 
 
 class RetentionEnforcer:
@@ -58,38 +103,50 @@ class RetentionEnforcer:
         self._usage: dict[str, RoomUsage] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    async def apply(self, room: str, max_age: int | None, max_bytes: int | None, now: float) -> None:
+    async def apply(self, room: str, max_age: int | None, max_bytes: int | None, now: float) -> bool:
         """Purge the frames older than `max_age` seconds at Unix time `now`, and the oldest beyond `max_bytes`.
 
-        If the room has many uncounted frames, the size limit takes several calls to apply.
+        Returns:
+            Whether frames remain to be counted. A call counts for about a second, so that other rooms get their turn.
 
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
         async with self._locks.setdefault(room, asyncio.Lock()):
+            expired = 0 if max_age is None else await find_last_before(self._conns, room, now - max_age)
+            await self._purge(room, expired)
+            if max_bytes is None:
+                self._usage.pop(room, None)
+                return False
             try:
-                end = await find_last_before(self._conns, room, now - max_age) if max_age is not None else 0
-                if max_bytes is not None:
-                    end = max(end, await self._find_size_cutoff(room, max_bytes, end))
+                return await self._limit_size(room, max_bytes, expired)
             except (nats.errors.Error, TimeoutError, OSError) as error:
                 raise BrokerUnavailableError(f"cannot scan room {room} for retention: {error}") from error
-            if end:
-                async with self._purging():
-                    await self._conns.js.purge(STREAM, room_messages(room), before=end + 1)
 
-    async def _find_size_cutoff(self, room: str, max_bytes: int, end: int) -> int:
-        """Return the last sequence to purge to fit `max_bytes`, given that frames up to `end` are purged anyway."""
-        usage = self._usage.get(room, RoomUsage())
-        if usage.last <= end:
-            usage = RoomUsage(last=end)
-        usage = usage.add(await scan_frames_after(self._conns, room, usage.last))
-        cutoff = 0
-        if usage.first and (usage.first <= end or usage.size > max_bytes):
-            # None means that frames were purged elsewhere, so counting starts over.
-            usage = usage.drop(await scan_frames_after(self._conns, room, 0), max_bytes, end) or RoomUsage()
-            cutoff = max(0, usage.first - 1)
-        self._usage[room] = usage
-        return cutoff
+    async def _limit_size(self, room: str, max_bytes: int, expired: int) -> bool:
+        usage, started_at = self._usage.get(room, RoomUsage()).after(expired), time.monotonic()
+        frames = await scan_frames_after(self._conns, room, usage.last, _SCAN_SECONDS)
+        unfinished = len(frames) == MAX_SCAN_FRAMES or (bool(frames) and time.monotonic() - started_at > _SCAN_SECONDS)
+        self._usage[room] = usage = usage.add(frames)
+        if (boundary := usage.find_boundary(max_bytes)) is not None:
+            frames = await scan_frames_after(self._conns, room, boundary.first - 1, limit=boundary.frames)
+            usage, end = usage.trim(boundary, frames, max_bytes)
+            await self._purge(room, end)
+            self._usage[room] = await self._skip_backlog(room, usage, max_bytes) if unfinished else usage
+        return unfinished
+
+    async def _skip_backlog(self, room: str, usage: RoomUsage, max_bytes: int) -> RoomUsage:
+        """Skip the frames that cannot fit however small they are, so that senders cannot outrun the scan."""
+        max_frames, count = max_bytes // FRAME_OVERHEAD + 1, partial(count_after, self._conns, room)
+        if await count(usage.last) <= MAX_OVERSHOOT * max_frames:
+            return usage
+        start, _ = await search_start(count, (await rooms_stream.fetch_state(self._conns)).last, max_frames)
+        return usage.after(start)
+
+    async def _purge(self, room: str, end: int) -> None:
+        if end:
+            async with self._purging():
+                await self._conns.js.purge(STREAM, room_messages(room), before=end + 1)
 
 
 async def purge_room(conns: SystemConnections, room: str) -> int:

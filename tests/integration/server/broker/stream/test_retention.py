@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from nats.aio.client import Client
 
 from tests.support.broker.harness import OTHER_ROOM, ROOM, TIMEOUT, BrokerHarness, SettableClock
 from tests.support.broker.privileged import privileged_harness
@@ -18,6 +19,12 @@ from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import MAX_SCAN_FRAMES, fetch_frames
 from unibus.server.broker.stream.retention import RetentionEnforcer
 from unibus.server.broker.system_connections import SystemConnections
+
+
+async def store_frames(client: Client, count: int) -> None:
+    js = client.jetstream()
+    for _ in range(count // 1000):
+        await asyncio.gather(*[await js.publish_async(room_messages(ROOM, "U"), bytes(10)) for _ in range(1000)])
 
 
 async def test_size_limit(harness: BrokerHarness) -> None:
@@ -124,19 +131,32 @@ async def test_large_room_is_scanned_incrementally(tmp_path: Path) -> None:
         yield
 
     async with privileged_harness(tmp_path) as bus, bus.connect_as(bus.keys.core) as client:
-        js = client.jetstream()
-        for _ in range(MAX_SCAN_FRAMES // 1000 + 1):
-            acks = [await js.publish_async(room_messages(ROOM, "U"), bytes(10)) for _ in range(1000)]
-            await asyncio.gather(*acks)
+        await store_frames(client, MAX_SCAN_FRAMES + 1000)
         conns = SystemConnections(client, client, client, asyncio.get_running_loop().create_future(), ())
         retention = RetentionEnforcer(conns, purging)
         async with asyncio.timeout(TIMEOUT):
-            await retention.apply(ROOM, None, FRAME_OVERHEAD * MAX_SCAN_FRAMES, 0.0)
+            assert await retention.apply(ROOM, None, FRAME_OVERHEAD * MAX_SCAN_FRAMES, 0.0)
         assert purges == 0
-        await retention.apply(ROOM, None, FRAME_OVERHEAD * MAX_SCAN_FRAMES, 0.0)
-        assert purges == 1
+        while await retention.apply(ROOM, None, FRAME_OVERHEAD * MAX_SCAN_FRAMES, 0.0):
+            pass
+        assert purges > 0
         remaining = await rooms_stream.fetch_state(conns)
         assert (remaining.last, remaining.messages) == (MAX_SCAN_FRAMES + 1000, MAX_SCAN_FRAMES)
+
+
+@pytest.mark.system
+async def test_size_limit_is_kept_when_senders_outrun_the_scan(tmp_path: Path) -> None:
+    burst = MAX_SCAN_FRAMES + 3000
+    async with privileged_harness(tmp_path) as bus, bus.connect_as(bus.keys.core) as client:
+        broker = bus.harness.broker
+        for _ in range(3):
+            await store_frames(client, burst)
+            await broker.apply_retention(ROOM, None, 100 * FRAME_OVERHEAD)
+            assert (await client.jetstream().stream_info(STREAM)).state.messages <= burst + 100
+        while await broker.apply_retention(ROOM, None, 100 * FRAME_OVERHEAD):
+            pass
+        state = (await client.jetstream().stream_info(STREAM)).state
+        assert (state.last_seq, state.messages) == (3 * burst, 100)
 
 
 async def test_fetch_retries_until_consumer_exists(tmp_path: Path) -> None:

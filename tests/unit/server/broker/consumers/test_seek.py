@@ -6,8 +6,8 @@ from collections.abc import Sequence
 import pytest
 
 from unibus.server.broker.consumers.registry import Rewind
-from unibus.server.broker.consumers.seek import MAX_OVERSHOOT, search_start, trim_start
-from unibus.server.broker.stream.frame_sizes import FrameSize
+from unibus.server.broker.consumers.seek import trim_start
+from unibus.server.broker.stream.frame_sizes import MAX_OVERSHOOT, FrameSize, search_start
 
 END = 10**7
 

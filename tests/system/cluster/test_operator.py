@@ -19,7 +19,8 @@ from tests.support.load import assert_delivered_once_in_order, send_numbered
 from tests.system.cluster.workload import add_users_until
 from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.model.subjects import STREAM
-from unibus.server.broker.cluster.monitor import BLOBS_STREAM, RECORDS_STREAM
+from unibus.server.broker.cluster.monitor import RECORDS_STREAM
+from unibus.server.broker.stream.limits import BLOBS_STREAM
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 

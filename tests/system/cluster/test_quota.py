@@ -23,6 +23,7 @@ async def test_quota_is_enforced_on_every_node(tmp_path: Path) -> None:
     async with open_cluster(tmp_path / "cluster") as nodes:
         for node in nodes.nodes:
             node.env["UNIBUS_NATS_MAX_STORE"] = "64M"
+            node.env["UNIBUS_NATS_BLOB_PERCENT"] = "1"
         await nodes.start()
         await nodes.bootstrap("mallory")
         async with nodes.connect_as("ada", "n1") as ada:

@@ -168,7 +168,7 @@ async def _transfer(
                     dry_run=dry_run,
                 )
         except (StorageUnavailableError, BrokerUnavailableError) as error:
-            raise type(error)(f"{error.message}{await _describe_target_problems(node, tls, space_hint)}") from error
+            raise type(error)(f"{error.message}{await _describe_target_problems(node, tls)}") from error
 
 
 def _print_outcome(
@@ -190,16 +190,14 @@ def _print_outcome(
     )
 
 
-async def _describe_target_problems(node: "URL", tls: "SSLContext | None", space_hint: str) -> str:
+async def _describe_target_problems(node: "URL", tls: "SSLContext | None") -> str:
     """Return the target's health problems as an error suffix. They often show the root cause, such as a full disk."""
     from unibus.client._http.health import fetch_health
     from unibus.model.migration import MIGRATION_IN_PROGRESS
-    from unibus.server.broker.stream.reserve import STORAGE_FULL
 
     try:
         reasons = (await fetch_health(str(node), REQUEST_TIMEOUT, tls)).reasons
     except UnibusError:
         return ""
     problems = "; ".join(reason for reason in reasons if reason != MIGRATION_IN_PROGRESS)
-    problems = problems.replace(STORAGE_FULL, f"storage is full: {space_hint}")  # its own advice is for a running bus
     return f"; the target node reports: {problems}" if problems else ""

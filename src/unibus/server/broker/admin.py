@@ -5,11 +5,13 @@ from pathlib import Path
 
 from unibus.errors import ConstraintError
 from unibus.model.api.replicas import ReplicaStatus
+from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import scaling
 from unibus.server.broker.process.temporary import trial_restore
 from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.stream import reserve, retention, rooms_stream, snapshot, stream_import
+from unibus.server.broker.stream import retention, rooms_stream, snapshot, stream_import
+from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.loss import LossDetector, describe_unreadable
 from unibus.server.services.interfaces import StreamState
 
@@ -54,11 +56,13 @@ class StreamAdmin:
 
     async def capacity(self) -> int:
         """Return the bytes that messages and new blobs can take together."""
-        session, cluster = self._supervisor.running(), self._options.cluster
-        if session.reserve is not None:
-            return max(0, await session.reserve.fetch_capacity(cluster.replicas if cluster else 1))
-        usage = await reserve.fetch_usage(session.conns, session.monitor.name)
-        return max(0, usage.capacity - usage.other_bytes)
+        session = self._supervisor.running()
+        if session.limits is not None:  # each has its own limit, so only the smaller is certain to fit
+            limits = await session.limits.refresh()
+            return max(0, min(limits.messages, limits.blobs - session.limits.used.blobs))
+        replicas = (await fetch_jsz(session.conns, session.monitor.name)).replicas
+        other_bytes = sum(replica.bytes for stream, replica in replicas.items() if stream != STREAM)
+        return max(0, session.monitor.status.max_bytes - other_bytes)
 
     async def matches(self, state: StreamState) -> bool:
         """Return whether the stream matches `state` on a majority of its replicas."""

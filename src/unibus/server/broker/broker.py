@@ -26,7 +26,6 @@ from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.loss import LossDetector
-from unibus.server.broker.stream.reserve import STORAGE_FULL
 from unibus.server.broker.system_connections import connect_core
 from unibus.server.services.interfaces import (
     AccessPolicy,
@@ -148,6 +147,8 @@ class Broker:
         config_matches = session is not None and session.monitor.config_matches
         cluster = session.monitor.cluster if session else None
         scrubber = session.scrubber if session and server_status else None
+        limits = session.limits if session else None
+        stored_bytes, max_bytes = session.message_storage() if session and server_status else (None, None)
         return BrokerStatus(
             kind=self._server.kind,
             up=server_status is not None,
@@ -158,7 +159,7 @@ class Broker:
                 *([hint] if reason and (hint := self._server.route_hint()) else []),
                 *([problem] if (problem := self._server.storage_problem()) else []),
                 *(scrubber.problems if scrubber and not reason else []),
-                *([STORAGE_FULL] if self.storage_full else []),
+                *(limits.problems if limits else []),
                 *(
                     [QUOTA_EXCEEDED]
                     if session is not None and session.quota is not None and session.quota.exceeded
@@ -173,9 +174,9 @@ class Broker:
             jetstream=server_status is not None and server_status.jetstream,
             durable=server_status is not None and server_status.durable,
             sync_interval=server_status.sync_interval if server_status else None,
-            stored_bytes=server_status.stored_bytes if server_status else None,
-            max_bytes=server_status.max_bytes if server_status else None,
-            reserve=session is not None and session.reserve is not None,
+            stored_bytes=stored_bytes,
+            max_bytes=max_bytes,
+            reserve=limits is not None,
             tls=server_status is not None and server_status.tls,
             tls_not_after=server_status.tls_not_after if server_status else None,
             websocket=server_status.websocket if server_status else None,
@@ -187,10 +188,10 @@ class Broker:
         )
 
     @property
-    def storage_full(self) -> bool:
-        """Whether messages and blobs have used all disk space except the reserve for records."""
+    def blobs_full(self) -> bool:
+        """Whether blobs have used their share of the store."""
         session = self.supervisor.session
-        return session is not None and session.reserve is not None and session.reserve.full
+        return session is not None and session.limits is not None and session.limits.blobs_full
 
     async def connect_core(self) -> Client:
         """Open a connection to the JetStream account of this node's server.

@@ -38,5 +38,5 @@ class DeferredBroker:
         return self._broker.done() and self._broker.result().status().durable
 
     def is_full(self) -> bool:
-        """Return whether only the space reserved for records is left."""
-        return self._broker.done() and self._broker.result().storage_full
+        """Return whether blobs have used their share of the store."""
+        return self._broker.done() and self._broker.result().blobs_full

@@ -38,6 +38,7 @@ def broker_options(options: Options, certificates: NodeCertificates) -> BrokerOp
         external=_external(options),
         connections=options.nats_limits.connections,
         max_store=options.nats_limits.store,
+        blob_percent=options.nats_limits.blob_percent,
         operators=options.nats_operators,
         scrub_interval=options.scrub_interval,
         records=options.store == "kv" and options.nats_url is None,

@@ -19,14 +19,13 @@ from unibus.server.broker.process.status import ServerStatus, fetch_leader
 from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import LossDetector
 from unibus.server.broker.stream.replicas import ReplicationState, replication_state
 from unibus.server.broker.system_connections import SystemConnections
 
 RECORDS_STREAM = "KV_unibus"
 """Backs the KV bucket of records. The store creates it."""
-BLOBS_STREAM = "OBJ_unibus-blobs"
-"""Backs the object store of blobs. The store creates it for the first blob."""
 POLL_INTERVAL = 1.0
 _STREAM_INFO_TIMEOUT = 2.0
 
@@ -37,7 +36,7 @@ class ClusterMonitor:
     Attributes:
         reason: Why the cluster is unavailable; empty if it is available.
         status: The cluster's part of `/healthz`.
-        peers: The names of the other servers that are up.
+        peers: The ids of the other servers that are up, by name.
     """
 
     def __init__(
@@ -58,7 +57,7 @@ class ClusterMonitor:
         self._cleanup_task: asyncio.Task[None] | None = None
         self.reason = "waiting for the cluster"
         self.status: ClusterStatus | None = None
-        self.peers: tuple[str, ...] = ()
+        self.peers: dict[str, str] = {}
 
     async def poll(self, server_status: ServerStatus, on_deleted: Callable[[str], None]) -> None:
         """Refresh the state, and delete orphaned consumers if the set of servers has changed.
@@ -91,8 +90,8 @@ class ClusterMonitor:
             reason = f"waiting for the cluster: {error.message}"
         self._set_reason(reason)
         self.status = view.build_status(routes, peers, streams)
-        self.peers = tuple(peer.name for peer in peers)
-        live_servers = frozenset((server_status.server_id, *(peer.server for peer in peers)))
+        self.peers = {peer.name: peer.server for peer in peers}
+        live_servers = frozenset((server_status.server_id, *self.peers.values()))
         if (
             not self.reason
             and live_servers != self._servers_at_last_cleanup

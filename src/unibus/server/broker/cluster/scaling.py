@@ -3,8 +3,9 @@
 from unibus.errors import ConstraintError
 from unibus.model.sizes import pluralize
 from unibus.model.subjects import STREAM
-from unibus.server.broker.cluster.monitor import BLOBS_STREAM, RECORDS_STREAM
+from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.process.status import fetch_status
+from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.system_connections import SystemConnections
 
 

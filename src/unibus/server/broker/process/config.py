@@ -15,6 +15,7 @@ from unibus.server.broker.settings.cluster import node_local, operators_subject
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import HANDSHAKE_FIRST_TIMEOUT
+from unibus.server.broker.stream.limits import split_store
 
 MEMBER_ACCOUNT = "BUS"
 OPERATOR_ACCOUNT = "OPS"
@@ -56,6 +57,7 @@ MAX_SUBJECT_TOKENS = 16
 
 Each costs nats-server half a kilobyte and a line fits 8,000, so a few megabytes of input could exhaust its memory.
 """
+_UNLIMITED_BYTES = 1 << 60
 
 
 EXPORTED_SUBJECTS = (subjects.delivery(">", "").removesuffix("."), subjects.events(">"))
@@ -144,7 +146,11 @@ def dump_config(settings: Mapping[str, object]) -> str:
 
 
 def render(options: BrokerOptions, keys: BrokerKeys, port: int, ws_port: int, max_store: int) -> str:
-    """Return the embedded server's configuration. `max_store` is its storage limit in bytes."""
+    """Return the embedded server's configuration. `max_store` is the node's storage limit in bytes."""
+    metadata = {}
+    if options.records:  # reaching its own limit would leave the records without a leader
+        metadata = {"server_metadata": split_store(max_store, options.blob_percent).to_metadata()}
+        max_store = _UNLIMITED_BYTES
     listeners: dict[str, object] = {}
     if options.cluster is not None:
         # A member can break the route of their account with a malformed signal, so no other account may share it.
@@ -158,6 +164,7 @@ def render(options: BrokerOptions, keys: BrokerKeys, port: int, ws_port: int, ma
     return dump_config(
         {
             **listeners,
+            **metadata,
             "server_name": options.node,
             "host": options.host,
             "port": port,

@@ -20,7 +20,7 @@ from unibus.server.broker.process.write_errors import wait_for_write_error
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import wait_for_certificate
-from unibus.server.broker.stream.disk import describe_space_problem, encode_limit, measure_limit
+from unibus.server.broker.stream.disk import describe_space_problem, measure_limit
 from unibus.server.broker.system_connections import SystemConnections
 
 
@@ -63,9 +63,8 @@ class EmbeddedServer:
             max_store = options.max_store
             if max_store is None:
                 max_store = await asyncio.to_thread(measure_limit, options.store_dir)
-            server_limit = encode_limit(max_store) if options.records else max_store
             path.unlink(missing_ok=True)
-            write_new(path, config.render(options, self._keys, self.port, self.ws_port, server_limit).encode())
+            write_new(path, config.render(options, self._keys, self.port, self.ws_port, max_store).encode())
         except OSError as error:
             raise BrokerUnavailableError(f"{path} cannot be written: {describe_os_error(error)}") from error
         # Computed concurrently, so that it does not delay the start.

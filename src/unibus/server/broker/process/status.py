@@ -7,7 +7,6 @@ from pydantic import BaseModel
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.addresses import host_port
-from unibus.server.broker.stream.disk import decode_limit
 from unibus.server.broker.system_connections import SystemConnections
 
 
@@ -128,7 +127,7 @@ async def fetch_status(conns: SystemConnections, node: str) -> ServerStatus:
         durable=settings is not None and settings.sync_always,
         sync_interval=_sync_interval(settings) if settings is not None else None,
         stored_bytes=varz.jetstream.stats.storage,
-        max_bytes=decode_limit(settings.max_storage) if settings is not None else 0,
+        max_bytes=settings.max_storage if settings is not None else 0,
         tls=varz.tls_required,
         tls_not_after=_timestamp(varz.tls_cert_not_after),
         websocket=f"{'ws' if websocket.no_tls else 'wss'}://{host_port(websocket.host, websocket.port)}"

@@ -18,11 +18,12 @@ from structlog.typing import FilteringBoundLogger
 from unibus.errors import BrokerUnavailableError
 from unibus.model.api.replicas import ReplicaState, ReplicaStatus
 from unibus.model.subjects import STREAM
-from unibus.server.broker.cluster.monitor import BLOBS_STREAM, RECORDS_STREAM
+from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.consumers.listing import delete_consumers, list_consumers
 from unibus.server.broker.scrub import rebuild
 from unibus.server.broker.scrub.inspection import StreamPlacement, describe, inspect
 from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.system_connections import SystemConnections
 
 CONTENTS = {STREAM: "messages", RECORDS_STREAM: "records", BLOBS_STREAM: "blobs"}

@@ -48,7 +48,11 @@ class ServerMonitor:
 
     def peers(self) -> tuple[str, ...]:
         """Return the names of the other servers that are up."""
-        return self.cluster.peers if self.cluster is not None else ()
+        return tuple(self.cluster.peers) if self.cluster is not None else ()
+
+    def server_ids(self) -> dict[str, str]:
+        """Return the ids of all servers that are up, by name."""
+        return {self.name: self.status.server_id, **(self.cluster.peers if self.cluster is not None else {})}
 
     def memory_bytes(self) -> int:
         """Return the server's memory use; 0 for an external server, whose memory other applications share."""

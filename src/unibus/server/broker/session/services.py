@@ -29,7 +29,7 @@ from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
-from unibus.server.broker.stream.reserve import RecordReserve
+from unibus.server.broker.stream.limits import StreamLimits
 from unibus.server.broker.stream.retention import RetentionEnforcer
 from unibus.server.broker.system_connections import SystemConnections
 
@@ -41,7 +41,7 @@ _FINAL_CHECKPOINT_TIMEOUT = 1.0
 class ServerSession:
     """The services attached to one run of nats-server. Create it with `open_session`.
 
-    `reserve` exists only if records are stored in this server, and `quota` only in enforce mode.
+    `limits` exists only if records are stored in this server, and `quota` only in enforce mode.
     """
 
     context: SessionContext
@@ -55,7 +55,7 @@ class ServerSession:
     ingest_connections: IngestConnections
     retention: RetentionEnforcer
     scrubber: Scrubber
-    reserve: RecordReserve | None
+    limits: StreamLimits | None
     quota: MessageQuota | None
 
     async def accept_logins(self) -> None:
@@ -79,6 +79,12 @@ class ServerSession:
         callout = CalloutService(codec, authorizer, logins, monotonic)
         self.scope.on_close(callout.close)
         await callout.start(self.conns.auth, self.conns.server_xkey if options.cluster else None)
+
+    def message_storage(self) -> tuple[int, int | None]:
+        """Return the bytes that count towards the limit for messages, and that limit if it is known."""
+        if self.limits is None:
+            return self.monitor.status.stored_bytes, self.monitor.status.max_bytes
+        return self.limits.used.messages, self.limits.current.messages if self.limits.current else None
 
     async def drain(self) -> None:
         """Prepare a planned shutdown: record the stream's position, and let members move to another node."""
@@ -133,7 +139,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
 
     members = MemberConnections(context, conns, status.server_id, consumers, scope.kill_server)
     await members.watch(context.keys.ingest.public)
-    reserve = _start_reserve(context, scope, monitor)
+    limits = _start_limits(context, scope, monitor)
     quota = _start_enforcement(context, scope, monitor, members)
     if options.operators:
         await OperatorProxy(conns, options.cluster_node, members.registry.relayed, context.hooks.on_scale, log).start()
@@ -159,7 +165,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
         ingest_connections=ingest_connections,
         retention=RetentionEnforcer(conns, context.loss_detector.purging),
         scrubber=scrubber,
-        reserve=reserve,
+        limits=limits,
         quota=quota,
     )
 
@@ -192,12 +198,12 @@ async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: S
     scope.spawn(context.loss_detector.follow(conns), "high-water mark")
 
 
-def _start_reserve(context: SessionContext, scope: SessionScope, monitor: ServerMonitor) -> RecordReserve | None:
+def _start_limits(context: SessionContext, scope: SessionScope, monitor: ServerMonitor) -> StreamLimits | None:
     if not context.options.records:
         return None
-    reserve = RecordReserve(monitor.conns, monitor.name, monitor.peers, context.log)
-    scope.spawn(reserve.run(), "record space reserve")
-    return reserve
+    limits = StreamLimits(monitor.conns, monitor.name, monitor.server_ids, context.log)
+    scope.spawn(limits.run(), "storage limits")
+    return limits
 
 
 def _start_enforcement(

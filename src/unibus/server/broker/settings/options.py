@@ -10,6 +10,7 @@ from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.tls import BrokerTls
 
+BLOB_PERCENT = 50
 SCRUB_INTERVAL = 6 * 3600
 """Default seconds between two scrubs of a node's replicas."""
 
@@ -62,7 +63,8 @@ class BrokerOptions:
         connections: The maximum number of concurrent connections.
         max_store: The storage limit in bytes; None to leave a tenth of the disk free.
         operators: The public nkeys that may use stock NATS tools.
-        records: Whether JetStream stores the records too. If so, `stream.reserve` enforces `max_store`.
+        records: Whether JetStream stores the records too. If so, `stream.limits` enforces `max_store`.
+        blob_percent: With `records`, the share of blobs in the space for messages and blobs.
         scrub_interval: Seconds between scrubs.
     """
 
@@ -82,6 +84,7 @@ class BrokerOptions:
     max_store: int | None = None
     operators: tuple[str, ...] = ()
     records: bool = False
+    blob_percent: int = BLOB_PERCENT
     scrub_interval: float = SCRUB_INTERVAL
 
     @property

@@ -2,10 +2,6 @@
 
 nats-server's default limit is three quarters of the space free at startup, which after a restart can be less than it
 already stores.
-
-In a cluster, nats-server stores the records too, and reaching its own limit would leave every stream without a leader.
-So it is given the real limit plus a huge offset. Any daemon can read that back and subtract the offset, and enforces
-the real limit itself (see `reserve`).
 """
 
 import os
@@ -19,7 +15,6 @@ FREE_SPACE_DIVISOR = 10
 MIN_STORE_BYTES = 64 << 20
 MIN_FREE_BYTES = 16 * 2**20
 """Free bytes below which the disk counts as full: enough for some of the largest frames."""
-_UNREACHABLE_OFFSET = 1 << 60
 
 
 def describe_space_problem(directory: Path) -> str:
@@ -48,16 +43,6 @@ def measure_limit(directory: Path) -> int:
     """
     disk = shutil.disk_usage(directory)
     return store_limit(disk.total, disk.free, _disk_usage(directory))
-
-
-def encode_limit(limit: int) -> int:
-    """Encode the real limit as one that nats-server never reaches."""
-    return _UNREACHABLE_OFFSET + limit
-
-
-def decode_limit(server_limit: int) -> int:
-    """Return the real limit, given the one that nats-server reports."""
-    return server_limit - _UNREACHABLE_OFFSET if server_limit >= _UNREACHABLE_OFFSET else server_limit
 
 
 def _disk_usage(directory: Path) -> int:

@@ -27,14 +27,9 @@ class _AccountDetail(BaseModel):
     stream_detail: list[_StreamDetail] = []
 
 
-class _JetStreamConfig(BaseModel):
-    max_storage: int
-
-
 class Jsz(BaseModel):
-    """A server's storage limit and replicas."""
+    """A server's replicas."""
 
-    config: _JetStreamConfig
     account_details: list[_AccountDetail] = []
 
     @property

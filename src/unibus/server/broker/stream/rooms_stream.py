@@ -88,7 +88,7 @@ async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, 
         conns: The daemon's connections to the server.
         max_payload: The largest frame, in bytes.
         replicas: Applies only to a new stream, because operators may have raised it since.
-        keep_max_bytes: Preserve `max_bytes`, which `reserve` or an external server's operator manages.
+        keep_max_bytes: Preserve `max_bytes`, which `limits` or an external server's operator manages.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.

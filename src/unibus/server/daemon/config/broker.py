@@ -13,6 +13,7 @@ from unibus.crypto.nkeys import decode_public
 from unibus.errors import InvalidInputError, StartupError
 from unibus.model.addresses import host_port, is_loopback
 from unibus.model.sizes import parse_size
+from unibus.server.broker.settings.options import BLOB_PERCENT
 from unibus.server.daemon.config.flags import DEFAULT_NATS_CONNECTIONS, EmbeddedNatsFlags, Flags, changed_flags
 
 MIN_STORE_BYTES = 64 << 20
@@ -43,6 +44,7 @@ class NatsLimits:
 
     connections: int = DEFAULT_NATS_CONNECTIONS
     store: int | None = None
+    blob_percent: int = BLOB_PERCENT
 
 
 def parse_url(text: str, ca: Path | None) -> NatsUrl:
@@ -99,21 +101,21 @@ def external_server(flags: Flags) -> NatsUrl | None:
     return parse_url(flags.nats_url, flags.nats_ca)
 
 
-def parse_limits(connections: int, store: str | None) -> NatsLimits:
+def parse_limits(connections: int, store: str | None, blob_percent: int = BLOB_PERCENT) -> NatsLimits:
     """Parse the embedded server's limits.
 
     Raises:
         StartupError: `--nats-max-store` is invalid or too small.
     """
     if store is None:
-        return NatsLimits(connections)
+        return NatsLimits(connections, None, blob_percent)
     try:
         size = parse_size(store)
     except InvalidInputError as error:
         raise StartupError(f"--nats-max-store: {error.message}") from error
     if size < MIN_STORE_BYTES:
         raise StartupError(f"--nats-max-store must be at least {MIN_STORE_BYTES >> 20}M")
-    return NatsLimits(connections, size)
+    return NatsLimits(connections, size, blob_percent)
 
 
 def parse_operators(keys: Sequence[str]) -> tuple[str, ...]:

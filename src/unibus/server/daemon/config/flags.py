@@ -17,7 +17,7 @@ from pydantic.fields import FieldInfo
 
 from unibus.errors import InvalidInputError
 from unibus.model.sizes import parse_size
-from unibus.server.broker.settings.options import SCRUB_INTERVAL
+from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
 
@@ -129,8 +129,11 @@ class EmbeddedNatsFlags(_Section):
     nats_ws_bind: Annotated[str | None, Flag("Also open nats-server's WebSocket port.", metavar="HOST:PORT")] = None
     nats_server: Annotated[Path | None, Flag("Run this nats-server binary instead of the bundled one.", _PATH)] = None
     nats_max_store: Annotated[
-        str | None, Flag("Storage limit for messages.", metavar="SIZE", show_default="leave 10% of the disk free")
+        str | None, Flag("Storage limit of nats-server.", metavar="SIZE", show_default="leave 10% of the disk free")
     ] = None
+    nats_blob_percent: Annotated[
+        int, Flag("With --store kv, the share of blobs in the space for messages and blobs.", click.IntRange(1, 99))
+    ] = BLOB_PERCENT
     max_nats_connections: Annotated[int, Flag("Maximum concurrent NATS connections.", click.IntRange(min=16))] = (
         DEFAULT_NATS_CONNECTIONS
     )

@@ -122,7 +122,7 @@ def resolve(flags: Flags) -> Options:
         tls=_tls(flags.tls_cert, flags.tls_key, flags.tls_ca),
         ws_bind=parse_bind(flags.nats_ws_bind, "--nats-ws-bind") if flags.nats_ws_bind else None,
         nats_url=external,
-        nats_limits=broker.parse_limits(flags.max_nats_connections, flags.nats_max_store),
+        nats_limits=broker.parse_limits(flags.max_nats_connections, flags.nats_max_store, flags.nats_blob_percent),
         store=flags.store,
         replicas=cluster.resolve_replicas(flags.kv_replicas, store=flags.store, clustered=clustered),
         cluster=cluster_options,

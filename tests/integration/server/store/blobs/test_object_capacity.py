@@ -10,7 +10,7 @@ from tests.support.store.blob_samples import DATA, KEY, METADATA, read
 from tests.support.store.blob_servers import TIMEOUT, open_provider
 from tests.support.store.kv_servers import run_servers
 from tests.support.upload_streams import blocks
-from unibus.errors import StorageUnavailableError
+from unibus.errors import QuotaExceededError
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 from unibus.server.store.blobs.objects.layout import BlobSubjects
 
@@ -26,7 +26,7 @@ async def test_upload_pauses_while_disk_is_full(tmp_path: Path) -> None:
             await store.begin_upload(KEY, len(DATA))
             await store.write_part(KEY, 0, blocks(DATA[:10]))
             full = True
-            with pytest.raises(StorageUnavailableError, match="no disk space for blobs"):
+            with pytest.raises(QuotaExceededError, match="no disk space for blobs"):
                 await store.write_part(KEY, 10, blocks(DATA[10:]))
             full = False
             upload = await store.get_upload(KEY)

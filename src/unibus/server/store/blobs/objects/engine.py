@@ -19,7 +19,13 @@ from nats.aio.client import Client
 from unibus._util.file_streaming import DoubleBuffer
 from unibus.crypto.blobs import Hasher
 from unibus.crypto.encoding import b64u
-from unibus.errors import DigestMismatchError, NotFoundError, StorageUnavailableError, UploadConflictError
+from unibus.errors import (
+    DigestMismatchError,
+    NotFoundError,
+    QuotaExceededError,
+    StorageUnavailableError,
+    UploadConflictError,
+)
 from unibus.server.store.blobs.interface import (
     PART_DIGEST_MISMATCH,
     UPLOAD_NOT_FOUND,
@@ -186,7 +192,7 @@ class ObjectBlobStore:
 
     async def _send(self, state: UploadState, fence: int, batch: bytes) -> UploadState:
         if self._is_full():  # the upload can resume once space is freed
-            raise StorageUnavailableError("the bus has no disk space for blobs: free some space and try again")
+            raise QuotaExceededError("the bus has no disk space for blobs: free some space and try again")
         upload = state.upload
         subject, guard = self._subjects.chunks(state.nuid), self._subjects.upload(upload.key)
         writes = chunk_writes(batch, upload.received, subject, guard, fence)

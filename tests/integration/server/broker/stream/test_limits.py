@@ -14,10 +14,10 @@ from tests.support.processes import TIMEOUT
 from unibus.model.subjects import STREAM
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
-from unibus.server.broker.stream.reserve import STORAGE_FULL
 
-GIB, MIB = 1 << 30, 1 << 20
+MIB = 1 << 20
 STORE_BYTES = 64 * MIB
+SHARE = STORE_BYTES // 4
 MESSAGE_BYTES = 250_000
 
 
@@ -61,27 +61,25 @@ async def test_records_fit_when_messages_are_full(tmp_path: Path) -> None:
         harness = BrokerHarness(broker, policy, log)
         core = await broker.connect_core()
         try:
-            await poll_limits(core, lambda limit: limit == STORE_BYTES // 2)
+            await poll_limits(core, lambda limit: limit == SHARE)
             sent = await fill(harness, os.urandom(MESSAGE_BYTES))
-            await eventually(lambda: broker.storage_full)
-            assert (broker.status().reasons, broker.status().reserve) == ([STORAGE_FULL], True)
+            await eventually(lambda: (broker.status().stored_bytes or 0) > sent * MESSAGE_BYTES)
+            assert (broker.status().max_bytes, broker.status().reserve) == (SHARE, True)
             jetstream = core.jetstream()
             info = await jetstream.stream_info(STREAM)
-            assert info.config.max_bytes == STORE_BYTES // 2
-            assert STORE_BYTES // 2 - MESSAGE_BYTES - 1000 < info.state.bytes <= STORE_BYTES // 2
+            assert info.config.max_bytes == SHARE
+            assert SHARE - MESSAGE_BYTES - 1000 < info.state.bytes <= SHARE
             await jetstream.add_stream(name="KV_records", subjects=["$KV.records.>"])
             for number in range(150):  # exceeds `max_store`, which nats-server must not enforce
                 await jetstream.publish(f"$KV.records.{number}", os.urandom(500_000))
-            await poll_limits(core, lambda limit: limit < STORE_BYTES // 2)
             info = await jetstream.stream_info(STREAM)
             assert (info.state.messages, info.state.first_seq) == (sent, 1)
             with pytest.raises(APIError, match="maximum bytes exceeded"):
-                await jetstream.publish(f"room.{ROOM}.msg.x", b"small")
+                await jetstream.publish(f"room.{ROOM}.msg.x", bytes(MESSAGE_BYTES + 1000))
             await jetstream.delete_stream("KV_records")
         finally:
             await core.close()
         assert await broker.messages.purge_room(ROOM) == sent
-        await eventually(lambda: not broker.storage_full)
         async with harness.connect(harness.member(ROOM)) as member:
             assert (await member.publish())["seq"] == sent + 1
         assert broker.status().reasons == []
@@ -91,10 +89,10 @@ async def test_records_fit_when_messages_are_full(tmp_path: Path) -> None:
 
 async def limits_during_run(data: Path, capacity: int) -> set[int]:
     """Run a broker until the stream's limit is 64 MiB below `capacity`, and return the limits observed."""
-    broker = Broker(BrokerOptions(data, port=0, max_store=capacity, records=True), TablePolicy(), LogRecorder().logger)
+    options = BrokerOptions(data, port=0, max_store=capacity, records=True, blob_percent=0)
+    broker = Broker(options, TablePolicy(), LogRecorder().logger)
     await broker.start()
     try:
-        assert broker.status().max_bytes == capacity
         core = await broker.connect_core()
         try:
             return set(await poll_limits(core, lambda limit: limit == capacity - STORE_BYTES))

@@ -65,7 +65,6 @@ class FakeControlPlane:
                 nats_host=None,
                 nats_port=self.nats_port,
                 nats_tls=self.nats_tls,
-                nats_ws_port=None,
                 nats_private=True,
             )
         )

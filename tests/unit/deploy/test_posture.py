@@ -53,10 +53,10 @@ def test_healthy_cluster_has_no_faults() -> None:
     [
         (NodeReport("https://c:8470", None, "no answer"), ["https://c:8470: no answer"]),
         (
-            node("c", bus_auth="warn"),
+            node("c", bus_auth="off"),
             [
-                "c: bus auth is warn, not enforce: set --bus-auth enforce",
-                "c: auth is warn, but most nodes have enforce",
+                "c: bus auth is off, not enforce: set --bus-auth enforce",
+                "c: auth is off, but most nodes have enforce",
             ],
         ),
         (

@@ -14,7 +14,6 @@ if TYPE_CHECKING:
 
 _ACCESS = {
     "enforce": "authenticated users, limited to their rooms (enforce)",
-    "warn": "anyone; violations are only logged (warn)",
     "off": "anyone (off)",
 }
 

@@ -175,7 +175,7 @@ async def _stream(api: ControlApi, room: str, blob: Blob, download: BlobDownload
         await download.add(pieces)
         progress(download.position, download.size)
 
-    headers = {"Range": f"bytes={start}-", "If-Range": f'"{blob.id}"'}
+    headers = {"Range": f"bytes={start}-"}
     target = blob_path(room, blob.id)
     async with api.stream("GET", target, headers=headers, timeout=_STREAM_TIMEOUT) as response:
         content_range = response.headers.get("Content-Range", "").partition("/")[0]

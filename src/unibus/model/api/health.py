@@ -12,7 +12,7 @@ from pydantic.json_schema import SkipJsonSchema
 
 from unibus.model.api.replicas import ReplicaStatus
 
-AuthMode = Literal["off", "warn", "enforce", "unknown"]
+AuthMode = Literal["off", "enforce", "unknown"]
 
 Reason = Annotated[str, AfterValidator(lambda text: text.encode(errors="backslashreplace").decode())]
 """Text that may name a path. Bytes that are not UTF-8 are escaped, because JSON cannot hold them."""
@@ -102,7 +102,6 @@ class BrokerStatus(_HealthModel):
     max_bytes: int | None = None
     reserve: bool = Field(default=False, description="Storage is reserved for records.")
     tls: bool = False
-    websocket: str | None = None
     connections: int = 0
     consumers: int = 0
     replicas: list[ReplicaStatus] = Field(default=[], description="Scrub results of every node that responds.")

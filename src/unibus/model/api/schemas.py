@@ -34,11 +34,10 @@ class HeadView(StrictModel):
 class BusView(StrictModel):
     """Public information about a bus. `bus` and `genesis` (its first record) are null until it is created.
 
-    NATS listens on `nats_port`, on the HTTP host unless `nats_host` is set. `nats_tls` also applies to the optional
-    WebSocket listener on `nats_ws_port`. `nats_private` means that only nodes can publish announcements. `nodes` lists
-    the advertised URLs of the cluster's nodes, and is empty on a single node. `nats_relay` means that `/v1/nats` serves
-    NATS over WebSocket. `public_url` is this node's URL, if its operator has set one. `migrated_from` is the content
-    digest of the data that was migrated here, if any.
+    NATS listens on `nats_port`, on the HTTP host unless `nats_host` is set. `nats_private` means that only nodes can
+    publish announcements. `nodes` lists the advertised URLs of the cluster's nodes, and is empty on a single node.
+    `nats_relay` means that `/v1/nats` serves NATS over WebSocket. `public_url` is this node's URL, if its operator has
+    set one. `migrated_from` is the content digest of the data that was migrated here, if any.
     """
 
     bus: Digest | None
@@ -46,7 +45,6 @@ class BusView(StrictModel):
     nats_host: str | None
     nats_port: Annotated[int, Field(ge=1, le=65535)]
     nats_tls: bool
-    nats_ws_port: Annotated[int, Field(ge=1, le=65535)] | None
     nats_private: bool = False
     nats_relay: bool = False
     public_url: Annotated[str, Field(max_length=256)] | None = None

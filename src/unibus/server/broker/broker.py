@@ -125,11 +125,6 @@ class Broker:
         """See `BrokerOptions.private`."""
         return self._options.private
 
-    @property
-    def websocket_port(self) -> int | None:
-        """The port of the WebSocket listener, None if there is none."""
-        return self._server.ws_port if self._options.ws_host is not None else None
-
     async def renew_certificate(self) -> None:
         """Load the renewed certificate without dropping connections.
 
@@ -179,7 +174,6 @@ class Broker:
             reserve=limits is not None,
             tls=server_status is not None and server_status.tls,
             tls_not_after=server_status.tls_not_after if server_status else None,
-            websocket=server_status.websocket if server_status else None,
             cluster=cluster.status if cluster else None,
             connections=len(session.members.registry) if session else 0,
             replicas=scrubber.replicas if scrubber else [],

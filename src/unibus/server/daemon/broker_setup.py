@@ -23,7 +23,6 @@ def broker_options(options: Options, certificates: NodeCertificates) -> BrokerOp
     """Derive the broker's options from the daemon's."""
     tls = certificates.listeners.broker if certificates.listeners else None
     routes = certificates.routes.broker if certificates.routes else None
-    ws_host, ws_port = options.ws_bind or (None, 0)
     return BrokerOptions(
         data_dir=options.data_dir,
         host=options.nats_host,
@@ -32,8 +31,6 @@ def broker_options(options: Options, certificates: NodeCertificates) -> BrokerOp
         binary=options.nats_server,
         node=options.node_name,
         tls=tls,
-        ws_host=ws_host,
-        ws_port=ws_port,
         cluster=_cluster(options, routes),
         external=_external(options),
         connections=options.nats_limits.connections,
@@ -67,7 +64,7 @@ def nats_endpoint(options: Options, broker: Broker) -> NatsEndpoint:
         host, port = options.nats_advertise or (None if url.is_local else url.host, url.port)
         return NatsEndpoint(host, port, url.secure, relay=options.nats_relay)
     host, port = options.nats_advertise or (None, broker.client_port)
-    return NatsEndpoint(host, port, options.tls is not None, broker.websocket_port, broker.private, options.nats_relay)
+    return NatsEndpoint(host, port, options.tls is not None, broker.private, options.nats_relay)
 
 
 class BrokerAuditor:

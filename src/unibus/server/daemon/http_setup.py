@@ -26,6 +26,7 @@ from unibus.server.http.forwarding import base_path, forwarding_middleware
 from unibus.server.http.listener import Listener, ListenerOptions
 from unibus.server.http.metrics import Metrics
 from unibus.server.http.nonces import ServerNonces
+from unibus.server.http.openapi import with_openapi
 from unibus.server.http.operations import Operation
 from unibus.server.http.problems import error_middleware
 from unibus.server.http.rate_limit import RequestRateLimiter
@@ -33,7 +34,6 @@ from unibus.server.http.routes.audit import AuditApi, RequestAuditor
 from unibus.server.http.routes.backup import BackupApi
 from unibus.server.http.routes.blobs import BlobApi
 from unibus.server.http.routes.cluster import ClusterApi
-from unibus.server.http.routes.docs import asset_routes, with_docs
 from unibus.server.http.routes.health import health_operations
 from unibus.server.http.routes.migration import MigrationApi
 from unibus.server.http.routes.purge import PurgeApi
@@ -74,8 +74,8 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
     limits = state.options.limits
     limiter = RequestRateLimiter(limits, rate_clock)
     nonces = ServerNonces(secrets.token_bytes, time.monotonic)
-    operations = with_docs(_operations(deps, limiter, nonces), __version__)
-    routes = [create_route(operation, limits.request_timeout) for operation in operations] + asset_routes()
+    operations = with_openapi(_operations(deps, limiter, nonces), __version__)
+    routes = [create_route(operation, limits.request_timeout) for operation in operations]
     if prefix := base_path(state.options.public_url):  # for proxies that do not strip it
         routes += [web.route(route.method, prefix + route.path, route.handler, **route.kwargs) for route in routes]
         routes.append(status_redirect(prefix))

@@ -8,7 +8,6 @@ from aiohttp import HttpVersion11, hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 
 from unibus.errors import ServerTimeoutError
-from unibus.server.http.caching import conditional
 from unibus.server.http.nonces import HEADER, ServerNonces
 from unibus.server.http.operations import Operation
 
@@ -37,8 +36,6 @@ def create_app(routes: Iterable[web.RouteDef], errors: Middleware, nonces: Serve
 def create_route(operation: Operation, timeout: float) -> web.RouteDef:
     """Create the route for `operation`. It times out after `timeout` seconds, unless it transfers blobs."""
     handler = operation.handler if operation.long_running else _with_timeout(operation.handler, timeout)
-    if operation.etag:
-        handler = conditional(handler)
     options = {"allow_head": operation.allow_head} if operation.method == hdrs.METH_GET else {}
     return web.route(operation.method, operation.path, handler, **options)
 

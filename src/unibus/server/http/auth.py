@@ -232,7 +232,7 @@ class Authenticator:
         headers = request.headers
         signature_input, signature = _single_header(headers, _INPUT), _single_header(headers, _SIGNATURE)
         if signature_input is None or signature is None:
-            raise SignatureMissingError("this request must be signed; use the unibus client or see /docs")
+            raise SignatureMissingError("this request must be signed; use the unibus client or see /openapi.json")
         signed = httpsig.parse(signature_input, signature, _single_header(headers, _DIGEST))
         if signed.digest is None and request.body_exists and not digest_in_url:
             raise SignatureInvalidError("a request with a body must send and sign its content-digest")

@@ -1,16 +1,18 @@
 """Generates the OpenAPI 3.1 document from the declared operations."""
 
+import json
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from http import HTTPStatus
 from typing import Any
 
+from aiohttp import web
 from pydantic import BaseModel
 from pydantic.json_schema import models_json_schema
 
 from unibus.errors import PROBLEM_PREFIX, UnibusError
 from unibus.model.api.problem import CONTENT_TYPE, Problem
 from unibus.server.http.operations import Auth, Operation, Parameter, ResponseSpec
-from unibus.server.http.parameters import IF_NONE_MATCH
 
 _DESCRIPTION = """\
 The control plane of a unibus node: users, room membership, sealed room keys and encrypted blobs. Messages are sent over
@@ -18,8 +20,7 @@ NATS, not through this API.
 
 Clients must not trust the node and must verify every record. The protocol reference explains how, with test vectors.
 
-Errors are problem details (RFC 9457). Statuses 405 and 417 have the type `about:blank`. Responses with an ETag, except
-blobs, are compressed from 1 KiB up if the client accepts gzip.
+Errors are problem details (RFC 9457). Statuses 405 and 417 have the type `about:blank`.
 """
 
 _SECURITY_SCHEMES = {
@@ -59,6 +60,22 @@ _PROBLEM_HEADERS: Mapping[int, tuple[str, str]] = {
     401: ("WWW-Authenticate", "The `Signature` scheme"),
     429: ("Retry-After", "Seconds to wait"),
 }
+
+
+def with_openapi(operations: Sequence[Operation], version: str) -> list[Operation]:
+    """Return `operations` plus `/openapi.json`, which is generated on first request to keep startup fast."""
+
+    async def openapi(_request: web.Request) -> web.Response:
+        """Get this OpenAPI 3.1 document."""
+        return web.Response(body=document(), content_type="application/json")
+
+    @cache
+    def document() -> bytes:
+        return json.dumps(build_document(all_operations, version)).encode()
+
+    response = ResponseSpec(200, "The OpenAPI document", "application/json")
+    all_operations = [*operations, Operation("GET", "/openapi.json", openapi, Auth.NONE, [response], allow_head=True)]
+    return all_operations
 
 
 def build_document(operations: Sequence[Operation], version: str) -> dict[str, Any]:
@@ -102,15 +119,10 @@ def _operation(operation: Operation) -> dict[str, Any]:
             **_error_responses(operation),
         },
     }
-    parameters = list(operation.parameters)
-    if operation.etag:
-        parameters.append(IF_NONE_MATCH)
-        spec["responses"]["200"]["headers"] = {"ETag": _header("Strong validator for this response")}
-        spec["responses"]["304"] = {"description": "Not modified"}
     if details:
         spec["description"] = " ".join(details.split())
-    if parameters:
-        spec["parameters"] = [_parameter(parameter) for parameter in parameters]
+    if operation.parameters:
+        spec["parameters"] = [_parameter(parameter) for parameter in operation.parameters]
     if operation.request_body is not None:
         spec["requestBody"] = {"required": True, "content": _content(operation.request_body)}
     return spec

@@ -110,7 +110,6 @@ class Operation:
     Attributes:
         request_body: The body's model or media type.
         errors: Errors beyond those implied by `auth` and `request_body`.
-        etag: Whether responses get an ETag and compression.
         allow_head: Whether the handler also serves HEAD.
         long_running: Whether the duration depends on data size, so that only individual blocks time out.
     """
@@ -123,7 +122,6 @@ class Operation:
     request_body: type[BaseModel] | str | None = None
     parameters: Sequence[Parameter] = ()
     errors: ErrorTypes = ()
-    etag: bool = False
     allow_head: bool = False
     long_running: bool = False
 

@@ -71,8 +71,6 @@ PREFIX_DIGEST = Parameter(
     {"type": "string", "pattern": f"^{_BLOB_ID_PATTERN}$"},
 )
 RANGE = Parameter("Range", "header", "A single byte range (RFC 9110 section 14.2)", {"type": "string"})
-IF_RANGE = Parameter("If-Range", "header", "The blob's ETag", {"type": "string"})
-IF_NONE_MATCH = Parameter("If-None-Match", "header", "ETag of a cached response", {"type": "string"})
 
 
 def query_int(query: Mapping[str, str], name: str, default: int | None, maximum: int) -> int:

@@ -41,7 +41,7 @@ def _from_http_exception(error: web.HTTPException) -> web.Response:
         return web.Response(status=error.status, headers=error.headers)
     match error.status:
         case 404:
-            return problem_response(NotFoundError("no such endpoint: check the URL, or see /docs"))
+            return problem_response(NotFoundError("no such endpoint: check the URL, or see /openapi.json"))
         case 413:
             return problem_response(TooLargeError())
         case 405:

@@ -36,7 +36,7 @@ _AUTH_FAILURES = (
     SignatureStaleError,
     WrongBusError,
 )
-_EXPENSIVE_PATHS = ("/metrics", "/openapi.json", "/docs", RELAY_PATH)
+_EXPENSIVE_PATHS = ("/metrics", "/openapi.json", RELAY_PATH)
 """Public paths that cost about ten times as much as other unauthenticated requests."""
 
 
@@ -84,7 +84,7 @@ class RequestRateLimiter:
             raise TooManyConnectionsError("the node has too many connections; retry shortly")
         address = self._key(request.remote)
         if address is not None:
-            cost = self._penalty_cost if request.path.endswith(_EXPENSIVE_PATHS) or "/docs/" in request.path else 1
+            cost = self._penalty_cost if request.path.endswith(_EXPENSIVE_PATHS) else 1
             _raise_if_limited(
                 self._addresses.acquire_or_delay(address, self._clock(), cost), "requests from this address"
             )

@@ -81,6 +81,7 @@ class Store(Protocol):
 
         Raises:
             PositionConflictError: A position is not its log's length plus one. Nothing was written.
+            TooLargeError: An entry exceeds the engine's limit, which every valid record fits. Nothing was written.
         """
 
     async def last(self, log: str) -> Entry | None:

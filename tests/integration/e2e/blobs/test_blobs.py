@@ -258,35 +258,23 @@ async def test_digest_mismatch_discards_the_upload(scenario: BlobScenario) -> No
     assert scenario.stored_files() == []
 
 
-async def test_conditional_and_range_requests(scenario: BlobScenario) -> None:
+async def test_range_requests(scenario: BlobScenario) -> None:
     blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"x" * 100), "x")
     ciphertext = scenario.blob_dir(blob).joinpath("data").read_bytes()
     status, headers, body = await scenario.request("bob", "GET", f"/{blob}")
-    assert (status, body, headers["ETag"], headers["Accept-Ranges"]) == (200, ciphertext, f'"{blob}"', "bytes")
+    assert (status, body, headers["Accept-Ranges"]) == (200, ciphertext, "bytes")
     status, headers, body = await scenario.request("bob", "GET", f"/{blob}", headers={"Range": "bytes=5-9"})
     assert (status, body, headers["Content-Range"]) == (206, ciphertext[5:10], f"bytes 5-9/{len(ciphertext)}")
     status, headers, body = await scenario.request("bob", "HEAD", f"/{blob}")
     assert (status, body, headers["Content-Length"]) == (200, b"", str(len(ciphertext)))
-    for expected_status, conditions in (
-        (304, {"If-None-Match": f'"{blob}"'}),
-        (416, {"Range": f"bytes={len(ciphertext)}-"}),
+    url = f"{scenario.endpoint.url}/v1/rooms/{scenario.room}/blobs/{blob}"
+    bus, nonce = scenario.clients["bob"].id, b64u(os.urandom(16))
+    signed_headers = sign(identity("bob").signing, "GET", url, b"", bus=bus, created=int(time.time()), nonce=nonce)
+    async with (
+        aiohttp.ClientSession() as session,
+        session.get(url, headers=signed_headers | {"Range": f"bytes={len(ciphertext)}-"}) as response,
     ):
-        url = f"{scenario.endpoint.url}/v1/rooms/{scenario.room}/blobs/{blob}"
-        signed_headers = sign(
-            identity("bob").signing,
-            "GET",
-            url,
-            b"",
-            bus=scenario.clients["bob"].id,
-            created=int(time.time()),
-            nonce=b64u(os.urandom(16)),
-        )
-        async with (
-            aiohttp.ClientSession() as session,
-            session.get(url, headers=signed_headers | conditions) as response,
-        ):
-            assert response.status == expected_status
-            assert expected_status != 416 or response.headers["Content-Range"] == f"bytes */{len(ciphertext)}"
+        assert (response.status, response.headers["Content-Range"]) == (416, f"bytes */{len(ciphertext)}")
 
 
 async def test_removed_member_loses_access(scenario: BlobScenario, tmp_path: Path) -> None:

@@ -6,10 +6,7 @@ from typing import Any
 
 import aiohttp
 import nats
-import pytest
-from nats.aio.client import Client
 
-from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.daemon import Daemon
 from tests.support.internals import context_of
@@ -50,29 +47,12 @@ async def test_default_mode_is_enforce(start_daemon: StartDaemon) -> None:
     assert report["status"] == "ok"
 
 
-@pytest.mark.parametrize("mode", ["warn", "off"])
-async def test_weaker_mode_works_and_is_reported(start_daemon: StartDaemon, mode: str) -> None:
-    daemon: Daemon = await start_daemon("--bus-auth", mode)
+async def test_off_works_and_is_reported(start_daemon: StartDaemon) -> None:
+    daemon: Daemon = await start_daemon("--bus-auth", "off")
     endpoint = BusEndpoint(daemon.url, daemon.data_dir)
     await assert_messaging_and_removal(endpoint)
     report = await fetch_posture(endpoint)
-    assert (report["bus_auth"], report["acl"], report["broker"]["auth"]) == (mode, False, mode)
-
-
-async def test_warn_accepts_and_logs_an_unknown_client(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon("--bus-auth", "warn")
-    bus_id = await BusEndpoint(daemon.url, daemon.data_dir).bootstrap()
-    unknown_user = identity("stranger")
-    client, login = Client(), unknown_user.nats_login(bus_id)
-    await client.connect(
-        f"nats://127.0.0.1:{daemon.nats_port}",
-        nkeys_seed_str=login.seed,
-        token=login.token(),
-        allow_reconnect=False,
-    )
-    await client.close()
-    entry = await daemon.wait_for_log("enforce mode would reject this connection")
-    assert (entry["user"], entry["code"]) == (unknown_user.user, "unknown-user")
+    assert (report["bus_auth"], report["acl"], report["broker"]["auth"]) == ("off", False, "off")
 
 
 async def test_off_accepts_anonymous_clients(start_daemon: StartDaemon) -> None:
@@ -82,9 +62,8 @@ async def test_off_accepts_anonymous_clients(start_daemon: StartDaemon) -> None:
     await client.close()
 
 
-@pytest.mark.parametrize("mode", ["warn", "off"])
-async def test_weaker_modes_neither_send_nor_trust_announced_records(start_daemon: StartDaemon, mode: str) -> None:
-    daemon: Daemon = await start_daemon("--bus-auth", mode)
+async def test_off_neither_sends_nor_trusts_announced_records(start_daemon: StartDaemon) -> None:
+    daemon: Daemon = await start_daemon("--bus-auth", "off")
     endpoint = BusEndpoint(daemon.url, daemon.data_dir)
     await endpoint.bootstrap("mallory")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("mallory") as mallory:

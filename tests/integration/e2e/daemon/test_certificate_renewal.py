@@ -37,8 +37,7 @@ def authority(tmp_path: Path) -> LocalCA:
 @pytest.fixture
 async def daemon(start_daemon: StartDaemon, authority: LocalCA) -> Daemon:
     chain, key = authority.server()
-    websocket = "--nats-ws-bind", "127.0.0.1:0"
-    daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key), *websocket)
+    daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key))
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
     await create_bus(https_url(daemon), ADA, token, "ada", tls=create_tls_context(authority.ca))
     return daemon
@@ -59,9 +58,7 @@ async def peer_certificate(port: int, context: ssl.SSLContext) -> bytes:
 
 
 async def listener_certificates(daemon: Daemon, context: ssl.SSLContext) -> list[bytes]:
-    health = await fetch_health(https_url(daemon), 5, context)
-    websocket = int(str(health.broker.websocket).rpartition(":")[2])
-    return [await peer_certificate(port, context) for port in (daemon.http_port, daemon.nats_port, websocket)]
+    return [await peer_certificate(port, context) for port in (daemon.http_port, daemon.nats_port)]
 
 
 @asynccontextmanager

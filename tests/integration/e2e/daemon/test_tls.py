@@ -1,4 +1,4 @@
-"""TLS for HTTP, NATS and WebSocket connections, with real certificates."""
+"""TLS for HTTP and NATS connections, with real certificates."""
 
 import asyncio
 import json
@@ -74,8 +74,8 @@ def authority(tmp_path: Path) -> LocalCA:
 
 @pytest.fixture
 async def tls_node(start_daemon: StartDaemon, authority: LocalCA) -> TlsNode:
-    """An initialized bus with TLS and a WebSocket listener."""
-    daemon = await start_daemon(*tls_flags(authority.server(), "--nats-ws-bind", "127.0.0.1:0"))
+    """An initialized bus with TLS."""
+    daemon = await start_daemon(*tls_flags(authority.server()))
     tls_node = TlsNode(daemon, authority, create_tls_context(authority.ca))
     await tls_node.bootstrap()
     return tls_node
@@ -87,15 +87,10 @@ async def nats_connection(
     *,
     bus_id: str = "",
     handshake_first: bool = False,
-    errors: asyncio.Queue[str] | None = None,
 ) -> Nats:
-    """Connect to NATS directly as ada. Server errors are put on `errors`."""
-    client = Nats() if url.startswith("ws") else nats_compat.HardenedClient()
+    """Connect to NATS directly as ada."""
+    client = nats_compat.HardenedClient()
     login = identity("ada").nats_login(bus_id)
-
-    async def on_error(error: Exception) -> None:
-        if errors is not None:
-            errors.put_nowait(str(error))
 
     try:
         await client.connect(
@@ -108,7 +103,6 @@ async def nats_connection(
             allow_reconnect=False,
             max_reconnect_attempts=1,
             connect_timeout=5,
-            error_cb=on_error,
         )
     except ssl.SSLError:
         raise  # the socket is already closed, and nats-py's close() would hang
@@ -145,9 +139,7 @@ async def test_messaging_and_health_over_tls(tls_node: TlsNode) -> None:
     health = await fetch_health(tls_node.url, 5, tls_node.tls)
     assert (health.status, health.tls, health.broker.tls) == ("ok", True, True)
     assert str(health.tls_expires).startswith("20")
-    assert str(health.broker.websocket).startswith("wss://127.0.0.1:")
-    view = await tls_node.view()
-    assert (view["nats_tls"], isinstance(view["nats_ws_port"], int)) == (True, True)
+    assert (await tls_node.view())["nats_tls"] is True
 
 
 @pytest.mark.parametrize("handshake_first", [True, False], ids=["handshake first", "info first"])
@@ -217,37 +209,11 @@ async def test_context_without_hostname_check_is_rejected(tls_node: TlsNode) -> 
             pass
 
 
-@pytest.mark.filterwarnings("ignore:parameter 'timeout' of type:DeprecationWarning")  # nats-py's call of aiohttp
-@pytest.mark.parametrize("tls", [True, False], ids=["wss", "ws"])
-async def test_websocket_uses_the_same_authorization(start_daemon: StartDaemon, authority: LocalCA, tls: bool) -> None:
-    websocket = "--nats-ws-bind", "127.0.0.1:0"
-    daemon = await start_daemon(*(tls_flags(authority.server(), *websocket) if tls else websocket))
-    context = create_tls_context(authority.ca) if tls else None
-    url = f"{'https' if tls else 'http'}://127.0.0.1:{daemon.http_port}"
-    token = (daemon.data_dir / "bootstrap-token").read_text().strip()
-    health = await fetch_health(url, 5, context)
-    address = str(health.broker.websocket)
-    assert address.startswith("wss://" if tls else "ws://")
-    with pytest.raises((nats.errors.Error, OSError)):
-        await nats_connection(address, context)
-    bus_id = await create_bus(url, identity("ada"), token, "ada", tls=context)
-    errors: asyncio.Queue[str] = asyncio.Queue()
-    client = await nats_connection(address, context, bus_id=bus_id, errors=errors)
-    try:
-        await client.publish("$JS.API.INFO", b"")
-        async with asyncio.timeout(TIMEOUT):
-            assert "permissions violation" in await errors.get()
-    finally:
-        await client.close()
-
-
 async def test_tls_ca_requires_client_certificates(
     start_daemon: StartDaemon, authority: LocalCA, tmp_path: Path
 ) -> None:
     client_ca = LocalCA(tmp_path / "clients", "clients")
-    daemon = await start_daemon(
-        *tls_flags(authority.server(), "--tls-ca", client_ca.ca, "--nats-ws-bind", "127.0.0.1:0")
-    )
+    daemon = await start_daemon(*tls_flags(authority.server(), "--tls-ca", client_ca.ca))
     tls_node = TlsNode(daemon, authority, create_tls_context(authority.ca, client_ca.client()))
     await tls_node.bootstrap()
     async with asyncio.timeout(TIMEOUT), tls_node.connect_as() as ada:
@@ -318,6 +284,6 @@ def exposed_bytes(daemon: Daemon) -> bytes:
 
 
 async def test_private_key_is_not_exposed(start_daemon: StartDaemon, authority: LocalCA) -> None:
-    daemon = await start_daemon(*tls_flags(authority.server(), "--nats-ws-bind", "127.0.0.1:0"), launcher=spawn)
+    daemon = await start_daemon(*tls_flags(authority.server()), launcher=spawn)
     secret = (authority.home / "server.key").read_bytes().splitlines()[1]
     assert secret not in exposed_bytes(daemon)

@@ -75,8 +75,8 @@ async def test_malformed_request_is_recorded_without_room(node: Node) -> None:
     assert (entry.actor, entry.target, entry.details["code"]) == (identity("eve").user, None, "invalid-input")
 
 
-@pytest.mark.parametrize("node", ["warn"], indirect=True)
-async def test_warn_mode_records_no_actor(node: Node) -> None:
+@pytest.mark.parametrize("node", ["off"], indirect=True)
+async def test_off_mode_records_no_actor(node: Node) -> None:
     eve = MemberConnection(member_of(node, "eve"))
     await eve.open(node.broker.client_port, None)
     await eve.client.request(f"ctl.{identity('ada').user}.deliver", b"no request", timeout=5)

@@ -2,11 +2,9 @@
 
 import asyncio
 import json
-import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
-from urllib.parse import urljoin
 
 import aiohttp
 import pytest
@@ -53,7 +51,7 @@ async def test_document_is_valid_and_complete(daemon: Daemon) -> None:
     names = [operation["operationId"] for operation in operations]
     assert len(set(names)) == len(names)
     assert all(operation["summary"].endswith(".") for operation in operations)
-    assert {"/healthz", "/livez", "/readyz", "/metrics", "/openapi.json", "/docs"} <= set(document["paths"])
+    assert {"/healthz", "/livez", "/readyz", "/metrics", "/openapi.json"} <= set(document["paths"])
     public_paths = {
         path
         for path, methods in document["paths"].items()
@@ -66,7 +64,6 @@ async def test_document_is_valid_and_complete(daemon: Daemon) -> None:
         "/readyz",
         "/metrics",
         "/openapi.json",
-        "/docs",
         "/v1/bus",
         "/v1/nats",
     }
@@ -125,17 +122,6 @@ async def test_daemon_conforms_to_the_document(daemon: Daemon) -> None:
     # Every operation got past authentication at least once.
     assert {name for name, statuses in findings.statuses.items() if set(statuses) <= {401, 405}} == set()
     assert [entry for entry in daemon.log if entry.get("level") in {"error", "critical"}] == []
-
-
-async def test_swagger_ui_is_served_locally(daemon: Daemon) -> None:
-    page, headers = await fetch(daemon, "/docs")
-    assert headers["content-type"] == "text/html; charset=utf-8"
-    policy = headers["content-security-policy"]
-    assert policy.startswith("default-src 'none';")
-    assert {source for rule in policy.split(";") for source in rule.split()[1:]} == {"'none'", "'self'", "data:"}
-    paths = re.findall(r'(?:src|href)="(?!data:)([^"]+)"', page.decode())
-    for path, expected in zip(paths, (b".swagger-ui", b"SwaggerUIBundle", b"/openapi.json"), strict=True):
-        assert expected in (await fetch(daemon, urljoin("/docs", path)))[0]
 
 
 async def test_status_page_is_served(daemon: Daemon) -> None:

@@ -92,7 +92,7 @@ def test_no_name_means_no_cluster() -> None:
 
 Case = tuple[Callable[[Path], object], str]
 INVALID_CASES: dict[str, Case] = {
-    "weak auth": (lambda file: check(loopback_flags(file), bus_auth="warn"), "--bus-auth enforce"),
+    "weak auth": (lambda file: check(loopback_flags(file), bus_auth="off"), "--bus-auth enforce"),
     "no auth": (lambda file: check(loopback_flags(file), bus_auth="off"), "--bus-auth enforce"),
     "sqlite": (lambda file: check(loopback_flags(file), store="sqlite"), "--store kv"),
     "no node name": (lambda file: check(loopback_flags(file), node="unibus"), "--node-name"),

@@ -52,7 +52,7 @@ def test_name_conflict_is_detected() -> None:
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
-        ({"bus_auth": "warn"}, "bus auth is enforce here and warn on b: they must match"),
+        ({"bus_auth": "off"}, "bus auth is enforce here and off on b: they must match"),
         ({"tls": False}, "tls is on here and off on b: they must match"),
         ({"route_tls": False}, "route tls is on here and off on b: they must match"),
         ({"cluster": "d"}, "cluster is c here and d on b: they must match"),

@@ -50,12 +50,12 @@ def test_invalid_flag_is_named(name: str, value: object) -> None:
 
 def test_relay_does_not_expose_an_open_loopback_server() -> None:
     assert resolve(Flags(nats_bind="127.0.0.1:4250")).nats_relay
-    assert not resolve(Flags(nats_bind="127.0.0.1:4250", bus_auth="warn")).nats_relay
-    assert resolve(Flags(nats_bind="127.0.0.1:4250", bus_auth="warn", nats_relay="on")).nats_relay
+    assert not resolve(Flags(nats_bind="127.0.0.1:4250", bus_auth="off")).nats_relay
+    assert resolve(Flags(nats_bind="127.0.0.1:4250", bus_auth="off", nats_relay="on")).nats_relay
     assert not resolve(Flags(nats_relay="off")).nats_relay
 
 
 def test_relay_does_not_expose_an_open_server_on_a_private_network() -> None:
     assert not resolve(Flags(nats_bind="10.0.0.1:4250", bus_auth="off")).nats_relay
-    assert not resolve(Flags(nats_url="tls://nats.internal:4222", bus_auth="warn")).nats_relay
-    assert resolve(Flags(bus_auth="warn")).nats_relay
+    assert not resolve(Flags(nats_url="tls://nats.internal:4222", bus_auth="off")).nats_relay
+    assert resolve(Flags(bus_auth="off")).nats_relay

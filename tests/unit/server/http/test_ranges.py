@@ -1,10 +1,9 @@
-"""Conditional and range requests (RFC 9110 sections 13 and 14)."""
+"""Range requests (RFC 9110 section 14)."""
 
 import pytest
 
-from unibus.server.http.caching import ByteRange, NotModified, Unsatisfiable, select_range
+from unibus.server.http.ranges import ByteRange, Unsatisfiable, select_range
 
-TAG = '"id"'
 WHOLE = (0, 100)
 
 
@@ -27,7 +26,7 @@ WHOLE = (0, 100)
     ],
 )
 def test_one_range(header: str | None, expected: tuple[int, int] | None) -> None:
-    result = select_range(100, TAG, range_header=header, if_none_match=None, if_range=None)
+    result = select_range(100, header)
     if expected is None:
         assert isinstance(result, Unsatisfiable)
     else:
@@ -44,30 +43,4 @@ def test_one_range(header: str | None, expected: tuple[int, int] | None) -> None
     ids=lambda text: ascii(text)[:24],
 )  # fmt: skip
 def test_unsupported_range_is_ignored(header: str) -> None:
-    assert select_range(100, TAG, range_header=header, if_none_match=None, if_range=None) == ByteRange(
-        0, 100, partial=False
-    )
-
-
-@pytest.mark.parametrize("if_range", ['"other"', 'W/"id"', "Mon, 23 Nov 2026 12:00:00 GMT", ""])
-def test_mismatched_if_range_returns_everything(if_range: str) -> None:
-    result = select_range(100, TAG, range_header="bytes=1-", if_none_match=None, if_range=if_range)
-    assert result == ByteRange(0, 100, partial=False)
-
-
-def test_matching_if_range_returns_the_range() -> None:
-    assert select_range(100, TAG, range_header="bytes=1-", if_none_match=None, if_range=TAG) == ByteRange(
-        1, 100, partial=True
-    )
-
-
-@pytest.mark.parametrize("header", [TAG, 'W/"id"', '"other", "id"', '"other",W/"id"', "*"])
-def test_matching_etag_is_not_modified(header: str) -> None:
-    assert isinstance(select_range(100, TAG, range_header="bytes=1-", if_none_match=header, if_range=None), NotModified)
-
-
-@pytest.mark.parametrize("header", ['"other"', "id", "", '"i', 'id"'])
-def test_other_etag_returns_everything(header: str) -> None:
-    assert select_range(100, TAG, range_header=None, if_none_match=header, if_range=None) == ByteRange(
-        0, 100, partial=False
-    )
+    assert select_range(100, header) == ByteRange(0, 100, partial=False)

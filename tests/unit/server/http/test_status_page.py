@@ -23,4 +23,4 @@ def test_page_is_passive_and_links_are_relative() -> None:
     page = render_status(Health(status="ok", initialized=True))
     assert "unibus join" in page
     assert not re.search("<(script|form|input)", page)
-    assert set(re.findall('(?:href|src)="(.*?)"', page)) == {"data:,", "docs", "healthz"}
+    assert set(re.findall('(?:href|src)="(.*?)"', page)) == {"data:,", "openapi.json", "healthz"}

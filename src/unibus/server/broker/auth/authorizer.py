@@ -112,13 +112,6 @@ class LoginAuthorizer:
         """
         if self._options.mode is BusAuth.ENFORCE:
             return permissions_for(await self._authorize(attempt), self._options.cluster_node)
-        if self._options.mode is BusAuth.WARN:
-            try:
-                await self._authorize(attempt)
-            except UnibusError as error:
-                self._log.tolerated(attempt, error)
-            else:
-                return ALLOW_ALL
         self._register(attempt).rooms = frozenset()
         return ALLOW_ALL
 

@@ -33,10 +33,6 @@ class LoginLog:
         self.write("info", "login rejected", **_fields(attempt, error))
         self._on_decision(attempt.unverified_user, attempt.host, error)
 
-    def tolerated(self, attempt: LoginAttempt, error: UnibusError) -> None:
-        """Report a login that succeeded only because the bus is in warn mode."""
-        self.write("warning", "enforce mode would reject this connection", **_fields(attempt, error))
-
     def write(self, level: Literal["info", "warning"], event: str, **fields: str) -> None:
         """Log an event, unless the limit for its `host` field or the overall limit is reached."""
         suppressed = self._limiter.record_event(address_key(fields.get("host")), self._monotonic())

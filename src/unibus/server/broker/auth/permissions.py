@@ -23,7 +23,7 @@ class Permissions:
 
 
 ALLOW_ALL = Permissions(publish=(">",), subscribe=(">",))
-"""For the `warn` and `off` modes: all subjects of the members' account, which has no JetStream."""
+"""For the `off` mode: all subjects of the members' account, which has no JetStream."""
 
 
 def permissions_for(grants: Grants, node: str | None = None) -> Permissions:

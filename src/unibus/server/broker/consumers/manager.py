@@ -230,16 +230,8 @@ class ConsumerManager:
         return after, numbering.number(last)
 
     async def _authorize(self, delivery: registry.Delivery) -> None:
-        if self._mode is BusAuth.OFF:
-            return
-        try:
+        if self._mode is BusAuth.ENFORCE:
             await self._policy.require_read(delivery.user, delivery.room)
-        except UnibusError as error:
-            if self._mode is BusAuth.ENFORCE:
-                raise
-            self._log.warning(
-                "enforce mode would reject this delivery", user=delivery.user, room=delivery.room, code=error.code
-            )
 
     async def _delete(self, delivery: registry.Delivery, *, revoked: bool) -> None:
         deletion = self._deletions.setdefault(delivery.token, _PendingDeletion(delivery))

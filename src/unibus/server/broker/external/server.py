@@ -48,7 +48,7 @@ class ExternalServer:
         self._on_exit: Callable[[str], None] = lambda _reason: None
         self._watch_task: asyncio.Task[None] | None = None
         self.lease: int | None = external.lease
-        self.port, self.ws_port = external.port, 0
+        self.port = external.port
 
     async def prepare(self) -> None:
         """Load the CA certificates."""

@@ -188,7 +188,7 @@ class IngestService:
         remaining = frame.received_at + QUEUE_TIMEOUT - time.monotonic()
         if remaining <= 0:
             return unavailable(f"the frame was queued for more than {QUEUE_TIMEOUT:g} s: try again")
-        if self._context.options.mode is BusAuth.OFF:
+        if not self._enforced:
             return None
         try:
             # The policy may have to load the room. The lock keeps later frames from overtaking this one meanwhile.
@@ -197,12 +197,8 @@ class IngestService:
         except TimeoutError:
             return unavailable("the room is still being loaded: try again")
         except UnibusError as error:
-            return unavailable(error.message) if self._enforced else None
-        if not allowed:
-            if self._enforced:
-                return admission.NOT_A_WRITER
-            self._context.log.warning("enforce mode would reject this publish", user=frame.user, room=frame.room)
-        return None
+            return unavailable(error.message)
+        return None if allowed else admission.NOT_A_WRITER
 
     async def _store(self, frame: PendingFrame) -> bytes:
         """Publish the frame to JetStream and return the reply for its sender."""

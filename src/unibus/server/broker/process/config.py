@@ -32,11 +32,6 @@ password is an incomplete bcrypt hash that no password matches: only the auth ca
 _NO_PASSWORD = "$2a$04$"  # noqa: S105 - matches no password
 AUTH_TIMEOUT = 2
 """Seconds to authorize a client. With 3 or more, nats-py mistakes a pending connection for an accepted one."""
-WEBSOCKET_HANDSHAKE_TIMEOUT = "2s"
-"""Applies to the upgrade request and to the TLS handshake.
-
-Sockets count towards `max_connections` only afterwards, so without it anyone could exhaust the file descriptors.
-"""
 MAX_SUBSCRIPTIONS = 5_000
 """Per connection, which is closed if it exceeds this. Covers 1,000 deliveries plus signals and replies."""
 MAX_CLOSED_CLIENTS = 1
@@ -145,7 +140,7 @@ def dump_config(settings: Mapping[str, object]) -> str:
     return re.sub(r'"(?:[^"\\]|\\.)*"', escape, json.dumps(settings, indent=1, default=path_text))
 
 
-def render(options: BrokerOptions, keys: BrokerKeys, port: int, ws_port: int, max_store: int) -> str:
+def render(options: BrokerOptions, keys: BrokerKeys, port: int, max_store: int) -> str:
     """Return the embedded server's configuration. `max_store` is the node's storage limit in bytes."""
     metadata = {}
     if options.records:  # reaching its own limit would leave the records without a leader
@@ -157,10 +152,6 @@ def render(options: BrokerOptions, keys: BrokerKeys, port: int, ws_port: int, ma
         listeners["cluster"] = {**options.cluster.settings(), "accounts": [MEMBER_ACCOUNT]}
     if options.tls is not None:
         listeners["tls"] = {**options.tls.settings(), "handshake_first": HANDSHAKE_FIRST_TIMEOUT}
-    if options.ws_host is not None:
-        tls = {"no_tls": True} if options.tls is None else {"tls": options.tls.settings()}
-        address = {"host": options.ws_host, "port": ws_port}
-        listeners["websocket"] = {**address, "handshake_timeout": WEBSOCKET_HANDSHAKE_TIMEOUT, **tls}
     return dump_config(
         {
             **listeners,

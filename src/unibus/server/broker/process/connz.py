@@ -9,7 +9,7 @@ from unibus.server.broker.system_connections import SystemConnections
 
 
 class ConnzEntry(BaseModel):
-    """One connection. `subscriptions_list` is filled only with the option `subscriptions`."""
+    """One connection."""
 
     cid: int
     in_msgs: int
@@ -17,7 +17,6 @@ class ConnzEntry(BaseModel):
     pending_bytes: int
     subscriptions: int
     last_activity: datetime
-    subscriptions_list: list[str] = []
 
 
 class ConnzPage(BaseModel):
@@ -29,7 +28,7 @@ class ConnzPage(BaseModel):
 
 
 async def fetch_connections(conns: SystemConnections, server_id: str, **options: object) -> ConnzPage:
-    """Fetch a page of connections, with the CONNZ options `limit`, `offset`, `sort` and `subscriptions`.
+    """Fetch a page of connections, with the CONNZ options `limit`, `offset` and `sort`.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.

@@ -41,7 +41,7 @@ class EmbeddedServer:
         self._write_monitor: asyncio.Task[None] | None = None
         self._write_error = ""
         self._route_log = RouteLog([host for host, _ in options.cluster.peers] if options.cluster else [])
-        self.port, self.ws_port = options.port, options.ws_port
+        self.port = options.port
 
     async def prepare(self) -> None:
         """Locate nats-server and create its directories."""
@@ -64,7 +64,7 @@ class EmbeddedServer:
             if max_store is None:
                 max_store = await asyncio.to_thread(measure_limit, options.store_dir)
             path.unlink(missing_ok=True)
-            write_new(path, config.render(options, self._keys, self.port, self.ws_port, max_store).encode())
+            write_new(path, config.render(options, self._keys, self.port, max_store).encode())
         except OSError as error:
             raise BrokerUnavailableError(f"{path} cannot be written: {describe_os_error(error)}") from error
         # Computed concurrently, so that it does not delay the start.
@@ -77,8 +77,6 @@ class EmbeddedServer:
     def _reserve_ports(self) -> None:
         options, enter = self._options, self._reserved_ports.enter_context
         self.port = enter(reserve_port(options.host, self.port, "--nats-bind"))
-        if options.ws_host is not None:
-            self.ws_port = enter(reserve_port(options.ws_host, self.ws_port, "--nats-ws-bind"))
         if options.cluster is not None and options.cluster.port:
             enter(reserve_port(options.cluster.host, options.cluster.port, "--cluster-bind"))
 
@@ -95,7 +93,7 @@ class EmbeddedServer:
         options = self._options
         if self._process is None:
             raise BrokerUnavailableError("nats-server was not started")
-        await self._process.wait_listening(options.host, self.port)  # the WebSocket listener opens before this one
+        await self._process.wait_listening(options.host, self.port)
         tls = options.tls.context() if options.tls else None
         return ServerEndpoint(f"nats://{host_port(connect_host(options.host), self.port)}", tls, options.node)
 

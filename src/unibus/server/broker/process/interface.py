@@ -25,13 +25,11 @@ class ServerBackend(Protocol):
         kind: The backend's name in `/healthz`.
         lease: Seconds after which a connection must be authorized again; None for no limit.
         port: The client port. It may be 0 before the first session, and is constant afterwards.
-        ws_port: The WebSocket port, likewise.
     """
 
     kind: str
     lease: int | None
     port: int
-    ws_port: int
 
     async def prepare(self) -> None:
         """Do the one-time setup.

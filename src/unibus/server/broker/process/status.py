@@ -38,12 +38,6 @@ class _Cluster(BaseModel):
     tls_cert_not_after: datetime | None = None
 
 
-class _WebSocket(BaseModel):
-    host: str = ""
-    port: int = 0
-    no_tls: bool = False
-
-
 class _Varz(BaseModel):
     server_id: str
     version: str
@@ -56,7 +50,6 @@ class _Varz(BaseModel):
     jetstream: _JetStream = _JetStream()
     tls_required: bool = False
     tls_cert_not_after: datetime | None = None
-    websocket: _WebSocket = _WebSocket()
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +81,6 @@ class ServerStatus:
         durable: Whether each write is synced to disk before it is acknowledged.
         tls: Whether clients must use TLS.
         tls_not_after: The certificate's expiry in Unix seconds, if known.
-        websocket: The URL of the WebSocket listener, if there is one.
         digest: The digest of the configuration that it loaded at `loaded_at`.
         routes: None outside a cluster.
     """
@@ -104,7 +96,6 @@ class ServerStatus:
     max_bytes: int
     tls: bool
     tls_not_after: float | None
-    websocket: str | None
     digest: str
     loaded_at: str
     routes: ServerClusterStatus | None
@@ -117,7 +108,7 @@ async def fetch_status(conns: SystemConnections, node: str) -> ServerStatus:
         BrokerUnavailableError: The request to nats-server failed.
     """
     varz = await conns.query(_Varz, "PING.VARZ", {"server_name": node, "exact_match": True})
-    settings, websocket = varz.jetstream.config, varz.websocket
+    settings = varz.jetstream.config
     return ServerStatus(
         server_id=varz.server_id,
         version=varz.version,
@@ -130,9 +121,6 @@ async def fetch_status(conns: SystemConnections, node: str) -> ServerStatus:
         max_bytes=settings.max_storage if settings is not None else 0,
         tls=varz.tls_required,
         tls_not_after=_timestamp(varz.tls_cert_not_after),
-        websocket=f"{'ws' if websocket.no_tls else 'wss'}://{host_port(websocket.host, websocket.port)}"
-        if websocket.port
-        else None,
         digest=varz.config_digest,
         loaded_at=varz.config_load_time,
         routes=_cluster_status(varz.cluster, varz.jetstream.meta) if varz.cluster.name else None,

@@ -9,7 +9,6 @@ from unibus.server.broker.auth.authorizer import LoginAuthorizer
 from unibus.server.broker.auth.callout import CalloutCodec, CalloutService
 from unibus.server.broker.auth.login_log import LoginLog
 from unibus.server.broker.auth.operators import OperatorProxy
-from unibus.server.broker.auth.warn_mode import watch_subscriptions
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.cluster.unique_name import ensure_unique_name
 from unibus.server.broker.connections.members import MemberConnections
@@ -211,8 +210,6 @@ def _start_enforcement(
 ) -> MessageQuota | None:
     """Start the watchers of the auth mode, and return the storage quota if the mode has one."""
     conns, server_id, log = monitor.conns, monitor.status.server_id, context.log
-    if context.options.mode is BusAuth.WARN:
-        scope.spawn(watch_subscriptions(conns, server_id, members.registry, context.policy, log), "subscriptions watch")
     if context.options.mode is not BusAuth.ENFORCE:
         return None
     rate_watch = watch_traffic(

@@ -16,10 +16,9 @@ SCRUB_INTERVAL = 6 * 3600
 
 
 class BusAuth(StrEnum):
-    """Who may connect. `enforce`: members only. `warn`: everybody, but violations are logged. `off`: everybody."""
+    """Who may connect. `enforce`: members only. `off`: everybody."""
 
     OFF = "off"
-    WARN = "warn"
     ENFORCE = "enforce"
 
 
@@ -57,7 +56,6 @@ class BrokerOptions:
         node: The server's name, unique within a cluster.
         max_payload: The largest message, in bytes.
         tls: None disables TLS.
-        ws_host: None disables the WebSocket listener.
         cluster: None for a single node.
         external: If set, no nats-server is started and the options for an embedded one are ignored.
         connections: The maximum number of concurrent connections.
@@ -76,8 +74,6 @@ class BrokerOptions:
     node: str = "unibus"
     max_payload: int = 1 << 20
     tls: BrokerTls | None = None
-    ws_host: str | None = None
-    ws_port: int = 0
     cluster: BrokerClusterOptions | None = None
     external: ExternalOptions | None = None
     connections: int = 10_000

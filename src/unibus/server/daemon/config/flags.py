@@ -106,8 +106,8 @@ class NodeFlags(_Section):
     bus_auth: Annotated[
         str,
         Flag(
-            "enforce: admit only users, to their own rooms. warn: log violations but allow them. off: admit anyone.",
-            click.Choice(["off", "warn", "enforce"]),
+            "enforce: admit only users, to their own rooms. off: admit anyone.",
+            click.Choice(["off", "enforce"]),
         ),
     ] = "enforce"
     blob_max: Annotated[str, Flag("Maximum blob size. K, M, G and T are powers of 1024.", metavar="SIZE")] = "10G"
@@ -126,7 +126,6 @@ class EmbeddedNatsFlags(_Section):
     """The nats-server that the daemon runs. None of these can be combined with `--nats-url`."""
 
     nats_bind: Annotated[str, Flag("Listen address of the NATS data plane.", metavar="HOST:PORT")] = "0.0.0.0:4250"
-    nats_ws_bind: Annotated[str | None, Flag("Also open nats-server's WebSocket port.", metavar="HOST:PORT")] = None
     nats_server: Annotated[Path | None, Flag("Run this nats-server binary instead of the bundled one.", _PATH)] = None
     nats_max_store: Annotated[
         str | None, Flag("Storage limit of nats-server.", metavar="SIZE", show_default="leave 10% of the disk free")

@@ -37,7 +37,6 @@ class Options:
     blobs: BlobLimits = field(default_factory=BlobLimits)
     limits: HttpLimits = field(default_factory=HttpLimits)
     tls: TlsFiles | None = None
-    ws_bind: tuple[str, int] | None = None
     nats_url: NatsUrl | None = None
     nats_limits: NatsLimits = field(default_factory=NatsLimits)
     store: str = "sqlite"
@@ -56,8 +55,7 @@ class Options:
     @property
     def loopback_only(self) -> bool:
         """Whether every listener for clients is known to be on loopback."""
-        hosts = [self.http_host, self.nats_host, *(self.ws_bind[:1] if self.ws_bind else ())]
-        return self.nats_url is None and all(map(is_loopback, hosts))
+        return self.nats_url is None and is_loopback(self.http_host) and is_loopback(self.nats_host)
 
 
 def _parse_size_flag(text: str, flag: str) -> int:
@@ -120,7 +118,6 @@ def resolve(flags: Flags) -> Options:
         ),
         limits=_limits(flags),
         tls=_tls(flags.tls_cert, flags.tls_key, flags.tls_ca),
-        ws_bind=parse_bind(flags.nats_ws_bind, "--nats-ws-bind") if flags.nats_ws_bind else None,
         nats_url=external,
         nats_limits=broker.parse_limits(flags.max_nats_connections, flags.nats_max_store, flags.nats_blob_percent),
         store=flags.store,

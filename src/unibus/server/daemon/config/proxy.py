@@ -25,8 +25,8 @@ def parse_public_url(text: str | None) -> str | None:
         return None
     with contextlib.suppress(ValueError):
         url = URL(text)
-        if f"{url.raw_path}/".startswith(("/v1/", "/docs/")):
-            raise StartupError(f"the path of --public-url must not start with /v1 or /docs: {text!r}")
+        if f"{url.raw_path}/".startswith("/v1/"):
+            raise StartupError(f"the path of --public-url must not start with /v1: {text!r}")
         is_valid = url.scheme in {"http", "https"} and url.host and url.port and BASE_PATH.fullmatch(url.raw_path)
         extra_parts = url.user or url.password or url.query_string or url.fragment
         if is_valid and not extra_parts and len(str(url)) <= _MAX_URL_LENGTH:

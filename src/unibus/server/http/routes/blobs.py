@@ -1,7 +1,7 @@
 """The blob endpoints: resumable uploads, ranged downloads, listing and deletion.
 
-Every input of an upload is in the URL or the body, so it is signed. A download's Range and conditional headers are
-unsigned, which is safe because the client verifies every byte.
+Every input of an upload is in the URL or the body, so it is signed. A download's Range header is unsigned, which is
+safe because the client verifies every byte.
 """
 
 from collections.abc import AsyncGenerator, Callable
@@ -23,13 +23,10 @@ from unibus.model.api.schemas import BlobBegin, BlobComplete, BlobsPage, BlobVie
 from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_PART_BYTES, check_blob_id
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.body import json_response, parse_model, send_block
-from unibus.server.http.caching import ByteRange, NotModified, Unsatisfiable, select_range
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.parameters import (
     AFTER_BLOB,
     BLOB,
-    IF_NONE_MATCH,
-    IF_RANGE,
     LIMIT,
     OFFSET,
     PREFIX_DIGEST,
@@ -40,6 +37,7 @@ from unibus.server.http.parameters import (
     query_int,
 )
 from unibus.server.http.problems import plain_response
+from unibus.server.http.ranges import ByteRange, Unsatisfiable, select_range
 from unibus.server.services.blobs import BlobService
 from unibus.server.store.blobs.interface import BlobInfo, Upload
 
@@ -99,7 +97,6 @@ class BlobApi:
                 [ResponseSpec(200, "A page of blobs", BlobsPage)],
                 parameters=(ROOM, AFTER_BLOB, LIMIT),
                 errors=read_errors,
-                etag=True,
             ),
             Operation(
                 "GET",
@@ -107,12 +104,11 @@ class BlobApi:
                 self.download_blob,
                 Auth.USER,
                 [
-                    ResponseSpec(200, "The whole blob", octets, {"ETag": "The blob id", "Accept-Ranges": "`bytes`"}),
+                    ResponseSpec(200, "The whole blob", octets, {"Accept-Ranges": "`bytes`"}),
                     ResponseSpec(206, "The requested range", octets, range_headers),
-                    ResponseSpec(304, "Not modified"),
                     ResponseSpec(416, "Range not satisfiable", None, range_headers),
                 ],
-                parameters=(*blob_params, RANGE, IF_RANGE, IF_NONE_MATCH),
+                parameters=(*blob_params, RANGE),
                 errors=read_errors,
                 allow_head=True,
                 long_running=True,
@@ -134,7 +130,6 @@ class BlobApi:
                 [metadata],
                 parameters=blob_params,
                 errors=read_errors,
-                etag=True,
             ),
             Operation(
                 "GET",
@@ -250,19 +245,8 @@ class BlobApi:
         """Download an encrypted blob or a range of it."""
         caller = await self._authenticator.authenticate(request)
         blob = await self._blobs.find(caller.user, *room_and_blob(request))
-        etag = f'"{blob.key.blob}"'
-        # Caches must revalidate every time, because access can be revoked.
-        headers = {hdrs.ETAG: etag, hdrs.ACCEPT_RANGES: "bytes", hdrs.CACHE_CONTROL: "private, no-cache"}
-        selection = select_range(
-            blob.size,
-            etag,
-            range_header=request.headers.get(hdrs.RANGE),
-            if_none_match=request.headers.get(hdrs.IF_NONE_MATCH),
-            if_range=request.headers.get(hdrs.IF_RANGE),
-        )
-        match selection:
-            case NotModified():
-                return web.Response(status=304, headers=headers)
+        headers = {hdrs.ACCEPT_RANGES: "bytes", hdrs.CACHE_CONTROL: "no-store"}
+        match select_range(blob.size, request.headers.get(hdrs.RANGE)):
             case Unsatisfiable():
                 range_headers: dict[str, str] = {
                     hdrs.CONTENT_RANGE: f"bytes */{blob.size}",

@@ -85,7 +85,6 @@ class NatsEndpoint:
     host: str | None
     port: int
     tls: bool = False
-    ws_port: int | None = None
     private: bool = False
     relay: bool = False
 
@@ -134,7 +133,6 @@ class RecordsApi:
                 Auth.NONE,
                 [ResponseSpec(200, "Bus information", BusView)],
                 errors=(StorageUnavailableError,),
-                etag=True,
                 allow_head=True,
             ),
             Operation(
@@ -153,7 +151,6 @@ class RecordsApi:
                 Auth.INVITE,
                 [ResponseSpec(200, "The invite is valid", JoinView)],
                 errors=_INVITE_ERRORS,
-                etag=True,
             ),
             Operation(
                 "POST",
@@ -171,7 +168,6 @@ class RecordsApi:
                 Auth.USER,
                 [records],
                 parameters=(AFTER, LIMIT),
-                etag=True,
             ),
             Operation(
                 "POST",
@@ -189,7 +185,6 @@ class RecordsApi:
                 Auth.USER,
                 [ResponseSpec(200, "A page of room ids", RoomsPage)],
                 parameters=(AFTER_ROOM, LIMIT),
-                etag=True,
             ),
             Operation(
                 "GET",
@@ -199,7 +194,6 @@ class RecordsApi:
                 [records],
                 parameters=(ROOM, AFTER, LIMIT),
                 errors=(NotFoundError,),
-                etag=True,
             ),
             Operation(
                 "POST",
@@ -219,7 +213,6 @@ class RecordsApi:
                 [ResponseSpec(200, "A page of sealed keys", KeysPage)],
                 parameters=(ROOM, AFTER, LIMIT),
                 errors=(NotFoundError,),
-                etag=True,
             ),
         ]
 
@@ -237,7 +230,6 @@ class RecordsApi:
                 nats_host=nats_endpoint.host,
                 nats_port=nats_endpoint.port,
                 nats_tls=nats_endpoint.tls,
-                nats_ws_port=nats_endpoint.ws_port,
                 nats_private=nats_endpoint.private,
                 nats_relay=nats_endpoint.relay,
                 public_url=request.get(PUBLIC_URL),

@@ -16,9 +16,7 @@ from tests.support.broker.harness import (
     ROOM,
     TIMEOUT,
     BrokerHarness,
-    LogRecorder,
     Member,
-    TablePolicy,
     can_connect,
     login_of,
     request_with_retry,
@@ -29,9 +27,7 @@ from tests.support.broker.raw_client import log_in, raw_member
 from tests.support.pki import LocalCA
 from unibus.client._http.tls import create_tls_context
 from unibus.model import subjects
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.process.config import MAX_CONTROL_LINE, MAX_PENDING
-from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.services.log_throttle import UNKNOWN_CLIENTS_BURST
 
@@ -123,22 +119,6 @@ async def test_auth_connection_reconnects_after_certificate_renewal(tmp_path: Pa
                 await (await broker.connect_core()).close()  # as the blob store does
                 assert (await alice_conn.publish())["seq"] == 1
             assert broker.status().restarts == 0
-
-
-@pytest.mark.parametrize("data", [b"", b"GET / HTTP/1.1\r\nHost: h\r\nX: "], ids=["nothing", "half a request"])
-async def test_incomplete_websocket_handshake_times_out(tmp_path: Path, data: bytes) -> None:
-    """Such sockets do not count towards the connection limit."""
-    broker = Broker(BrokerOptions(tmp_path, port=0, ws_host="127.0.0.1"), TablePolicy(), LogRecorder().logger)
-    await broker.start()
-    try:
-        port = int(str(broker.status().websocket).rpartition(":")[2])
-        reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        writer.write(data)
-        async with asyncio.timeout(TIMEOUT):
-            await reader.read()
-        writer.close()
-    finally:
-        await broker.stop()
 
 
 async def test_oversized_connection_name_is_rejected(harness: BrokerHarness) -> None:

@@ -139,7 +139,7 @@ HOSTS = ["", 'a"<script>', "[::1", "h:99999999", "a b", "h\u00e9", "evil.example
 @pytest.mark.parametrize("host", HOSTS)
 async def test_host_header_is_never_reflected(port: int, host: str) -> None:
     """Reflecting it would allow script injection or cache poisoning."""
-    for target in ("/docs", "/openapi.json", "/v1/bus", "/healthz", "/nowhere", "/docs/"):
+    for target in ("/", "/openapi.json", "/v1/bus", "/healthz", "/nowhere", "/v1/"):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(
             to_wire(f"GET {target} HTTP/1.1\nHost: {host}\nX-Forwarded-Host: seen.example\nConnection: close\n\n")

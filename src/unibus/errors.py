@@ -245,6 +245,12 @@ class DataDamagedError(UnibusError):
     code, status, title = "data-damaged", 500, "Data Damaged"
 
 
+class CheckIncompleteError(UnibusError):
+    """`unibus verify` found no damage, but could not check everything."""
+
+    code, status, title = "check-incomplete", 503, "Check Incomplete"
+
+
 class BrokerUnavailableError(UnibusError):
     """nats-server is not responding."""
 

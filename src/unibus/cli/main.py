@@ -20,7 +20,7 @@ from unibus._util.usage import format_usage_error
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_json, print_note, sanitize, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt
-from unibus.errors import UnibusError, UnknownUserError, describe_os_error
+from unibus.errors import CheckIncompleteError, UnibusError, UnknownUserError, describe_os_error
 
 PROGRAM = "unibus"
 USAGE_ERROR_CODE = "usage"
@@ -210,7 +210,7 @@ def main() -> None:
     except (click.Abort, KeyboardInterrupt):
         sys.exit(130)
     except UnibusError as error:
-        _fail(1, error.code, error.message)
+        _fail(3 if isinstance(error, CheckIncompleteError) else 1, error.code, error.message)
     except OSError as error:
         # Keep the flush of buffered output at exit from failing again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

@@ -31,7 +31,7 @@ from unibus.crypto.identity import Identity, read_card
 from unibus.crypto.invites import MAX_INVITE_CAS, InviteToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError, InviteUnknownError, UnknownUserError, WrongBusError
-from unibus.model.api.damage import Damage, ProgressHandler
+from unibus.model.api.damage import DamageReport, ProgressHandler
 from unibus.model.api.schemas import AuditEntry
 from unibus.model.bodies import (
     History,
@@ -364,14 +364,14 @@ class Client:
             self._context, Path(path), progress, allow_message_loss=allow_message_loss, check=check
         )
 
-    async def verify_storage(self, *, progress: ProgressHandler = lambda *_: None) -> list[Damage]:
+    async def verify_storage(self, *, progress: ProgressHandler = lambda *_: None) -> DamageReport:
         """Ask the current node to check everything that it stores. Requires an admin.
 
         Args:
             progress: Called with the current stage, the units done, and the total if it is known.
 
         Returns:
-            The damaged items.
+            The items that are damaged, and those that could not be checked, for example because a node is down.
 
         Raises:
             ForbiddenError: This identity is not an admin.

@@ -6,14 +6,19 @@ import os
 import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path
+from subprocess import PIPE
 
 import aiohttp
 import pytest
 
+from tests.support.builders import identity
+from tests.support.cli import UNIBUS
 from tests.support.cluster import TIMEOUT, Cluster, ClusterNode, Health, open_cluster
 from tests.support.disk_damage import first_block, flip_bit, truncate
+from unibus.client.identities.identity_file import save_identity
 from unibus.deploy.health import describe_damage, parse_health
 from unibus.errors import BrokerUnavailableError, ConstraintError
+from unibus.model.api.damage import DamageReport
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -52,6 +57,16 @@ async def wait_intact(nodes: Cluster) -> None:
     await nodes.wait_for(
         lambda health: health["status"] == "ok" and list(states(health).values()) == ["intact"] * 9, timeout=2 * TIMEOUT
     )
+
+
+async def wait_compared_without_n3(nodes: Cluster) -> None:
+    def compared(health: Health) -> bool:
+        assert "intact" not in states(health).values()
+        details = [replica["detail"] for replica in health["broker"]["replicas"]]
+        joined = "has not joined" not in str(health["reasons"]) and health["initialized"]
+        return joined and details == ["it could not be compared with every replica"] * 6
+
+    await nodes.wait_for(compared, nodes.others("n3"))
 
 
 async def assert_complete_reads(nodes: Cluster) -> None:
@@ -107,7 +122,7 @@ async def test_damage_is_reported_and_kept_while_a_peer_is_down(nodes: Cluster) 
     async with nodes.connect_as("ada") as ada:
         with pytest.raises(ConstraintError, match="replica on n2 is damaged"):
             await ada.remove_node("n3")
-        damaged = {item.name for item in await ada.verify_storage() if "is damaged" in item.detail}
+        damaged = {item.name for item in (await ada.verify_storage()).damage}
         assert damaged == {"n2/messages", "n2/records", "n2/blobs"}
         await ada.backup(nodes.base / "backup")
     assert "n2 is damaged" in describe_damage({"n1": parse_health(503, json.dumps(reports["n1"]).encode())})
@@ -124,6 +139,43 @@ async def test_two_nodes_with_the_same_damage_are_rebuilt_from_the_third(nodes: 
     await asyncio.gather(*(node.start() for node in nodes.nodes))
     await wait_intact(nodes)
     await assert_complete_reads(nodes)
+
+
+async def test_equally_damaged_replicas_are_not_trusted_while_the_third_is_down(nodes: Cluster) -> None:
+    await asyncio.gather(*(node.stop() for node in nodes.nodes))
+    damaged = nodes.others("n3")
+    for node in damaged:
+        truncate(first_block(node.data_dir, "messages"))
+    for _ in range(2):  # a restart must not clear the suspicion
+        await asyncio.gather(*(node.close() for node in damaged))
+        await asyncio.gather(*(node.start() for node in damaged))
+        await wait_compared_without_n3(nodes)
+    async with nodes.connect_as("ada") as ada:
+        room = await ada.room("ops")
+        with pytest.raises(BrokerUnavailableError, match="could not be compared with every replica"):
+            await ada.backup(nodes.base / "backup")
+        with pytest.raises((BrokerUnavailableError, TimeoutError)):
+            await asyncio.wait_for(anext(room.messages("start", follow=False)), 3)
+    await nodes["n3"].start()
+    await assert_complete_reads(nodes)
+    await wait_intact(nodes)
+
+
+async def test_verify_tells_intact_from_unchecked(nodes: Cluster) -> None:
+    await wait_intact(nodes)
+    async with nodes.connect_as("ada") as ada:
+        for _ in range(8):  # a new consumer does not always answer the first request
+            assert await ada.verify_storage() == DamageReport(damage=[])
+
+    await asyncio.gather(*(node.stop() for node in nodes.nodes))
+    await asyncio.gather(*(node.start() for node in nodes.others("n3")))
+    await wait_compared_without_n3(nodes)
+    await assert_complete_reads(nodes)
+    save_identity(identity("ada"), nodes.base / "ada.nk")
+    options = ("--json", "--url", nodes["n1"].url, "--ca", nodes.ca, "--identity", nodes.base / "ada.nk")
+    process = await asyncio.create_subprocess_exec(UNIBUS, *options, "verify", stdout=PIPE)
+    report = json.loads((await process.communicate())[0])
+    assert (process.returncode, report["ok"], report["damage"], len(report["unchecked"])) == (3, False, [], 9)
 
 
 @pytest.mark.slow

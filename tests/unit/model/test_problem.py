@@ -22,6 +22,7 @@ CLIENT_ONLY_CODES = {
     code for code, error_type in BY_CODE.items() if issubclass(error_type, VerificationError | ReplyTimeoutError)
 } | {
     "backup-invalid",
+    "check-incomplete",
     "cursor-in-use",
     "key-store",
     "startup-failed",

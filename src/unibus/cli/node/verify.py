@@ -8,7 +8,8 @@ from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
 from unibus.cli.output import examples, format_table, print_note
 from unibus.cli.progress import progress_bar
-from unibus.errors import DataDamagedError
+from unibus.errors import BackupInvalidError, CheckIncompleteError, DataDamagedError, UnibusError
+from unibus.model.api.damage import DamageReport
 
 
 def note_partial_check() -> None:
@@ -25,22 +26,40 @@ def note_partial_check() -> None:
 @nats_server_option
 @pass_cli
 def command(cli: CliContext, backup: Path | None, nats_server: Path | None) -> None:
-    """Check all records, sealed keys, blobs and messages. List what is damaged and exit with status 1 if anything is.
+    """Check all records, sealed keys, blobs and messages, and list what is damaged.
 
     Without BACKUP, check the node at --url (admins only) and update its health. Checking a BACKUP needs no identity
     and no running node; temporary copies go to $TMPDIR.
+
+    Exits with status 1 if anything is damaged. Exits with status 3 if no damage was found but something could not be
+    checked, for example because a node is down.
     """
+    try:
+        report = _check(cli, backup, nats_server)
+    except (BackupInvalidError, DataDamagedError):
+        raise
+    except UnibusError as error:
+        raise CheckIncompleteError(f"could not check: {error.message}") from error
+    rows = [
+        (result, item.kind, item.name or "-", item.detail)
+        for result, items in (("damaged", report.damage), ("not checked", report.unchecked))
+        for item in items
+    ]
+    lines = format_table(("result", "kind", "name", "problem"), rows) if rows else ["no damage found"]
+    cli.print_result({"ok": report.ok, **report.model_dump()}, *lines)
+    if count := len(report.damage):
+        advice = "use another backup" if backup else "keep your backups, and see docs/how-to/backup-and-restore.md"
+        raise DataDamagedError(f"found {count} damaged item{'s' if count > 1 else ''}: {advice}")
+    if report.unchecked:
+        raise CheckIncompleteError("found no damage, but could not check everything: try again when all nodes are up")
+
+
+def _check(cli: CliContext, backup: Path | None, nats_server: Path | None) -> DamageReport:
     with progress_bar() as progress:
         if backup is None:
-            damage = cli.run_with_client(lambda client: client.verify_storage(progress=progress))
-        else:
-            from unibus.server.backup.verify_file import verify_backup
+            return cli.run_with_client(lambda client: client.verify_storage(progress=progress))
+        from unibus.server.backup.verify_file import verify_backup
 
-            damage = run_with_cleanup(verify_backup(backup, progress=progress, nats_server=nats_server))
-            note_partial_check()
-    rows = [(item.kind, item.name or "-", item.detail) for item in damage]
-    lines = format_table(("kind", "name", "problem"), rows) if damage else ["no damage found"]
-    cli.print_result({"ok": not damage, "damage": [item.model_dump() for item in damage]}, *lines)
-    if damage:
-        advice = "use another backup" if backup else "keep your backups, and see docs/how-to/backup-and-restore.md"
-        raise DataDamagedError(f"found {len(damage)} damaged item{'s' if len(damage) > 1 else ''}: {advice}")
+        damage = run_with_cleanup(verify_backup(backup, progress=progress, nats_server=nats_server))
+        note_partial_check()
+        return DamageReport(damage=damage)

@@ -19,16 +19,16 @@ from unibus._util.partial_files import close_on_windows, open_partial
 from unibus.client._context import ClientContext
 from unibus.client._http.progress import STREAM_TIMEOUT, read_progress, read_result
 from unibus.errors import InvalidInputError, VerificationError, describe_os_error
-from unibus.model.api.damage import Damage, DamageReport, ProgressHandler
+from unibus.model.api.damage import DamageReport, ProgressHandler
 from unibus.model.backup import SIGNATURE, TAR_TRAILER, member_header, padding, sign_backup
 
 READ_SIZE = 2**20
 
 
-async def verify_node(context: ClientContext, progress: ProgressHandler) -> list[Damage]:
+async def verify_node(context: ClientContext, progress: ProgressHandler) -> DamageReport:
     """Implement `Client.verify_storage`."""
     async with context.api.stream("POST", URL("/v1/verify"), timeout=STREAM_TIMEOUT) as response:
-        return (await read_result(response, DamageReport, progress)).damage
+        return await read_result(response, DamageReport, progress)
 
 
 async def fetch_backup(

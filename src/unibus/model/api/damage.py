@@ -22,9 +22,15 @@ class Damage(BaseModel):
 
 
 class DamageReport(BaseModel):
-    """The result of verifying a node."""
+    """The result of verifying a node. Items that are `unchecked` may or may not be damaged; `detail` says why."""
 
     damage: list[Damage] = Field(fail_fast=True)  # collecting every error of a hostile response would exhaust memory
+    unchecked: list[Damage] = Field(default=[], fail_fast=True)
+
+    @property
+    def ok(self) -> bool:
+        """Whether everything was checked and is intact."""
+        return not self.damage and not self.unchecked
 
 
 DamageHandler = Callable[[Damage], object]

@@ -15,6 +15,7 @@ from unibus.errors import (
     BY_CODE,
     PROBLEM_PREFIX,
     BackupInvalidError,
+    CheckIncompleteError,
     CursorInUseError,
     InvalidInputError,
     KeyStoreError,
@@ -35,6 +36,7 @@ _RESERVED = frozenset({"type", "title", "status", "detail", "instance"})
 _CLIENT_ONLY_ERRORS = (
     VerificationError,
     BackupInvalidError,
+    CheckIncompleteError,
     CursorInUseError,
     KeyStoreError,
     StartupError,

@@ -27,7 +27,7 @@ from unibus.errors import (
     describe_os_error,
     is_disk_full,
 )
-from unibus.model.api.damage import Damage, DamageHandler, ProgressHandler, catch_damage, fail_fast
+from unibus.model.api.damage import Damage, DamageHandler, DamageReport, ProgressHandler, catch_damage, fail_fast
 from unibus.model.backup import (
     MANIFEST,
     TAR_TRAILER,
@@ -156,18 +156,19 @@ class BackupService:
             finally:
                 await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
 
-    async def find_damage(self, actor: str, progress: ProgressHandler) -> list[Damage]:
+    async def find_damage(self, actor: str, progress: ProgressHandler) -> DamageReport:
         """Check the cluster's replicas, then `scan` this node. Raises the errors of `reserve` and `scan`."""
         async with self.reserve(actor, "verify"):
             progress("checking replicas", 0, None)
-            replicas = await self._messages.verify_replicas()
-            damage = [
-                Damage(kind="replica", name=f"{replica.node}/{replica.content}", detail=str(replica))
-                for replica in replicas
-            ]
-            if any(replica.damaged for replica in replicas):
-                return damage  # a scan could read the damaged replica and record a repairable loss as permanent
-            return damage + (await self.scan(progress)).damage
+            damage, unchecked = list[Damage](), list[Damage]()
+            for replica in await self._messages.verify_replicas():
+                item = Damage(kind="replica", name=f"{replica.node}/{replica.content}", detail=str(replica))
+                (damage if replica.damaged else unchecked).append(item)
+            if damage:  # a scan could read the damaged replica and record a repairable loss as permanent
+                unchecked.append(Damage(kind="database", detail="contents are checked once no replica is damaged"))
+            else:
+                damage = (await self.scan(progress)).damage
+            return DamageReport(damage=damage, unchecked=unchecked)
 
     async def scan(self, progress: ProgressHandler) -> ScanResult:
         """Copy everything, check the copies as a restore would, and update the node's health. Requires `reserve`.

@@ -234,6 +234,7 @@ class Broker:
         """Apply a room's retention limits, and return whether work remains. A failure is only logged."""
         try:
             session = self.supervisor.writable()
+            await session.scrubber.check_readable()  # what is deleted depends on the leader's replica
             return await session.retention.apply(room, seconds, size, session.context.clock())
         except BrokerUnavailableError as error:
             self._log.warning("cannot apply room retention", room=room, reason=error.message)

@@ -88,12 +88,12 @@ def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: CliDaemon, ada: Cli
         assert "stored data is damaged" in ada.run_error("backup", "damaged.backup")
     finally:
         path.write_bytes(intact)
-    assert ada.run_json("verify") == [{"ok": True, "damage": []}]
+    assert ada.run_json("verify") == [{"ok": True, "damage": [], "unchecked": []}]
 
 
 def test_requires_admin(add_user: UserFactory, room: str) -> None:
     bob = add_user("bob-of-" + room)
-    assert "only an admin" in bob.run_error("verify")
+    assert "only an admin" in bob.run_error("verify", status=3)
     assert "only an admin" in bob.run_error("backup", "bus.backup")
     assert not [name for name in list_names(bob.home) if "bus.backup" in name]
 

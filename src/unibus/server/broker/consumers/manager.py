@@ -82,7 +82,7 @@ class ConsumerManager:
         log: FilteringBoundLogger,
         identity: NodeIdentity | None,
         on_delivery_rejected: DeliveryRejectedHook,
-        check_replica: Callable[[str], Awaitable[None]],
+        check_replica: Callable[[str | None], Awaitable[None]],
     ) -> None:
         self._conns = conns
         self._policy = policy
@@ -195,6 +195,7 @@ class ConsumerManager:
         if request.wants_last or request.rewind or request.time is not None:
             async with self._seek_locks.setdefault(delivery.user, asyncio.Lock()), self._seek_slots:
                 self._check_open(delivery)
+                await self._check_replica(None)  # a damaged leader would report that the room ends early
                 after, response["last"] = await self._seek(request, after, numbering)
         self._check_open(delivery)  # a consumer starts delivering at once
         # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.

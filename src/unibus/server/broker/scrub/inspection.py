@@ -18,6 +18,7 @@ from nats.aio.msg import Msg
 from nats.js.api import AckPolicy, ConsumerConfig, ConsumerInfo
 from pydantic import BaseModel, RootModel
 
+from unibus._util.tasks import resolve_future
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.scrub.sequences import SequenceSet
@@ -33,6 +34,7 @@ _POLL_INTERVAL = 0.05
 _PLACEMENT_ATTEMPTS = 60
 _CONSUMER_IDLE_TIMEOUT = 30.0
 _END_OF_STREAM = {"404", "408"}
+_NO_RESPONDERS = "503"
 
 
 class _Follower(BaseModel):
@@ -86,10 +88,25 @@ _Raftz = RootModel[dict[str, dict[str, _RaftNode]] | None]
 
 @dataclass(frozen=True, slots=True)
 class Inspection:
-    """`lost` is a lower bound on the messages a replica has lost. `complete` is False if a peer could not be read."""
+    """The result of reading one replica.
+
+    Attributes:
+        lost: A lower bound on the messages that it has lost. Zero proves nothing while peers are `unreachable`.
+        unreachable: The servers whose replica it could not be compared with.
+    """
 
     lost: int
-    complete: bool
+    unreachable: tuple[str, ...]
+
+    @property
+    def intact(self) -> bool:
+        """Whether the replica is known to have everything that any other has."""
+        return not self.lost and not self.unreachable
+
+    def __str__(self) -> str:
+        if self.lost:
+            return f"it has lost at least {self.lost} of its entries"
+        return "it could not be compared with every replica" if self.unreachable else ""
 
 
 async def describe(conns: SystemConnections, name: str, local_server: str) -> StreamPlacement | None:
@@ -122,24 +139,25 @@ async def inspect(conns: SystemConnections, stream: StreamPlacement, server: str
     for name in set(stream.members) - offline - {server}:
         with contextlib.suppress(BrokerUnavailableError):
             peer = _Replica(conns, stream, name)
+            await peer.catch_up_with(replica)  # a lagging peer would understate where the stream ends
             last = (await peer.fetch_counters()).last_seq
             await replica.catch_up_with(peer)
             peers.append(peer)
             end = max(end, last)
     readable, lost = await replica.scan(end)
-    compared = 0
+    compared = set()
     for peer in peers:
         with contextlib.suppress(BrokerUnavailableError):
             if len(readable) < end:  # without gaps there is nothing a peer could add
                 await peer.catch_up_with(replica)
                 expected, _ = await peer.scan(end)
                 lost = max(lost, expected.count_missing_from(readable))
-            compared += 1
+            compared.add(peer.server)
     if stream.cluster.replicas and not compared:
         raise BrokerUnavailableError(f"{stream.name} on {server} cannot be compared with another replica yet")
     if lost and stream.cluster.desired is not None:
         raise BrokerUnavailableError(f"{stream.name} is being copied between servers")
-    return Inspection(lost, complete=compared == len(stream.cluster.replicas))
+    return Inspection(lost, tuple(sorted(set(stream.members) - compared - {server})))
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,31 +219,41 @@ class _Replica:
         return readable, max(0, before.messages - deleted_meanwhile - delivered)
 
     async def _fetch(self, consumer: str) -> list[Msg]:
-        # nats.js's fetch reports the end of the stream and a silent server with the same timeout.
-        client, batch = self.conns.core, list[Msg]()
-        finished = asyncio.Event()
-
-        async def collect(message: Msg) -> None:
-            if message.reply:
-                batch.append(message)
-            elif (message.headers or {}).get("Status") in _END_OF_STREAM:
-                finished.set()
-            if len(batch) == _BATCH_SIZE:
-                finished.set()
-
         try:
             async with asyncio.timeout(_READ_TIMEOUT):
-                inbox = await client.subscribe(client.new_inbox(), cb=collect)
-                try:
-                    subject = f"$JS.API.CONSUMER.MSG.NEXT.{self.stream.name}.{consumer}"
-                    await client.publish(subject, dump_json({"batch": _BATCH_SIZE, "no_wait": True}), inbox.subject)
-                    await finished.wait()
-                finally:
-                    with contextlib.suppress(nats.errors.Error):
-                        await inbox.unsubscribe()
+                while True:
+                    batch, status = await self._request_batch(consumer)
+                    if status is None or status in _END_OF_STREAM:
+                        return batch
+                    if status != _NO_RESPONDERS:
+                        raise self._unavailable(f"interrupted the scrub with status {status}")
+                    # A new consumer's subscription reaches the other servers after its creation is confirmed.
+                    await asyncio.sleep(_POLL_INTERVAL)
         except (OSError, nats.errors.Error) as error:
             raise self._unavailable("stopped responding during the scrub") from error
-        return batch
+
+    async def _request_batch(self, consumer: str) -> tuple[list[Msg], str | None]:
+        """Return the next messages, and the status that ended the batch unless it is full."""
+        # nats.js's fetch reports the end of the stream and a silent server with the same timeout.
+        client, batch = self.conns.core, list[Msg]()
+        status: asyncio.Future[str | None] = asyncio.Future()
+
+        async def collect(message: Msg) -> None:
+            if not message.reply:
+                resolve_future(status, (message.headers or {}).get("Status", ""))
+                return
+            batch.append(message)
+            if len(batch) == _BATCH_SIZE:
+                resolve_future(status, None)
+
+        inbox = await client.subscribe(client.new_inbox(), cb=collect)
+        try:
+            subject = f"$JS.API.CONSUMER.MSG.NEXT.{self.stream.name}.{consumer}"
+            await client.publish(subject, dump_json({"batch": _BATCH_SIZE, "no_wait": True}), inbox.subject)
+            return batch, await status
+        finally:
+            with contextlib.suppress(nats.errors.Error):
+                await inbox.unsubscribe()
 
     @contextlib.asynccontextmanager
     async def _consumer(self) -> AsyncIterator[str]:

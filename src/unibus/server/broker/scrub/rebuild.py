@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Sequence
 
 from unibus.errors import BrokerUnavailableError
-from unibus.server.broker.scrub.inspection import Inspection, StreamPlacement, describe, inspect
+from unibus.server.broker.scrub.inspection import StreamPlacement, describe, inspect
 from unibus.server.broker.system_connections import SystemConnections
 
 _SETTLE_DELAY = 0.5
@@ -68,7 +68,7 @@ async def _find_intact(conns: SystemConnections, stream: StreamPlacement, exclud
         except BrokerUnavailableError as error:
             reasons.append(error.message)
             continue
-        if result == Inspection(0, complete=True):
+        if result.intact:
             return candidate
-        reasons.append(f"{candidate} is damaged" if result.lost else f"{candidate} was not compared with every replica")
+        reasons.append(f"{candidate}: {result}")
     raise BrokerUnavailableError(f"no other replica of {stream.name} is confirmed intact ({'; '.join(reasons)})")

@@ -2,6 +2,10 @@
 
 Each daemon is the authority on its own replicas and reports their status to the others on request. Nothing is
 persisted: after a restart a replica is unverified until it has been read again.
+
+A replica becomes intact only by comparison with every other replica. So that the bus works while a node is down, an
+unverified messages replica is read if it matches the remaining ones and there is evidence that they are not all damaged
+alike: one of them is readable already, or it has not shrunk since its node's last checkpoint.
 """
 
 import asyncio
@@ -21,9 +25,10 @@ from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.consumers.listing import delete_consumers, list_consumers
 from unibus.server.broker.scrub import rebuild
-from unibus.server.broker.scrub.inspection import StreamPlacement, describe, inspect
+from unibus.server.broker.scrub.inspection import Inspection, StreamPlacement, describe, inspect
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.limits import BLOBS_STREAM
+from unibus.server.broker.stream.loss import LossDetector
 from unibus.server.broker.system_connections import SystemConnections
 
 CONTENTS = {STREAM: "messages", RECORDS_STREAM: "records", BLOBS_STREAM: "blobs"}
@@ -41,6 +46,14 @@ _MAX_RETRY_DELAY = 600.0
 class _Report(BaseModel):
     replicas: dict[str, ReplicaStatus]
     evacuating: bool = False
+    matches_reachable: bool = False
+    """The messages replica is unverified only because a node is down, and may be read."""
+
+    @property
+    def readable(self) -> bool:
+        status = self.replicas.get(STREAM)
+        # A replica without a status was copied from the leader after the last scrub.
+        return status is None or status.state == "intact" or (status.state == "unverified" and self.matches_reachable)
 
 
 class Scrubber:
@@ -51,6 +64,7 @@ class Scrubber:
         options: The node's settings.
         server: The server's name.
         peers: Returns the names of the other servers that are up.
+        loss_detector: Remembers across restarts whether the messages replica is suspect.
         log: Receives changes of status.
     """
 
@@ -60,6 +74,7 @@ class Scrubber:
         options: BrokerOptions,
         server: str,
         peers: Callable[[], Sequence[str]],
+        loss_detector: LossDetector,
         log: FilteringBoundLogger,
     ) -> None:
         self._conns = conns
@@ -67,6 +82,7 @@ class Scrubber:
         self._interval = options.scrub_interval
         self._server = server
         self._peers = peers
+        self._loss_detector = loss_detector
         self._log = log
         self._local_report = _Report(replicas={name: _status(name, server, "unverified") for name in CONTENTS})
         self._peer_reports: dict[str, _Report] = {}
@@ -107,21 +123,25 @@ class Scrubber:
                 tasks.create_task(self._watch_membership(), name="replica membership")
             tasks.create_task(self._scrub_periodically(), name="scrub")
 
-    async def check_readable(self, server: str) -> None:
-        """Check that stored messages may be read from the replica on `server`.
+    async def check_readable(self, server: str | None = None) -> None:
+        """Check that the messages replica on `server` can be trusted.
+
+        The default is the leader's replica, which answers all queries, such as where a room's messages end.
 
         Raises:
             BrokerUnavailableError: The replica is not known to be intact, and another one may be.
         """
         if self._cluster is None:
             return
+        if server is None:
+            stream = await describe(self._conns, STREAM, self._server)
+            server = stream.cluster.leader if stream else self._server
         report = await self._fetch_report(server)
-        status = _status(STREAM, server, "unverified") if report is None else report.replicas.get(STREAM)
-        # A replica without a status was copied from the leader after the last scrub.
-        if status is not None and status.state != "intact":
+        if report is None or not report.readable:
+            status = report.replicas[STREAM] if report else _status(STREAM, server, "unverified")
             stream = await describe(self._conns, STREAM, self._server)
             if stream is not None and self._alternatives(stream, server):
-                raise BrokerUnavailableError(f"{status}; retry to read from another replica")
+                raise BrokerUnavailableError(f"{status}; try again, and check that every node is running")
 
     async def verify(self) -> list[ReplicaStatus]:
         """Read every replica of the replicated streams now, and return those that are not confirmed intact.
@@ -148,9 +168,13 @@ class Scrubber:
         for stream in streams:
             if allow_message_loss and stream.name == STREAM and not self._alternatives(stream, stream.cluster.leader):
                 continue
-            status = await self._verify(stream, stream.cluster.leader)
-            if status.state != "intact":
+            leader = stream.cluster.leader
+            result = await self._inspect(stream, leader)
+            if result.lost:
+                status = _status(stream.name, leader, "damaged", str(result))
                 raise BrokerUnavailableError(f"cannot back up while {status} (see /healthz)")
+            if result.unreachable and stream.name == STREAM and not allow_message_loss:
+                await self.check_readable(leader)
         yield
         leaders = {stream.name: stream.cluster.leader for stream in await self._fetch_streams()}
         if any(leaders.get(stream.name) != stream.cluster.leader for stream in streams):
@@ -158,17 +182,21 @@ class Scrubber:
 
     async def _verify(self, stream: StreamPlacement, server: str) -> ReplicaStatus:
         try:
-            lost = (await inspect(self._conns, stream, server)).lost
+            result = await self._inspect(stream, server)
         except BrokerUnavailableError as error:
             return _status(stream.name, server, "unverified", error.message)
-        if not lost:
-            return _status(stream.name, server, "intact")
-        if server == self._server:
+        state: ReplicaState = "intact" if result.intact else "unverified"
+        return _status(stream.name, server, "damaged" if result.lost else state, str(result))
+
+    async def _inspect(self, stream: StreamPlacement, server: str) -> Inspection:
+        """Inspect any node's replica, and have that node scrub it if it is damaged."""
+        result = await inspect(self._conns, stream, server)
+        if result.lost and server == self._server:
             self._wake.set()
-        else:
+        elif result.lost:
             with contextlib.suppress(nats.errors.Error):
                 await self._conns.core.publish(_SCRUB_SUBJECT.format(server))
-        return _status(stream.name, server, "damaged", _describe_loss(lost))
+        return result
 
     async def _scrub_periodically(self) -> None:
         now = time.monotonic
@@ -219,14 +247,28 @@ class Scrubber:
         if result.lost and previous != "damaged":
             # Stop reads at once, but raise the alarm only if a second reading agrees.
             self._set_state(name, "unverified")
+            if name == STREAM:
+                self._loss_detector.replica_suspect, self._local_report.matches_reachable = True, False
             result = await inspect(self._conns, stream, self._server)
         if result.lost:
-            self._set_state(name, "damaged", _describe_loss(result.lost))
+            self._set_state(name, "damaged", str(result))
             await self._isolate(stream)
             return not stream.cluster.replicas
-        if result.complete or previous != "damaged":  # the unreachable peer may be the one that proved the damage
+        if name == STREAM and (result.intact or await self._is_vouched_for(stream, result)):
+            self._loss_detector.replica_suspect, self._local_report.matches_reachable = False, True
+        if result.intact:
             self._set_state(name, "intact")
-        return result.complete and stream.cluster.desired is None
+        elif self._state(name) in {None, "unverified"}:  # an earlier verdict stands
+            self._set_state(name, "unverified", str(result))
+        return result.intact and stream.cluster.desired is None
+
+    async def _is_vouched_for(self, stream: StreamPlacement, result: Inspection) -> bool:
+        """Whether the local messages replica and the peers that it matches cannot have lost the same messages."""
+        if not self._loss_detector.replica_suspect:
+            return True
+        compared = set(stream.members) - {self._server, *result.unreachable}
+        reports = [await self._fetch_report(server) for server in compared]
+        return any(report is not None and STREAM in report.replicas and report.readable for report in reports)
 
     async def _isolate(self, stream: StreamPlacement) -> None:
         """Move leadership and open consumers away from the local replica."""
@@ -337,7 +379,3 @@ class Scrubber:
 
 def _status(stream: str, server: str, state: ReplicaState, detail: str = "") -> ReplicaStatus:
     return ReplicaStatus(node=server, content=CONTENTS[stream], state=state, detail=detail)
-
-
-def _describe_loss(lost: int) -> str:
-    return f"it has lost at least {lost} of its entries"

@@ -127,7 +127,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
     ingest_connections = IngestConnections(endpoint, context.keys, log)
     scope.on_close(ingest_connections.close)
 
-    scrubber = Scrubber(conns, options, endpoint.name, monitor.peers, log)
+    scrubber = Scrubber(conns, options, endpoint.name, monitor.peers, context.loss_detector, log)
     scope.spawn(scrubber.run(), "scrubber")
     identity = NodeIdentity(options.node, status.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(
@@ -182,6 +182,7 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: Serve
     if options.cluster is None:
         await _prepare_stream(context, scope, conns)
     else:  # the cluster monitor prepares the stream once there is a quorum
+        await context.loss_detector.check_replica(conns, endpoint.name)
         cluster = ClusterMonitor(conns, options, options.cluster, context.loss_detector, log)
         scope.on_close(cluster.close)
         scope.spawn(ensure_unique_name(conns, status.server_id, options.node), "node name check")

@@ -17,7 +17,9 @@ from structlog.typing import FilteringBoundLogger
 from unibus._util.files import replace
 from unibus.errors import BrokerUnavailableError
 from unibus.model.numbering import CONTINUOUS
+from unibus.model.subjects import STREAM
 from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
@@ -32,13 +34,17 @@ MIN_SAVE_INTERVAL = 0.25
 
 
 class StreamCheckpoint(BaseModel):
-    """The last known state. `messages` is None while some were being deleted on purpose; `lost` describes a loss."""
+    """The last known state. `messages` is None while some were being deleted on purpose; `lost` describes a loss.
+
+    `suspect` keeps `LossDetector.replica_suspect` across restarts.
+    """
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
     last: int = 0
     messages: int | None = None
     lost: str | None = None
+    suspect: bool = False
 
 
 def next_checkpoint(checkpoint: StreamCheckpoint, state: StreamState) -> StreamCheckpoint:
@@ -90,6 +96,8 @@ class LossDetector:
         self._outdated = asyncio.Event()
         self._truncated_at: int | None = None
         """The last surviving sequence, if the running server has lost the end of the stream."""
+        self.replica_suspect = False
+        """Whether this node's replica may have lost frames. The scrubber clears this by comparing it with others."""
 
     @property
     def last_sequence(self) -> int:
@@ -135,6 +143,22 @@ class LossDetector:
         if self._checkpoint.lost is None:
             return None
         return f"{self._checkpoint.lost}: restore a backup, or remove {self._path} to continue without them"
+
+    async def check_replica(self, conns: SystemConnections, server: str) -> None:
+        """Set `replica_suspect` if the replica on this node's `server` has less than the checkpoint recorded.
+
+        Call this after each server start, before the cluster can purge. It proves no loss: the replica may have lagged,
+        or been purged, just before it stopped.
+        """
+        try:
+            checkpoint = await asyncio.to_thread(read_checkpoint, self._path)
+            replica = (await fetch_jsz(conns, server)).replicas.get(STREAM)
+        except BrokerUnavailableError:
+            self.replica_suspect = True
+            return
+        messages, last = (replica.messages, replica.last_seq) if replica else (0, 0)
+        if checkpoint.suspect or _describe_loss(checkpoint, StreamState(messages, bytes=0, first=1, last=last)):
+            self.replica_suspect = True
 
     async def check_at_start(self, conns: SystemConnections, *, replicated: bool = False) -> None:
         """Compare the stream with the checkpoint. Call this once after each server start.
@@ -192,6 +216,7 @@ class LossDetector:
                 raise
 
     async def _save(self, checkpoint: StreamCheckpoint) -> None:
+        checkpoint = checkpoint.model_copy(update={"suspect": self.replica_suspect})
         if time.monotonic() < self._uncounted_until:
             checkpoint = checkpoint.model_copy(update={"messages": None})
         if checkpoint == self._checkpoint and self._path.exists():

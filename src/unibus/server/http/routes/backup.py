@@ -12,7 +12,6 @@ from unibus.errors import (
     NotFoundError,
     StorageUnavailableError,
 )
-from unibus.model.api.damage import DamageReport
 from unibus.model.api.progress import CONTENT_TYPE
 from unibus.server.backup.export import BackupService
 from unibus.server.http.auth import Authenticator
@@ -80,5 +79,4 @@ class BackupApi:
         """Verify all stored data and update the node's health. Requires an admin."""
         caller = await self._authenticator.authenticate(request)
         stream = ProgressStream(request)
-        damage = await stream.run(self._backups.find_damage(caller.user, stream.update))
-        return await stream.finish(DamageReport(damage=damage))
+        return await stream.finish(await stream.run(self._backups.find_damage(caller.user, stream.update)))

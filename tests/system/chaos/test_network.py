@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.system.chaos.conftest import ChaosHarness
+from tests.system.chaos.conftest import RECOVERY_TIMEOUT, ChaosHarness
 from tests.system.chaos.network import Network
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
@@ -79,6 +79,18 @@ async def test_partition(chaos: ChaosHarness, title: str) -> None:
         chaos.network.heal()
 
     await chaos.run(title, inject, heal, duration=12.0, started=True)
+
+
+@pytest.mark.parametrize("break_link", [Network.drop, Network.partition])
+async def test_broken_link_between_followers_degrades_every_node(
+    chaos: ChaosHarness, break_link: Callable[[Network, str, str], None]
+) -> None:
+    await chaos.cluster.start()
+    sender, receiver = (node.name for node in chaos.cluster.others((await chaos.cluster.leader()).name))
+    break_link(chaos.network, sender, receiver)
+    await chaos.cluster.wait_for(lambda health: f"{receiver} receives nothing from {sender}" in str(health["reasons"]))
+    chaos.network.heal()
+    await chaos.cluster.wait_healthy(RECOVERY_TIMEOUT)
 
 
 async def test_slow_link(chaos: ChaosHarness) -> None:

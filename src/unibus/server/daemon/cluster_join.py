@@ -21,6 +21,7 @@ from unibus.server.daemon.heartbeats import (
     PeerState,
     SharedSettings,
     clock_skew,
+    find_broken_links,
     find_name_conflict,
     find_settings_conflict,
     node_statuses,
@@ -45,6 +46,7 @@ class PeerTracker:
         kv: The shared store, once it is open. Always None with SQLite.
         draining: Whether this node is shutting down.
         joined: Whether this node has started serving.
+        receiving_from: Returns the nodes whose route to this node works, or None if that is unknown.
     """
 
     def __init__(self, options: Options, log: FilteringBoundLogger) -> None:
@@ -61,6 +63,7 @@ class PeerTracker:
         self.kv: KvStore | None = None
         self.draining = False
         self.joined = False
+        self.receiving_from: Callable[[], tuple[str, ...] | None] = lambda: None
 
     def heartbeat(self) -> bytes:
         """Return this node's encoded heartbeat."""
@@ -71,6 +74,7 @@ class PeerTracker:
             url=self._url,
             draining=self.draining,
             now=time.time(),
+            receiving_from=self.receiving_from(),
         )
         return heartbeat.encode()
 
@@ -123,6 +127,7 @@ class PeerTracker:
             return None
         states = self.node_states()
         reasons = [f"node {node.name} was last seen {node.age:.0f} s ago" for node in states if not node.alive]
+        reasons += find_broken_links(states)
         if (reason := self._find_conflict(states)) is not None:
             reasons.append(reason)
         if abs(skew := clock_skew(states, self._name)) > MAX_HEALTHY_SKEW:

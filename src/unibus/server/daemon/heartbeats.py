@@ -33,6 +33,7 @@ class Heartbeat(BaseModel):
     """A node's heartbeat.
 
     `instance` is a random id for the process, `url` its public URL, and `now` its clock in Unix seconds.
+    `receiving_from` lists the nodes whose route to it works, or is None if it cannot tell.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -43,6 +44,7 @@ class Heartbeat(BaseModel):
     url: str | None = None
     draining: bool = False
     now: float = 0.0
+    receiving_from: tuple[str, ...] | None = None
 
     def encode(self) -> bytes:
         """Serialize to JSON."""
@@ -112,6 +114,17 @@ def find_settings_conflict(states: Sequence[PeerState], own_name: str, settings:
                 local, remote = _format_setting(value), _format_setting(theirs[name])
                 return f"{setting} is {local} here and {remote} on {node.name}: they must match"
     return None
+
+
+def find_broken_links(states: Sequence[PeerState]) -> list[str]:
+    """Describe each direction in which one live node does not receive from another."""
+    live = {node.name: node.heartbeat.receiving_from for node in states if node.alive and node.heartbeat is not None}
+    return [
+        f"{receiver} receives nothing from {sender}: check the network between them"
+        for receiver, senders in live.items()
+        for sender in live
+        if senders is not None and sender not in (*senders, receiver)
+    ]
 
 
 def node_statuses(states: Sequence[PeerState]) -> list[NodeStatus]:

@@ -8,6 +8,7 @@ from unibus.server.daemon.heartbeats import (
     PeerState,
     SharedSettings,
     clock_skew,
+    find_broken_links,
     find_name_conflict,
     find_settings_conflict,
     node_statuses,
@@ -41,6 +42,16 @@ def test_unparsable_heartbeat_is_harmless(payload: bytes) -> None:
     assert find_settings_conflict([node], "b", SETTINGS) is None
     assert public_urls([node]) == []
     assert clock_skew([node], "a") == 0.0
+
+
+def test_broken_links_are_reported_by_direction_and_only_between_live_nodes() -> None:
+    states = peer_states(
+        ("a", heartbeat(receiving_from=("b", "c")), 1000.0),
+        ("b", heartbeat(receiving_from=("c",)), 1000.0),
+        ("c", heartbeat(receiving_from=None), 1000.0),
+        ("down", heartbeat(receiving_from=()), 900.0),
+    )
+    assert find_broken_links(states) == ["b receives nothing from a: check the network between them"]
 
 
 def test_name_conflict_is_detected() -> None:

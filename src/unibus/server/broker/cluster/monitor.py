@@ -14,6 +14,7 @@ from unibus.errors import BrokerUnavailableError
 from unibus.model.api.health import ClusterStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import view
+from unibus.server.broker.cluster.links import LinkMonitor
 from unibus.server.broker.consumers.listing import delete_orphans
 from unibus.server.broker.process.status import ServerStatus, fetch_leader
 from unibus.server.broker.settings.cluster import BrokerClusterOptions
@@ -37,6 +38,7 @@ class ClusterMonitor:
         reason: Why the cluster is unavailable; empty if it is available.
         status: The cluster's part of `/healthz`.
         peers: The ids of the other servers that are up, by name.
+        links: Tells which nodes this one receives from.
     """
 
     def __init__(
@@ -58,6 +60,7 @@ class ClusterMonitor:
         self.reason = "waiting for the cluster"
         self.status: ClusterStatus | None = None
         self.peers: dict[str, str] = {}
+        self.links = LinkMonitor(conns, options.node)
 
     async def poll(self, server_status: ServerStatus, on_deleted: Callable[[str], None]) -> None:
         """Refresh the state, and delete orphaned consumers if the set of servers has changed.

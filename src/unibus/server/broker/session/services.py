@@ -185,6 +185,7 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: Serve
         await context.loss_detector.check_replica(conns, endpoint.name)
         cluster = ClusterMonitor(conns, options, options.cluster, context.loss_detector, log)
         scope.on_close(cluster.close)
+        scope.spawn(cluster.links.run(), "link monitor")
         scope.spawn(ensure_unique_name(conns, status.server_id, options.node), "node name check")
     return ServerMonitor(context, conns, endpoint.name, status, digest, cluster)
 

@@ -35,6 +35,8 @@ _DELETE_FAILED = 10057
 _SERVER_NOT_MEMBER = 10044
 
 _DIRECT_GET_IDLE_TIMEOUT = 2.0
+_PAGE_OVERLAP = 1000
+"""Pages are addressed by offset, so without an overlap a deletion between two requests would hide a subject."""
 
 T = TypeVar("T")
 
@@ -139,13 +141,17 @@ class JetStream:
         # nats.js reads only the first page.
         counts: dict[str, int] = {}
         last_sequences: list[int] = []
+        offset = 0
         while True:
-            page = await self.request(f"STREAM.INFO.{stream}", {"subjects_filter": pattern, "offset": len(counts)})
+            page = await self.request(f"STREAM.INFO.{stream}", {"subjects_filter": pattern, "offset": offset})
             last_sequences.append(page["state"]["last_seq"])
             subjects = page["state"].get("subjects") or {}
+            if counts and (not subjects or min(subjects) > max(counts)):
+                raise nats.errors.Error("too many subjects were deleted during the listing")
             counts |= subjects
-            if not subjects or len(counts) >= page.get("total", 0):
+            if not subjects or offset + len(subjects) >= page.get("total", 0):
                 return SubjectListing(counts, min(last_sequences))
+            offset += max(len(subjects) - _PAGE_OVERLAP, 1)
 
     async def publish(self, messages: Sequence[Publication]) -> int:
         """Store all of `messages` or none (NATS ADR-50), and return the last one's sequence."""

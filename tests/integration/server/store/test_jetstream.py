@@ -1,6 +1,7 @@
 """The JetStream client against a real server: the cases where `nats.js` on its own would behave differently."""
 
 from collections.abc import AsyncIterator
+from typing import Any
 
 import nats.errors
 import pytest
@@ -51,3 +52,21 @@ async def test_malformed_response_is_a_nats_error(js: JetStream, response: bytes
     await js.client.subscribe("impostor", cb=respond)
     with pytest.raises(nats.errors.Error, match="malformed"):
         await js.publish([Publication("impostor", b"", {})])
+
+
+async def test_a_deletion_between_pages_hides_no_subject(js: JetStream) -> None:
+    class DeletingJetStream(JetStream):
+        async def request(self, call: str, body: object = None) -> dict[str, Any]:
+            page = await super().request(call, body)
+            await js.purge("TEST", subjects[0])
+            return page
+
+    subjects = [f"test.{number:06}" for number in range(100_005)]  # a page has 100,000
+    await js.add_stream({"name": "TEST", "subjects": ["test.*"], "storage": "memory"})
+    for number, subject in enumerate(subjects):
+        if number % 1000 == 4:
+            await js.publish([Publication(subject, b"", {})])
+        else:
+            await js.client.publish(subject)
+    listing = await DeletingJetStream(js.client, TIMEOUT).list_subjects("TEST", "test.*")
+    assert listing.counts.keys() == set(subjects)

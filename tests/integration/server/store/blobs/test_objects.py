@@ -31,6 +31,7 @@ from tests.support.upload_streams import StalledUpload, blocks
 from unibus.crypto.encoding import b64u
 from unibus.errors import DigestMismatchError, NotFoundError, StorageUnavailableError, UploadConflictError
 from unibus.server.store.blobs.interface import BlobKey, BlobStore
+from unibus.server.store.blobs.objects.bucket import BlobBucket
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 from unibus.server.store.blobs.objects.layout import BlobSubjects
 
@@ -339,6 +340,18 @@ async def test_scan_deletes_orphans(
     assert await store.list_blobs("room", "", 10) == [info]
     assert await store.scan() == ([], [info])
     assert set(await list_storage()) == before
+
+
+async def test_scan_keeps_a_blob_that_a_deposed_leader_lacks(store: BlobStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def not_found(_bucket: BlobBucket, _subject: str) -> None:
+        return None
+
+    await put_blob(store)
+    with monkeypatch.context() as patch:
+        patch.setattr(BlobBucket, "last", not_found)
+        with pytest.raises(StorageUnavailableError, match="out of date"):
+            await store.scan()
+    assert await read(store) == DATA
 
 
 async def test_sizes_are_cached(store: BlobStore, dial: ClientProvider, bucket: str) -> None:

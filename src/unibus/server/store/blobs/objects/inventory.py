@@ -1,13 +1,15 @@
 """Lists the blob bucket and deletes data orphaned by a crash.
 
 A partitioned leader or a freshly started server may omit acknowledged writes. The scan therefore first writes a
-barrier, which needs a quorum, and accepts only listings that include it.
+barrier, which needs a quorum, and accepts only listings that include it. A listed message counts as deleted only if a
+later listing agrees.
 """
 
 from collections.abc import Awaitable, Callable, Collection
 from typing import TypeVar
 
 from unibus._util.tasks import for_each
+from unibus.errors import StorageUnavailableError
 from unibus.server.store.blobs.interface import BlobInfo, Upload
 from unibus.server.store.blobs.objects.bucket import BlobBucket
 from unibus.server.store.blobs.objects.layout import (
@@ -19,7 +21,7 @@ from unibus.server.store.blobs.objects.layout import (
     parse_object,
     parse_upload_state,
 )
-from unibus.server.store.jetstream import StreamMessage, SubjectListing
+from unibus.server.store.jetstream import StreamMessage
 
 T = TypeVar("T")
 _MAX_CONCURRENCY = 16
@@ -32,8 +34,8 @@ async def scan_bucket(bucket: BlobBucket, subjects: BlobSubjects) -> tuple[Colle
     # chunks are not taken for orphans.
     chunks = await bucket.list_subjects(subjects.all("C"), barrier)
     index = await bucket.list_subjects(subjects.all("N"), barrier)
-    uploads = await _fetch_last_messages(bucket, await bucket.list_subjects(subjects.all("U"), barrier))
-    blobs = await _fetch_last_messages(bucket, await bucket.list_subjects(subjects.all("M"), barrier))
+    uploads = await _fetch_last_messages(bucket, subjects.all("U"))
+    blobs = await _fetch_last_messages(bucket, subjects.all("M"))
     states = [(parse_upload_state(message.subject, message.data), message.sequence) for message in uploads]
     referenced_nuids = {upload.nuid for upload, _ in states} | {parse_nuid(message.data) for message in blobs}
     blob_names = {parse_meta_subject(message.subject) for message in blobs}
@@ -68,8 +70,16 @@ async def fetch_all(fetch: Callable[[str], Awaitable[T]], names: Collection[str]
     return [results[name] for name in names]
 
 
-async def _fetch_last_messages(bucket: BlobBucket, listing: SubjectListing) -> list[StreamMessage]:
-    return [*filter(None, await fetch_all(bucket.last, listing.counts))]
+async def _fetch_last_messages(bucket: BlobBucket, pattern: str) -> list[StreamMessage]:
+    async def list_subjects() -> set[str]:
+        return set((await bucket.list_subjects(pattern, await bucket.write_barrier())).counts)
+
+    listed = await list_subjects()
+    messages = [*filter(None, await fetch_all(bucket.last, listed))]
+    missing = listed - {message.subject for message in messages}
+    if missing and missing & await list_subjects():
+        raise StorageUnavailableError("a blob replica is out of date: try again")
+    return messages
 
 
 def parse_blob_info(message: StreamMessage) -> BlobInfo | None:

@@ -151,6 +151,38 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'unibus_blob_bytes{job="unibus",instance="n1"}', values: 81+0x20}
+      - {series: 'unibus_blob_bytes{job="unibus-ok",instance="n1"}', values: 79+0x20}
+      - {series: 'unibus_blob_max_bytes{job="unibus",instance="n1"}', values: 100+0x20}
+      - {series: 'unibus_blob_max_bytes{job="unibus-ok",instance="n1"}', values: 100+0x20}
+    alert_rule_test:
+      - {alertname: UnibusBlobStorageLow, eval_time: 0m}
+      - alertname: UnibusBlobStorageLow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unibus}
+            exp_annotations:
+              summary: The blob quota of the bus unibus is over 80% full
+              description: Delete blobs, set age limits on rooms, or raise --blob-quota-total.
+
+  - interval: 1m
+    input_series:
+      - {series: 'unibus_blob_largest_user_bytes{job="unibus",instance="n1"}', values: 81+0x20}
+      - {series: 'unibus_blob_largest_user_bytes{job="unibus-ok",instance="n1"}', values: 79+0x20}
+      - {series: 'unibus_blob_max_user_bytes{job="unibus",instance="n1"}', values: 100+0x20}
+      - {series: 'unibus_blob_max_user_bytes{job="unibus-ok",instance="n1"}', values: 100+0x20}
+    alert_rule_test:
+      - {alertname: UnibusUserBlobStorageLow, eval_time: 0m}
+      - alertname: UnibusUserBlobStorageLow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unibus}
+            exp_annotations:
+              summary: The blob quota of a user of the bus unibus is over 80% full
+              description: See the blob.store entries of unibus audit. Delete blobs, set age limits, or raise --blob-quota-user.
+
+  - interval: 1m
+    input_series:
       - {series: 'unibus_rejected_frames_total{job="unibus",instance="n1",reason="rate-limited"}', values: 0+6x20}
       - {series: 'unibus_rejected_frames_total{job="unibus-ok",instance="n1",reason="rate-limited"}', values: 0+4x20}
       - {series: 'unibus_ingested_frames_total{job="unibus",instance="n1"}', values: 0+100x20}

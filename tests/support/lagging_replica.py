@@ -13,7 +13,7 @@ MAX_BYTES = 2**16
 
 
 async def check_retention_during_catch_up(
-    cluster: Cluster, backlog_frames: int, before_restart: Callable[[str], None] = lambda _node: None
+    cluster: Cluster, backlog_frames: int, before_restart: Callable[[], None] = lambda: None
 ) -> None:
     """Let a node miss `backlog_frames` large frames and then one message per room. None of those may be lost."""
     await cluster.bootstrap()
@@ -40,7 +40,7 @@ async def check_retention_during_catch_up(
             await lagging.start()
             await cluster.wait_healthy(120)
 
-        before_restart(lagging.name)
+        before_restart()
         async with asyncio.TaskGroup() as tasks:
             recovered = tasks.create_task(recover())
             for number, room in enumerate(rooms):

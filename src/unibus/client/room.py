@@ -417,8 +417,8 @@ class Room:
         """Limit how much history the server keeps. Requires the owner role.
 
         Args:
-            max_age: Maximum age of a message in seconds, or None for no limit.
-            max_bytes: Maximum total size of the messages, or None for no limit.
+            max_age: Maximum age of a message or file in seconds, or None for no limit.
+            max_bytes: Maximum total size of the messages, not counting files, or None for no limit.
 
         Raises:
             ForbiddenError: This identity is not an owner.
@@ -512,7 +512,7 @@ class Room:
             The verified metadata.
 
         Raises:
-            NotFoundError: The room has no such blob.
+            NotFoundError: The room has no such blob, or it has expired.
             BlobInvalidError: Its manifest failed verification.
         """
         return await self._blobs.find(blob)

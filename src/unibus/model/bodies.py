@@ -176,7 +176,7 @@ class RoomRename(StrictModel):
 
 
 class RoomRetention(StrictModel):
-    """An owner limits stored messages by age (`seconds`) and total size (`bytes`). Null means unlimited."""
+    """An owner limits the age of messages and blobs (`seconds`) and the messages' size (`bytes`). Null is no limit."""
 
     seconds: Annotated[int, Field(ge=60, le=2**32)] | None = None
     bytes: Annotated[int, Field(ge=2**16, le=2**50)] | None = None

@@ -74,6 +74,8 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
             "broker",
             f"{address}, {pluralize(broker.connections, 'connection')}, {pluralize(broker.restarts, 'restart')}",
         )
+    if health.blobs.max_bytes:
+        yield "blobs", f"{format_size(health.blobs.stored_bytes)} of {format_size(health.blobs.max_bytes)}"
     if cluster:
         routes = "mutual TLS" if health.route_tls else "no TLS"
         yield (

@@ -82,13 +82,18 @@ def rotate(cli: CliContext, room: str) -> None:
     epilog=examples("unibus room retain ops --age 30d --size 2g", "unibus room retain ops"),
 )
 @click.argument("room")
-@click.option("--age", metavar="DURATION", help="Delete messages older than this, such as 12h or 30d.")
+@click.option("--age", metavar="DURATION", help="Delete messages and files older than this, such as 12h or 30d.")
 @click.option("--size", metavar="SIZE", help="Delete the oldest messages above this total, such as 500m or 2g.")
 @pass_cli
 def retain(cli: CliContext, room: str, age: str | None, size: str | None) -> None:
-    """Set a room's message retention.
+    """Set how long a room keeps messages and files.
 
-    Without options, all messages are retained.
+    Without options, everything is retained. Files do not count towards --size.
+
+    With an age limit, an honest server stops serving older messages and files within about a minute, and leaves them
+    out of later backups. Someone who steals a device after that cannot fetch them. This is not forward secrecy: no key
+    is destroyed. Ciphertext can remain on the server's disk, in earlier backups, or with anyone who recorded it, and
+    any member's identity decrypts it.
     """
     seconds, max_bytes = parse_duration(age) if age else None, parse_size(size) if size else None
     text = f"{room} retains {describe_retention(seconds, max_bytes)}"
@@ -100,9 +105,9 @@ def retain(cli: CliContext, room: str, age: str | None, size: str | None) -> Non
 
 def describe_retention(seconds: int | None, size: int | None) -> str:
     """Describe retention limits in words."""
-    age = [f"of the last {format_duration(seconds)}"] if seconds else []
-    limits = " and ".join([*age, *([f"up to {format_size(size)}"] if size else [])])
-    return f"messages {limits}" if limits else "all messages"
+    age = [f"messages and files of the last {format_duration(seconds)}"] if seconds else []
+    limits = ", ".join([*age, *([f"messages up to {format_size(size)}"] if size else [])])
+    return limits or "all messages"
 
 
 @click.command("archive")

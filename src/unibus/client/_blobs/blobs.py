@@ -126,7 +126,7 @@ class RoomBlobs:
                 except NotFoundError:
                     if self._room.state.is_former_member(self._context.user):
                         raise
-                    continue  # uploaded before this identity joined, and history is not shared
+                    continue  # expired, or uploaded before this identity joined and history is not shared
                 except VerificationError as error:
                     on_rejected(RejectedFrame(self._room.id, sequence=0, sender=view.uploader, error=error))
             if page.next is None:
@@ -196,7 +196,10 @@ class RoomBlobs:
         except FrameDecryptionError as error:
             raise decryptor.report_unknown_key(room, read_envelope(unb64u(view.manifest))) from error
         await decryptor.catch_up(content, received_at)
-        return validate_manifest(view, content, self._context.directory, decryptor.accept)
+        blob = validate_manifest(view, content, self._context.directory, decryptor.accept)
+        if await decryptor.is_expired(content, received_at):
+            raise NotFoundError(f"blob {view.id} has expired: it is older than the room's age limit")
+        return blob
 
 
 def _plaintext_progress(progress: TransferProgress) -> TransferProgress:

@@ -7,9 +7,12 @@ and errors from `accept`, mean that one frame is bad. Errors from `catch_up` mea
 every record that the frame can refer to, so it is not fetched again.
 """
 
+import time
+
 from unibus.client._context import ClientContext
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.fork_evidence import ForkClaim, key_commitment
+from unibus.client._state.frame_order import is_past_age_limit
 from unibus.crypto.frames import (
     MESSAGE_PURPOSE,
     Envelope,
@@ -98,6 +101,15 @@ class FrameDecryptor:
         await replica.sync_until(
             room_log(self._room), lambda: room_sequence <= replica.rooms[self._room].head.sequence, received_at
         )
+
+    async def is_expired(self, content: FrameContent, received_at: float | None = None) -> bool:
+        """Return whether a frame is past the room's age limit, so that it must be skipped once it is validated."""
+        rooms = self._replica.rooms
+        if not is_past_age_limit(content.sent_at, rooms[self._room].retention, time.time()):
+            return False
+        # An owner may have raised the limit since the log was fetched.
+        await self._replica.sync_since(room_log(self._room), received_at or time.monotonic())
+        return is_past_age_limit(content.sent_at, rooms[self._room].retention, time.time())
 
     def accept(self, envelope: Envelope, content: FrameContent, sequence: int = 0) -> None:
         """Validate a frame with `FrameValidator.accept`, and update the fork evidence."""

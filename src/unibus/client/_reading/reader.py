@@ -325,6 +325,7 @@ class RoomReader:
             self._validator.advance(frame.sequence, rejected=False)
             return ()
         await self._decryptor.catch_up(content, self._received_at)
+        expired = await self._decryptor.is_expired(content, self._received_at)
         gap = self._validator.find_gap(envelope, frame.sequence)
         if gap is not None:
             # A new retention limit may explain the gap.
@@ -342,7 +343,7 @@ class RoomReader:
             return self._reject(frame, sender, error)
         self._validator.advance(frame.sequence, rejected=False)
         self._context.flusher.mark_dirty()
-        return messages
+        return () if expired else messages
 
     def _reject(self, frame: DeliveredFrame, sender: str | None, error: UnibusError) -> Iterable[Message]:
         self._validator.advance(frame.sequence, rejected=True)

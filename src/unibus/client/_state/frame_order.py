@@ -81,3 +81,11 @@ def is_explained_by_retention(gap: Gap, retentions: Iterable[RoomRetention], now
     if not seconds:
         return False
     return gap.sent_at is None or now - gap.sent_at / 1000 > min(seconds) - MAX_CLOCK_SKEW
+
+
+def is_past_age_limit(sent_at: int, retention: RoomRetention, now: float) -> bool:
+    """Return whether a frame from `sent_at` (Unix milliseconds) has expired by `now` (Unix seconds).
+
+    The margin allows for skew in both the sender's and the reader's clock.
+    """
+    return retention.seconds is not None and now - sent_at / 1000 > retention.seconds + 2 * MAX_CLOCK_SKEW

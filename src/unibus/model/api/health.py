@@ -126,6 +126,15 @@ class HeartbeatStatus(_HealthModel):
     reasons: list[str] = []
 
 
+class BlobStatus(_HealthModel):
+    """Blob storage as the quotas count it, including uploads in progress."""
+
+    stored_bytes: int = 0
+    max_bytes: int = Field(default=0, description="The quota for all users together.")
+    largest_user_bytes: int = Field(default=0, description="The most that one active user stores.")
+    max_user_bytes: int = Field(default=0, description="The quota per user.")
+
+
 class Health(_HealthModel):
     """A node's health and security posture."""
 
@@ -148,6 +157,7 @@ class Health(_HealthModel):
     route_tls_expires: str | None = None
     store: StoreStatus = Field(default_factory=StoreStatus)
     broker: BrokerStatus = Field(default_factory=BrokerStatus)
+    blobs: BlobStatus = Field(default_factory=BlobStatus)
     cluster: ClusterStatus | None = Field(default=None, description="Null on a single node.")
 
     @property

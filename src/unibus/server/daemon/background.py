@@ -14,7 +14,9 @@ from unibus.server.http.metrics import Metrics
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.follower import RecordFollower
 from unibus.server.services.maintenance import (
+    DEFAULT_INTERVAL,
     enforce_retention,
+    expire_blobs,
     report_loop_lag,
     report_usage,
     run_periodically,
@@ -71,7 +73,7 @@ def start_maintenance(
     for name, coroutine in {
         "data directory watch": state.data_dir.watch(),
         "event loop monitor": report_loop_lag(metrics.loop_lag.set),
-        "storage metrics": report_usage(state.store, state.blobs, lambda name, value: totals[name].set(value)),
+        "storage metrics": report_usage(state.store, lambda name, value: totals[name].set(value)),
         "claim pruning": run_periodically(
             lambda: state.store.prune_claims(int(time.time())), "cannot prune expired nonces"
         ),
@@ -79,6 +81,14 @@ def start_maintenance(
         "blob sweep": sweep(state.claims, "blobs", state.blobs.sweep, time.time, check_current),
         "abandoned room sweep": sweep(state.claims, "abandoned", abandoned.sweep, time.time, check_current),
         "message retention": enforce_retention(state.store, state.claims, broker, time.time, check_current),
+        "blob retention": sweep(
+            state.claims,
+            "blob-retention",
+            lambda: expire_blobs(state.store, state.blobs),
+            time.time,
+            check_current,
+            DEFAULT_INTERVAL,
+        ),
     }.items():
         tasks.spawn(coroutine, name)
 

@@ -36,6 +36,7 @@ class HealthChecker:
             initialized=state.initialized,
             store=store,
             broker=self._broker.status(),
+            blobs=state.blobs.status(),
             tls=self._certificates.status(),
             nodes=state.peers.status(),
             route_error=self._certificates.route_error,

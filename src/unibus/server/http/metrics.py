@@ -25,7 +25,7 @@ from unibus.errors import (
     TooLargeError,
     UnibusError,
 )
-from unibus.model.api.health import BrokerStatus, Health
+from unibus.model.api.health import BlobStatus, BrokerStatus, Health
 from unibus.model.directory import Directory
 from unibus.server.data_dir import BLOBS_DIR, MESSAGES_DIR, DataDir
 from unibus.server.http.forwarding import FORWARDED_SCHEME
@@ -70,6 +70,7 @@ class _StateCollector(Collector):
             _gauge("data_damaged", "Whether stored data is known to be damaged or lost.", damaged),
             *_health_metrics(health.model_copy(update={"tls_proxy": tls_proxy})),
             *_broker_metrics(health.broker),
+            *_blob_metrics(health.blobs),
             *await asyncio.to_thread(_disk_metrics, self._data_dir),
         ]
 
@@ -125,6 +126,13 @@ def _broker_metrics(broker: BrokerStatus) -> Iterator[Metric]:
     yield CounterMetricFamily("unibus_broker_restarts", "Restarts of nats-server.", broker.restarts)
 
 
+def _blob_metrics(blobs: BlobStatus) -> Iterator[Metric]:
+    yield _gauge("blob_bytes", "Quota usage of all blobs and uploads.", blobs.stored_bytes)
+    yield _gauge("blob_max_bytes", "The blob quota for all users together.", blobs.max_bytes)
+    yield _gauge("blob_largest_user_bytes", "The highest blob quota usage of an active user.", blobs.largest_user_bytes)
+    yield _gauge("blob_max_user_bytes", "The blob quota per user.", blobs.max_user_bytes)
+
+
 def _disk_metrics(data_dir: DataDir) -> list[Metric]:
     free = GaugeMetricFamily("unibus_disk_free_bytes", "Available space on a file system.", labels=["directory"])
     size = GaugeMetricFamily("unibus_disk_size_bytes", "Size of a file system.", labels=["directory"])
@@ -164,7 +172,6 @@ class Metrics:
         self.totals = {
             "rooms": self.gauge("rooms", "Rooms, including archived ones."),
             "records": self.gauge("records", "Records in the directory and all rooms."),
-            "blob_bytes": self.gauge("blob_bytes", "Total size of stored blobs."),
         }
 
     def counter(self, name: str, description: str, *labels: str) -> Counter:

@@ -4,9 +4,11 @@ An upload reserves its full size when it starts, so concurrent uploads cannot ov
 """
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from unibus.errors import QuotaExceededError, TooLargeError, UploadConflictError
+from unibus.model.api.health import BlobStatus
 from unibus.server.store.blobs.interface import BlobKey
 
 BLOB_OVERHEAD = 3 * 16_384
@@ -36,6 +38,15 @@ class QuotaLedger:
         self._by_owner: Counter[str] = Counter()
         self.total = 0
         self._recent: Counter[str] = Counter()  # bytes reserved on this node since the last recount, by owner
+
+    def status(self, is_active: Callable[[str], bool]) -> BlobStatus:
+        """Return the usage and the quotas. A revoked user's own quota no longer matters."""
+        return BlobStatus(
+            stored_bytes=self.total,
+            max_bytes=self._limits.max_total_bytes,
+            largest_user_bytes=max((size for user, size in self._by_owner.items() if is_active(user)), default=0),
+            max_user_bytes=self._limits.max_user_bytes,
+        )
 
     def tracked_keys(self) -> set[BlobKey]:
         """Return the keys of all tracked blobs and uploads."""

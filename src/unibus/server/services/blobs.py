@@ -23,6 +23,7 @@ from unibus.errors import (
     TooLargeError,
     UnibusError,
 )
+from unibus.model.api.health import BlobStatus
 from unibus.model.blobs import MAX_MANIFEST_BYTES, check_blob_id, manifest_purpose
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.audit import AuditLog
@@ -32,6 +33,9 @@ from unibus.server.services.state_cache import StateCache
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey, BlobStore, Upload
 
 GRACE_PERIOD = 24 * 3600.0  # seconds to keep idle uploads and the blobs of unknown rooms
+RELIST_INTERVAL = 3600.0
+"""Seconds between listings of a room in which no known blob is due to expire."""
+_PAGE_SIZE = 1000
 
 log = structlog.stdlib.get_logger("unibus.blobs")
 
@@ -62,11 +66,16 @@ class BlobService:
         self._ledger = QuotaLedger(limits or BlobLimits())
         self._shared = shared
         self._locks: WeakValueDictionary[BlobKey, asyncio.Lock] = WeakValueDictionary()
+        self._listings: dict[str, tuple[float, float]] = {}  # room -> (when it was listed, its oldest blob's time)
 
     @property
     def stored_bytes(self) -> int:
         """The quota usage of all blobs and uploads."""
         return self._ledger.total
+
+    def status(self) -> BlobStatus:
+        """Return the blobs' part of `/healthz`."""
+        return self._ledger.status(self._cache.directory.is_active)
 
     async def recount(self) -> None:
         """Reload quota usage from the store. Call this at startup, and periodically if the store is shared."""
@@ -274,6 +283,24 @@ class BlobService:
         if dropped:
             log.info("deleted orphaned blobs and uploads", count=dropped)
         return dropped
+
+    async def expire(self, room: str, max_age: int) -> None:
+        """Delete the room's blobs that were stored more than `max_age` seconds ago."""
+        now = self._clock()
+        listed_at, oldest = self._listings.get(room, (0.0, 0.0))
+        if oldest >= now - max_age and listed_at <= now < listed_at + RELIST_INTERVAL:
+            return  # a listing reads every blob's metadata
+        after, oldest, dropped = "", now, 0
+        while page := await self._store.list_blobs(room, after, _PAGE_SIZE):
+            for info in page:
+                if info.stored_at >= now - max_age:
+                    oldest = min(oldest, info.stored_at)
+                elif await self._drop_blob(info.key):
+                    dropped += 1
+            after = page[-1].key.blob
+        self._listings[room] = now, oldest
+        if dropped:
+            log.info("deleted expired blobs", room=room, count=dropped)
 
     async def purge_rooms(self, rooms: Collection[str]) -> Counter[str]:
         """Delete all blobs and uploads of abandoned `rooms`, and return the bytes freed per room."""

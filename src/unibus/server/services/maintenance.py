@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 import structlog
+from pydantic import ValidationError
 
 from unibus.errors import BrokerUnavailableError, StorageUnavailableError
 from unibus.model.bodies import RoomRetention
@@ -104,6 +105,16 @@ async def enforce_retention(
     await run_periodically(drop, "retention sweep failed", interval)
 
 
+async def expire_blobs(store: Store, blobs: BlobService) -> None:
+    """Delete the blobs that are older than their room's age limit. A room that fails does not block the others."""
+    async for room, policy in _policies(store):
+        try:
+            if (max_age := RoomRetention.model_validate_json(policy).seconds) is not None:
+                await blobs.expire(room, max_age)
+        except (StorageUnavailableError, ValidationError) as error:
+            log.warning("cannot delete expired blobs", room=room, reason=str(error))
+
+
 async def _policies(store: Store) -> AsyncIterator[tuple[str, bytes]]:
     """Yield each room that has a retention limit, and its encoded `RoomRetention`."""
     after = ""
@@ -130,9 +141,9 @@ async def _apply_retention(effects: BrokerEffects, room: str, policy: bytes, fai
 
 
 async def report_usage(
-    store: Store, blobs: BlobService, report: Callable[[str, float], None], interval: float = DEFAULT_INTERVAL / 4
+    store: Store, report: Callable[[str, float], None], interval: float = DEFAULT_INTERVAL / 4
 ) -> None:
-    """Report the `rooms`, `records` and `blob_bytes` gauges every `interval` seconds."""
+    """Report the `rooms` and `records` gauges every `interval` seconds."""
     while True:
         try:
             rooms, directory = await store.counts(ROOM_PREFIX), await store.counts(DIRECTORY)
@@ -140,7 +151,6 @@ async def report_usage(
             report("records", rooms.entries + directory.entries)
         except StorageUnavailableError as error:
             log.warning("cannot collect store metrics", reason=error.message)
-        report("blob_bytes", blobs.stored_bytes)
         await asyncio.sleep(interval)
 
 

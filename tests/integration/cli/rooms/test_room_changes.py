@@ -40,8 +40,10 @@ def test_retention(ada: CliUser, dee: CliUser, room: str) -> None:
     for number in range(3):
         ada.run_ok("send", room, f"{number}" * 50_000)
     output = ada.run_ok("room", "retain", room, "--age", "30d", "--size", "64k")
-    assert output == f"{room} retains messages of the last 30 days and up to 64 KiB\n"
-    assert "retains  messages of the last 30 days and up to 64 KiB\n" in dee.run_ok("room", "show", room)
+    assert output == f"{room} retains messages and files of the last 30 days, messages up to 64 KiB\n"
+    assert "retains  messages and files of the last 30 days, messages up to 64 KiB\n" in dee.run_ok(
+        "room", "show", room
+    )
     (line,) = dee.run_ok("tail", room, "--since", "start", "--count", "1").splitlines()
     assert line.endswith("2" * 50_000)
     assert ada.run_ok("room", "retain", room) == f"{room} retains all messages\n"

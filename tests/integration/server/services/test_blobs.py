@@ -27,10 +27,14 @@ from unibus.errors import (
     UnknownUserError,
     UploadConflictError,
 )
+from unibus.model.bodies import RoomRetention
+from unibus.server.services.authorizer import retention_index_key
 from unibus.server.services.blob_quota import BLOB_OVERHEAD, BlobLimits
 from unibus.server.services.blobs import GRACE_PERIOD, BlobService
+from unibus.server.services.maintenance import expire_blobs
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobInfo, Upload
+from unibus.server.store.interface import Append
 
 OTHER = b64u(sha256(b"other").digest())
 LIMITS = BlobLimits(max_blob_bytes=1000, max_user_bytes=3 * BLOB_OVERHEAD, max_total_bytes=5 * BLOB_OVERHEAD)
@@ -423,3 +427,22 @@ async def test_quota_is_shared_across_nodes(
             await service.begin(user("bob"), room.id, third_id, 900)
         with pytest.raises(NotFoundError):
             await service.upload_status(user("bob"), room.id, third_id)
+
+
+async def test_blobs_follow_the_age_limit(
+    node: ServiceHarness, blobs: BlobService, room: RoomBuilder, clock: Clock
+) -> None:
+    async def sweep_after(seconds: int, limits: RoomRetention) -> list[BlobInfo]:
+        index = {retention_index_key(room.id): limits.model_dump_json().encode()}
+        await node.store.append(Append(f"test/{clock.now:.0f}", 1, b"x", {}, index))
+        clock.now += seconds
+        await expire_blobs(node.store, blobs)
+        return list(await blobs.list_blobs(user("bob"), room.id, "", 10))
+
+    assert await sweep_after(10, RoomRetention(seconds=600)) == []
+    info = await store(blobs, room)
+    assert await sweep_after(599, RoomRetention(seconds=600)) == [info]
+    assert await sweep_after(100, RoomRetention(bytes=2**16)) == [info]
+    assert await sweep_after(10, RoomRetention(seconds=6000)) == [info]
+    assert await sweep_after(10, RoomRetention(seconds=700)) == []
+    assert blobs.stored_bytes == 0

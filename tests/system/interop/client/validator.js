@@ -24,7 +24,7 @@ export class FrameValidator {
     this.missing = [];
   }
 
-  /** Validate a frame and return `{sender, sentAt, messages}`, or null if it predates this reader's access. */
+  /** Validate a frame and return `{sender, sentAt, messages}`, or null if it expired or predates our access. */
   async accept(frame, subject) {
     const expectedSubject = `room.${this.room.id}.msg.${readEnvelope(frame).sender}`;
     if (subject !== expectedSubject) throw new ProtocolError("frame-invalid", "the publisher is not the signer");
@@ -34,6 +34,7 @@ export class FrameValidator {
     this.#checkReplay(frame);
     this.newestHeads.room = Math.max(this.newestHeads.room, content.roomHead.seq);
     this.newestHeads.directory = Math.max(this.newestHeads.directory, content.directoryHead.seq);
+    if (await this.#hasExpired(content.sentAt)) return null;
     return { ...content, messages: content.messages.map(splitHeaders) };
   }
 
@@ -89,6 +90,13 @@ export class FrameValidator {
     if (counter > session.newest + 1 && !(await this.#mayHaveExpired(session.sentAt))) this.missing.push(sender);
     session.late = counter < session.newest;
     if (!session.late) Object.assign(session, { newest: counter, sentAt });
+  }
+
+  async #hasExpired(sentAt) {
+    const maxAge = () => (this.room.retentions.at(-1)?.seconds ?? Infinity) + 2 * MAX_CLOCK_SKEW;
+    const age = (Date.now() - sentAt) / 1000;
+    if (age > maxAge()) await this.logs.refreshRoom(this.room.id);
+    return age > maxAge();
   }
 
   // Whether a retention policy could have deleted frames sent after `sentAt` (null if unknown).

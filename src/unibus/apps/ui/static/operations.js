@@ -66,7 +66,7 @@ export const Storage = () => html`
     <${Loaded} resource=${useResource("nodes")}>${(nodes) => html`<div class="tiles">${nodes.map(NodeStorage)}</div>`}<//>
     <h2>Your rooms</h2>
     <${Loaded} resource=${useResource("storage")}>${(rooms) => html`
-      <${Table} label="Rooms" columns=${["Room", "Files", "Size of files", "Message age limit", "Message size limit"]}>
+      <${Table} label="Rooms" columns=${["Room", "Files", "Size of files", "Age limit", "Message size limit"]}>
         ${rooms.map(
           ({ name, files, bytes, retention }) => html`
           <tr>

@@ -71,7 +71,7 @@ const setRetention = (room, { seconds, bytes }) =>
     title: "Retention",
     submit: "Save",
     body: html`
-    <p>The server permanently deletes the oldest messages beyond either limit.</p>
+    <p>The server permanently deletes the oldest messages beyond either limit, and files beyond the age limit.</p>
     <${Select} label="Maximum age" name="age" initial=${seconds} options=${limitOptions([...AGES, seconds], formatDuration)} />
     <${Select} label="Maximum size" name="size" initial=${bytes} options=${limitOptions([...SIZES, bytes], formatSize)} />`,
     action: ({ age, size }) =>

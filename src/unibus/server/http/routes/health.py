@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 
 from aiohttp import web
 
-from unibus.model.api.health import BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
+from unibus.model.api.health import BlobStatus, BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
 from unibus.model.sizes import format_size
 from unibus.server.http.forwarding import with_tls_proxy
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
@@ -58,6 +58,7 @@ def build_health(
     initialized: bool,
     store: StoreStatus,
     broker: BrokerStatus,
+    blobs: BlobStatus | None = None,
     tls: TlsStatus | None = None,
     nodes: HeartbeatStatus | None = None,
     route_error: str = "",
@@ -101,6 +102,7 @@ def build_health(
     ):
         capacity, usage = format_size(broker.max_bytes), format_size(broker.stored_bytes)
         reasons.append(f"message storage is nearly full ({usage} of {capacity}): reduce room retention")
+    reasons += _blob_quota_warnings(blobs) if blobs else []
     if broker.data_loss:
         reasons.append(broker.data_loss)
     reasons += broker.reasons
@@ -121,8 +123,21 @@ def build_health(
         route_tls_expires=_format_time(route_expiry) if route_expiry is not None else None,
         store=store,
         broker=broker,
+        blobs=blobs or BlobStatus(),
         cluster=cluster.model_copy(update={"nodes": nodes.nodes}) if nodes and cluster else None,
     )
+
+
+def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
+    return [
+        f"{whose} blob quota is nearly full ({format_size(used)} of {format_size(quota)}): "
+        f"delete blobs, set an age limit with `unibus room retain`, or raise {flag}"
+        for whose, used, quota, flag in (
+            ("the bus's", blobs.stored_bytes, blobs.max_bytes, "--blob-quota-total"),
+            ("a user's", blobs.largest_user_bytes, blobs.max_user_bytes, "--blob-quota-user"),
+        )
+        if used > quota * STORAGE_WARNING_RATIO
+    ]
 
 
 def health_operations(get_health: HealthReporter, get_readiness_errors: Callable[[], list[str]]) -> list[Operation]:

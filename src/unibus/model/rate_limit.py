@@ -1,64 +1,86 @@
-"""Keyed token buckets with bounded memory.
-
-Each bucket is stored as the time at which it will be full again (the generic cell rate algorithm, ITU-T I.371). A full
-bucket is equivalent to none, so evicting the least recently used one does little harm.
-"""
+"""The token bucket behind every rate limit, and a keyed collection of them with bounded memory."""
 
 import ipaddress
+import math
 from collections import OrderedDict
 from functools import lru_cache
 
+_ROUNDING_ERROR = 0.0001  # tokens
 
-class TokenBuckets:
-    """Token buckets of size `burst` that refill at `rate` tokens per second. A rate of 0 means unlimited."""
 
-    def __init__(self, rate: float, burst: float, max_keys: int) -> None:
-        self._interval = 1 / rate if rate else 0.0
-        self._burst = burst
-        self._max_keys = max_keys
-        self._full_at: OrderedDict[str, float] = OrderedDict()
+class TokenBucket:
+    """Holds up to `burst` tokens and refills at `rate` tokens per second, which must be positive. It starts full.
 
-    def __len__(self) -> int:
-        return len(self._full_at)
+    Times are in seconds. A clock that goes back adds no tokens and removes none.
+    """
 
-    def acquire_or_delay(self, key: str, now: float, tokens: int = 1) -> float:
-        """Take tokens if they are available.
+    __slots__ = ("_burst", "_rate", "_tokens", "_updated_at")
 
-        Args:
-            key: Selects the bucket.
-            now: Monotonic time in seconds.
-            tokens: The cost. A cost above `burst` requires a full bucket.
+    def __init__(self, rate: float, burst: float) -> None:
+        self._rate = rate
+        self._burst = self._tokens = burst
+        self._updated_at = math.inf
+
+    def available(self, now: float) -> float:
+        """Return the number of tokens, which is negative if `charge` took more than there were."""
+        self._tokens = min(self._burst, self._tokens + max(0.0, now - self._updated_at) * self._rate)
+        self._updated_at = now
+        return self._tokens
+
+    def acquire_or_delay(self, now: float, tokens: float = 1) -> float:
+        """Take `tokens` if they are available. A cost above `burst` requires a full bucket.
 
         Returns:
             0 on success. Otherwise the seconds until there are enough tokens; none are taken.
         """
-        if not self._interval:
-            return 0.0
-        full_at = max(now, self._full_at.get(key, now)) + min(tokens, self._burst) * self._interval
-        delay = full_at - now - self._burst * self._interval
-        # Ignore floating-point rounding errors.
-        if delay > self._interval / 1000:
-            self._full_at.move_to_end(key)  # do not evict a key that keeps retrying
-            return delay
-        self._store(key, full_at)
+        cost = min(tokens, self._burst)
+        if (missing := cost - self.available(now)) > _ROUNDING_ERROR:
+            return missing / self._rate
+        self._tokens -= cost
         return 0.0
+
+    def charge(self, tokens: float, now: float) -> None:
+        """Take `tokens` unconditionally. A negative number returns them."""
+        self._tokens = self.available(now) - tokens
+
+
+class TokenBuckets:
+    """One `TokenBucket` per key. A rate of 0 means unlimited.
+
+    A full bucket is equivalent to none, so evicting the least recently used one beyond `max_keys` does little harm.
+    """
+
+    def __init__(self, rate: float, burst: float, max_keys: int) -> None:
+        self._rate = rate
+        self._burst = burst
+        self._max_keys = max_keys
+        self._buckets: OrderedDict[str, TokenBucket] = OrderedDict()
+
+    def __len__(self) -> int:
+        return len(self._buckets)
+
+    def acquire_or_delay(self, key: str, now: float, tokens: int = 1) -> float:
+        """Take tokens from the bucket of `key` and return 0, or return the seconds until it has enough."""
+        return self._bucket(key).acquire_or_delay(now, tokens) if self._rate else 0.0
 
     def charge(self, key: str, tokens: float, now: float) -> None:
         """Take tokens unconditionally, down to an empty bucket."""
-        if self._interval:
-            full_at = max(now, self._full_at.get(key, now)) + tokens * self._interval
-            self._store(key, min(full_at, now + self._burst * self._interval))
+        if self._rate:
+            bucket = self._bucket(key)
+            bucket.charge(min(tokens, bucket.available(now)), now)
 
     def refund(self, key: str, now: float) -> None:
         """Return one token to the bucket."""
-        if key in self._full_at:
-            self._full_at[key] = max(now, self._full_at[key] - self._interval)
+        if key in self._buckets:
+            self._buckets[key].charge(-1, now)
 
-    def _store(self, key: str, full_at: float) -> None:
-        self._full_at[key] = full_at
-        self._full_at.move_to_end(key)
-        if len(self._full_at) > self._max_keys:
-            self._full_at.popitem(last=False)
+    def _bucket(self, key: str) -> TokenBucket:
+        if key not in self._buckets:
+            self._buckets[key] = TokenBucket(self._rate, self._burst)
+            if len(self._buckets) > self._max_keys:
+                self._buckets.popitem(last=False)
+        self._buckets.move_to_end(key)
+        return self._buckets[key]
 
 
 @lru_cache(maxsize=4096)

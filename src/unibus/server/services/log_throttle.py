@@ -6,6 +6,8 @@ because keys are free to generate. Memory use is bounded.
 
 from collections import OrderedDict
 
+from unibus.model.rate_limit import TokenBucket
+
 ACTOR_BURST, ALL_USERS_BURST, UNKNOWN_CLIENTS_BURST = 60, 600, 120
 REFILL_INTERVAL = 3600.0
 """Seconds to refill a budget. This caps daily disk use at about 1 MB for unknown clients and 5 MB for users."""
@@ -13,24 +15,17 @@ MAX_ACTORS = 4096  # the least recently seen is evicted first
 
 
 class LogBudget:
-    """A token bucket of size `burst` that refills in `REFILL_INTERVAL`. Tolerates a clock that goes back."""
+    """Allows `burst` events per `REFILL_INTERVAL`, and counts those that are suppressed."""
 
-    __slots__ = ("_burst", "_tokens", "_updated_at", "suppressed")
+    __slots__ = ("_bucket", "suppressed")
 
     def __init__(self, burst: int) -> None:
-        self._burst = burst
-        self._tokens = float(burst)
-        self._updated_at = 0.0
+        self._bucket = TokenBucket(burst / REFILL_INTERVAL, burst)
         self.suppressed = 0
 
     def try_acquire(self, now: float) -> bool:
         """Take a token, and return whether one was available."""
-        self._tokens = min(self._burst, self._tokens + max(0.0, now - self._updated_at) * self._burst / REFILL_INTERVAL)
-        self._updated_at = now
-        if self._tokens < 1:
-            return False
-        self._tokens -= 1
-        return True
+        return not self._bucket.acquire_or_delay(now)
 
     def record_event(self, now: float) -> int | None:
         """Count an event. Return None to suppress it, or else the number suppressed since the last one logged."""

@@ -5,12 +5,13 @@ slow connections are fetched, so thousands of idle ones cost nothing.
 """
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
 from unibus.errors import BrokerUnavailableError
+from unibus.model.rate_limit import TokenBucket
 from unibus.server.broker.connections.registry import ConnectionRegistry
 from unibus.server.broker.process.connz import ConnzEntry, fetch_connections
 from unibus.server.broker.system_connections import SystemConnections
@@ -52,40 +53,27 @@ class TrafficCounters:
     bytes: int = 0
 
 
-@dataclass(slots=True)
-class _LeakyBucket:
-    """A user's traffic in excess of the rate limits."""
-
-    updated_at: float
-    messages: float = 0.0
-    bytes: float = 0.0
-
-    def leak(self, now: float) -> None:
-        self.messages = max(0.0, self.messages - MESSAGE_RATE * (now - self.updated_at))
-        self.bytes = max(0.0, self.bytes - BYTE_RATE * (now - self.updated_at))
-        self.updated_at = now
-
-
 class TrafficLimiter:
     """Limits each user's traffic across all their connections. Times are seconds of a monotonic clock."""
 
     def __init__(self) -> None:
         self._counters: dict[int, TrafficCounters] = {}
         self._exempt: dict[str, TrafficCounters] = {}
-        self._buckets: dict[str, _LeakyBucket] = {}
+        self._buckets: defaultdict[str, tuple[TokenBucket, TokenBucket]] = defaultdict(
+            lambda: (TokenBucket(MESSAGE_RATE, MESSAGE_BURST), TokenBucket(BYTE_RATE, BYTE_BURST))
+        )
         self._banned_until: dict[str, float] = {}
 
     def count(self, cid: int, user: str, counters: TrafficCounters, now: float) -> None:
         """Charge a user for the increase in a connection's counters."""
         previous = self._counters.get(cid, TrafficCounters())
         self._counters[cid] = counters
-        bucket = self._buckets.setdefault(user, _LeakyBucket(now))
-        bucket.leak(now)
         exempt = self._exempt.pop(user, TrafficCounters())
         messages = max(0, counters.messages - previous.messages) - exempt.messages
         size = max(0, counters.bytes - previous.bytes) - exempt.bytes
-        bucket.messages += max(0, messages)
-        bucket.bytes += max(0, size)
+        message_bucket, byte_bucket = self._buckets[user]
+        message_bucket.charge(max(0, messages), now)
+        byte_bucket.charge(max(0, size), now)
         # Carry over unused exemptions: those frames came over another connection, or after these counters were read.
         if messages < 0 or size < 0:
             self._exempt[user] = TrafficCounters(max(0, -messages), max(0, -size))
@@ -102,13 +90,15 @@ class TrafficLimiter:
         self._counters.pop(cid, None)
 
     def users_over_limit(self, now: float) -> list[str]:
-        """Return the users who exceed a burst limit, and drop empty buckets."""
-        for bucket in self._buckets.values():
-            bucket.leak(now)
-        self._buckets = {user: level for user, level in self._buckets.items() if level.messages or level.bytes}
-        return [
-            user for user, level in self._buckets.items() if level.messages > MESSAGE_BURST or level.bytes > BYTE_BURST
-        ]
+        """Return the users who exceed a burst limit, and drop full buckets."""
+        offenders = []
+        for user, buckets in list(self._buckets.items()):
+            tokens = [bucket.available(now) for bucket in buckets]
+            if min(tokens) < 0:
+                offenders.append(user)
+            elif tokens == [MESSAGE_BURST, BYTE_BURST]:
+                del self._buckets[user]
+        return offenders
 
     def ban(self, user: str, now: float) -> None:
         """Ban a user for `BAN_SECONDS` and reset their bucket."""

@@ -15,7 +15,7 @@ from yarl import URL
 from unibus._util.tasks import cancel_tasks
 from unibus.errors import BrokerUnavailableError, ForbiddenError, InvalidInputError
 from unibus.model.addresses import RELAY_PATH
-from unibus.model.rate_limit import TokenBuckets
+from unibus.model.rate_limit import TokenBucket
 from unibus.server.http.body import WRITE_TIMEOUT
 from unibus.server.http.forwarding import PUBLIC_URL
 from unibus.server.http.listener import HttpConnection
@@ -106,13 +106,13 @@ class _Relay:
 
     async def _to_broker(self) -> None:
         writer, count = self._broker.writer, 0
-        idle_limit = TokenBuckets(IDLE_MESSAGE_RATE, IDLE_MESSAGE_BURST, max_keys=1)
+        idle_limit = TokenBucket(IDLE_MESSAGE_RATE, IDLE_MESSAGE_BURST)
         async for message in self._socket:
             count += 1
             if message.type is WSMsgType.ERROR or (count > MAX_MESSAGES_BEFORE_LOGIN and not self._logged_in):
                 return
             idle = message.type in {WSMsgType.PING, WSMsgType.PONG} or not message.data
-            if idle and idle_limit.acquire_or_delay("", time.monotonic()):
+            if idle and idle_limit.acquire_or_delay(time.monotonic()):
                 return
             if message.type is WSMsgType.PING:
                 await self._socket.pong(message.data)

@@ -1,5 +1,6 @@
-"""The message quota is enforced on every node and does not affect other members."""
+"""The message quota leaves space for other members, even if a user tries every node."""
 
+import asyncio
 import os
 from pathlib import Path
 
@@ -8,34 +9,34 @@ import pytest
 from tests.support.cluster import open_cluster
 from unibus import Room
 from unibus.errors import QuotaExceededError
-from unibus.server.broker.connections.quota import QUOTA_EXCEEDED
+from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
-SHARE, MESSAGE_BYTES = 32 << 20, 500_000
+pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+MESSAGE_BYTES = 200_000
 
 
 async def send_forever(room: Room) -> None:
     while True:
-        await room.send("more")
+        await room.send(os.urandom(MESSAGE_BYTES))
+        await asyncio.sleep(0.1)  # the quota is checked once per second, and this store is tiny
 
 
-async def test_quota_is_enforced_on_every_node(tmp_path: Path) -> None:
+async def test_one_user_cannot_fill_the_store_through_all_nodes(tmp_path: Path) -> None:
     async with open_cluster(tmp_path / "cluster") as nodes:
         for node in nodes.nodes:
-            node.env["UNIBUS_NATS_MAX_STORE"] = "64M"
+            node.env["UNIBUS_NATS_MAX_STORE"] = "128M"
             node.env["UNIBUS_NATS_BLOB_PERCENT"] = "1"
         await nodes.start()
         await nodes.bootstrap("mallory")
         async with nodes.connect_as("ada", "n1") as ada:
             room = await ada.create_room("flood")
             await room.add("mallory")
-            async with nodes.connect_as("mallory", "n2") as mallory:
-                mallory_room = await mallory.room("flood")
-                for _ in range(SHARE // 2 // MESSAGE_BYTES + 2):
-                    await mallory_room.send(os.urandom(MESSAGE_BYTES))
-            await nodes.wait_for(lambda health: QUOTA_EXCEEDED in health["reasons"])
-            for name in ("n1", "n2", "n3"):
+            for name, mebibytes in (("n1", 30), ("n2", 12), ("n3", 4)):  # each time, nearly half of what is left
                 async with nodes.connect_as("mallory", name) as mallory:
+                    mallory_room = await mallory.room("flood")
+                    for _ in range((mebibytes << 20) // MESSAGE_BYTES):
+                        await mallory_room.send(os.urandom(MESSAGE_BYTES))
                     with pytest.raises(QuotaExceededError):
-                        await send_forever(await mallory.room("flood"))
-            await room.send("others go on")
+                        await send_forever(mallory_room)
+            await nodes.wait_for(lambda health: QUOTA_EXCEEDED in health["reasons"])
+            await room.send(os.urandom(MESSAGE_BYTES))

@@ -16,10 +16,10 @@ from unibus.model.subjects import events
 from unibus.server.broker.admin import ClusterAdmin, StreamAdmin
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.connections.announcements import build_announcements
-from unibus.server.broker.connections.quota import QUOTA_EXCEEDED
 from unibus.server.broker.connections.relay import open_relay
 from unibus.server.broker.context import BrokerHooks, SessionContext
 from unibus.server.broker.external.server import ExternalServer
+from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
 from unibus.server.broker.process.embedded import EmbeddedServer
 from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.session.supervisor import ServerSupervisor

@@ -19,13 +19,13 @@ from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError, InvalidInputError, StorageUnavailableError, UnibusError
 from unibus.model import subjects
 from unibus.server.broker.connections.members import MemberConnections
-from unibus.server.broker.connections.quota import MessageQuota
 from unibus.server.broker.consumers.manager import ConsumerManager
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.ingest import admission
 from unibus.server.broker.ingest.admission import Rejection, SenderRateLimiter, unavailable
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.fair_queue import NODE_IN_FLIGHT, FairQueue, PendingFrame
+from unibus.server.broker.ingest.quota import MessageQuota
 from unibus.server.broker.settings.cluster import node_local
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.workers import WorkerPool
@@ -48,7 +48,7 @@ class IngestService:
         core: Its connection in the JetStream account.
         members: Disconnects users who flood.
         consumers: Handles control requests.
-        quota: Tracks who may store no more; None if quotas are not enforced.
+        quota: Counts stored frames and tracks who may store no more; None if quotas are not enforced.
     """
 
     def __init__(
@@ -218,6 +218,8 @@ class IngestService:
             return self._reject(unavailable("the message store is recovering from data loss: try again"))
         if not ack.get("duplicate"):
             self._context.hooks.on_frame_stored(len(frame.data))
+            if self._quota is not None:
+                self._quota.count(frame.user, frame.room, len(frame.data))
         return reply.data if number == ack["seq"] else dump_json({**ack, "seq": number})
 
     def _reject(self, rejection: Rejection) -> bytes:

@@ -12,13 +12,13 @@ from unibus.server.broker.auth.operators import OperatorProxy
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.cluster.unique_name import ensure_unique_name
 from unibus.server.broker.connections.members import MemberConnections
-from unibus.server.broker.connections.quota import MessageQuota
 from unibus.server.broker.connections.staleness import watch_staleness
 from unibus.server.broker.connections.traffic import watch_traffic
 from unibus.server.broker.consumers.manager import ConsumerManager
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.flow_control import forward_flow_control
+from unibus.server.broker.ingest.quota import MessageQuota
 from unibus.server.broker.ingest.service import IngestService
 from unibus.server.broker.process.interface import ServerEndpoint
 from unibus.server.broker.process.status import fetch_status

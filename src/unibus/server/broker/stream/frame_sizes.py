@@ -1,4 +1,4 @@
-"""Reads the sizes, senders and positions of stored frames.
+"""Reads the sizes and positions of stored frames.
 
 JetStream places a consumer on any replica, even one that is catching up. Scans and counts may therefore omit frames,
 and prove only that the frames they include were stored.
@@ -31,17 +31,16 @@ _RETRY_INTERVAL = 0.02  # seconds
 
 
 class FrameSize(NamedTuple):
-    """A frame's sequence, its size in bytes, and the user who sent it."""
+    """A frame's sequence and its size in bytes."""
 
     sequence: int
     size: int
-    sender: str
 
 
 async def scan_frames_after(
     conns: SystemConnections, room: str, after: int, time_limit: float = math.inf, limit: int | None = None
 ) -> list[FrameSize]:
-    """Read up to `limit` or `MAX_SCAN_FRAMES` frames of `room` (`*` for all rooms) after the sequence `after`.
+    """Read up to `limit` or `MAX_SCAN_FRAMES` frames of `room` after the sequence `after`.
 
     The scan stops early after `time_limit` seconds, because nats-server reads whole frames from disk.
 
@@ -91,7 +90,7 @@ async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames:
 
 
 async def find_last_before(conns: SystemConnections, room: str, timestamp: float) -> int:
-    """Return a sequence that separates the frames of `room` (`*` for all) stored before a Unix `timestamp`.
+    """Return a sequence that separates the frames of `room` stored before a Unix `timestamp`.
 
     The result comes from the timestamp of a stored frame, never from the absence of one. A server that lags, such as a
     deposed leader, can thus make it too low but never too high.
@@ -130,7 +129,7 @@ async def fetch_frames(conns: SystemConnections, consumer: str, inbox: Subscript
 def _frame_size(message: Msg) -> FrameSize:
     """Describe a frame that was delivered without its payload. It counts at least as much as an empty frame."""
     size = max(FRAME_OVERHEAD, int((message.headers or {}).get("Nats-Msg-Size", 0)))
-    return FrameSize(message.metadata.sequence.stream, size, message.subject.rpartition(".")[2])
+    return FrameSize(message.metadata.sequence.stream, size)
 
 
 @asynccontextmanager

@@ -57,7 +57,7 @@ class RoomUsage:
     def add(self, frames: Iterable[FrameSize]) -> "RoomUsage":
         """Return the usage with newer frames added."""
         segments, last = list(self.segments), self.last
-        for last, size, _ in frames:
+        for last, size in frames:
             if segments and (newest := segments[-1]).frames < SEGMENT_FRAMES and newest.size < SEGMENT_BYTES:
                 segments[-1] = Segment(newest.first, last, newest.frames + 1, newest.size + size)
             else:

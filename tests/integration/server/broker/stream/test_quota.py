@@ -21,15 +21,15 @@ from tests.support.broker.harness import (
 from unibus.errors import UnibusError
 from unibus.model.subjects import room_signals
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.connections.quota import (
+from unibus.server.broker.context import BrokerHooks
+from unibus.server.broker.ingest.quota import (
     LOW_SPACE_BYTES,
     QUOTA_EXCEEDED,
     low_space_threshold,
     users_over_quota,
 )
-from unibus.server.broker.context import BrokerHooks
+from unibus.server.broker.ingest.usage import USAGE_WINDOW
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.stream.sender_usage import USAGE_WINDOW
 
 GIB, MIB = 1 << 30, 1 << 20
 STORE_BYTES = 64 * MIB
@@ -105,13 +105,13 @@ async def assert_over_quota(harness: BrokerHarness, member: Member) -> None:
 
 async def test_only_heavy_user_is_rejected(tmp_path: Path) -> None:
     policy = TablePolicy()
-    async with run_broker(tmp_path, policy, GIB) as harness:
-        mallory, bob = harness.member(ROOM, OTHER_ROOM), harness.member(ROOM, OTHER_ROOM)
-        await store(harness, mallory, ROOM, 20 * MIB)
-        await store(harness, mallory, OTHER_ROOM, 14 * MIB)
-        await store(harness, bob, OTHER_ROOM, 14 * MIB)
-        assert harness.broker.status().reasons == []
     async with run_broker(tmp_path, policy, STORE_BYTES) as harness:
+        mallory, bob = harness.member(ROOM, OTHER_ROOM), harness.member(ROOM, OTHER_ROOM)
+        await store(harness, mallory, ROOM, 16 * MIB)
+        await store(harness, mallory, OTHER_ROOM, 14 * MIB)
+        assert harness.broker.status().reasons == []
+        await store(harness, bob, OTHER_ROOM, 19 * MIB // 2)
+        await store(harness, harness.member(OTHER_ROOM), OTHER_ROOM, 19 * MIB // 2)
         await harness.log.wait_for("limit exceeded", user=mallory.user, code="quota-exceeded")
         assert harness.broker.status().reasons == [QUOTA_EXCEEDED]
         await assert_over_quota(harness, mallory)
@@ -119,7 +119,7 @@ async def test_only_heavy_user_is_rejected(tmp_path: Path) -> None:
             assert "seq" in await bob_conn.publish()
         async with harness.connect(mallory) as mallory_conn:
             assert (
-                await harness.broker.messages.purge_room(ROOM) > 20 * MIB // MESSAGE_BYTES
+                await harness.broker.messages.purge_room(ROOM) > 16 * MIB // MESSAGE_BYTES
             )  # space is still low afterwards
             await harness.log.wait_for("message quota no longer exceeded", user=mallory.user)
             assert "seq" in await mallory_conn.publish()

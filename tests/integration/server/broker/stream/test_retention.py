@@ -170,4 +170,4 @@ async def test_fetch_retries_until_consumer_exists(tmp_path: Path) -> None:
         config = {"name": "late", "ack_policy": "none", "headers_only": True}
         await conns.js.request(f"CONSUMER.CREATE.{STREAM}.late", {"stream_name": STREAM, "config": config})
         async with asyncio.timeout(TIMEOUT):
-            assert await pending == [(1, FRAME_OVERHEAD, "U")]
+            assert await pending == [(1, FRAME_OVERHEAD)]

@@ -31,5 +31,5 @@ async def test_search_needs_few_probes(sequences: Sequence[int], max_probes: int
 
 @pytest.mark.parametrize(("frames", "size", "start"), [(2, 999, 10), (9, 1, 20), (9, 101, 10), (3, 999, None)])
 def test_trim_stops_at_either_limit(frames: int, size: int, start: int | None) -> None:
-    stored = [FrameSize(sequence, 100, "U") for sequence in (10, 20, 30)]
+    stored = [FrameSize(sequence, 100) for sequence in (10, 20, 30)]
     assert trim_start(stored, Rewind(frames=frames, bytes=size)) == start

@@ -12,7 +12,7 @@ LIMITS = st.integers(0, 8 * SEGMENT_BYTES)
 
 
 def frames(sizes: list[int], first: int = 1) -> list[FrameSize]:
-    return [FrameSize(sequence, size, "U") for sequence, size in enumerate(sizes, first)]
+    return [FrameSize(sequence, size) for sequence, size in enumerate(sizes, first)]
 
 
 def trim(counted: list[FrameSize], rescanned: list[FrameSize], max_bytes: int) -> tuple[RoomUsage, int]:

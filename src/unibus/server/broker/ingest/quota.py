@@ -1,7 +1,7 @@
 """The storage quota: when space is low, users who recently stored more than is still free may store no more.
 
-A user is stopped when their usage equals the free space, so they can take at most half of what was left. Usage is
-counted (`stream.sender_usage`) only while space is low, and each node decides independently. No frame is ever deleted.
+A user is stopped when their usage equals the free space, so they can take at most half of what was left. Each node
+counts what its ingest service has stored since nats-server started, and decides independently. No frame is deleted.
 """
 
 import asyncio
@@ -11,12 +11,11 @@ from collections.abc import Collection, Mapping
 import nats.errors
 
 from unibus.errors import QuotaExceededError, UnibusError, UnknownUserError
-from unibus.model.subjects import STREAM
+from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.connections.traffic import POLL_INTERVAL
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.stream.rooms_stream import state_of
-from unibus.server.broker.stream.sender_usage import SenderUsage
+from unibus.server.broker.ingest.usage import SenderUsage
 from unibus.server.broker.system_connections import SystemConnections
 
 QUOTA_EXCEEDED = "disk space is low and some users have exceeded their message quota: see the log for their names"
@@ -65,38 +64,45 @@ class MessageQuota:
         self._capacity = capacity
         self._members = members
         self._log = context.log
-        self._usage = SenderUsage(conns, context.clock)
+        self._usage = SenderUsage()
         self.exceeded: Mapping[str, QuotaExceededError] = {}
+
+    def count(self, user: str, room: str, size: int) -> None:
+        """Count a newly stored frame of `size` bytes."""
+        self._usage.add(user, room, size, self._context.clock())
 
     async def run(self) -> None:
         """Run until cancelled."""
         for tick in itertools.count():
             try:
-                if self._members.registry or tick % _IDLE_POLL_FACTOR == 0:  # members may be connected to other nodes
+                if self._members.registry or tick % _IDLE_POLL_FACTOR == 0:
                     await self._poll()
             except (UnibusError, nats.errors.Error, TimeoutError, OSError) as error:
-                self._log.debug("cannot count message usage", reason=str(error))
+                self._log.debug("cannot check the message quota", reason=str(error))
             await asyncio.sleep(POLL_INTERVAL)
 
     async def _poll(self) -> None:
+        self._usage.expire(self._context.clock())
         info = await self._conns.js.stream_info(STREAM)
         if info is None:
             return
-        state = state_of(info)
         max_bytes = info.config.max_bytes or -1
         capacity = max_bytes if max_bytes > 0 else self._capacity
         if capacity <= 0:
             return  # an external server without a limit
-        free = capacity - state.bytes
-        usage: Mapping[str, int] = {}
-        if free < 2 * low_space_threshold(capacity):
-            usage = await self._usage.measure(state, low_space_threshold(capacity) // 10)
-        else:
-            self._usage.reset()
+        free = capacity - info.state.bytes
+        heavy_users = users_over_quota(self._usage.sent_bytes(), free, capacity, self.exceeded)
+        usage = {user: await self._fetch_usage(user) for user in heavy_users}
         users = users_over_quota(usage, free, capacity, self.exceeded)
         await self._update(
             {user: _quota_error(usage[user], free) for user in users if await self._is_active_user(user)}
         )
+
+    async def _fetch_usage(self, user: str) -> int:
+        """Return the user's usage without deleted frames. nats-server counts frames per subject, but not bytes."""
+        listing = await self._conns.js.list_subjects(STREAM, room_messages("*", user))
+        frames_by_room = {subject.split(".")[1]: frames for subject, frames in listing.counts.items()}
+        return self._usage.stored_bytes(user, frames_by_room)
 
     async def _is_active_user(self, user: str) -> bool:
         try:

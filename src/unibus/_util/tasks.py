@@ -1,4 +1,4 @@
-"""Helpers for cancelling tasks, resolving futures and running work concurrently.
+"""Helpers for owning and cancelling tasks, resolving futures and running work concurrently.
 
 One `task.cancel()` is not always enough. In Python 3.11, `asyncio.wait_for`, which nats-py uses, can swallow a
 cancellation (bpo-37658, fixed in 3.12), leaving a background loop running forever.
@@ -6,7 +6,7 @@ cancellation (bpo-37658, fixed in 3.12), leaving a background loop running forev
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from itertools import chain
 from typing import Any, TypeVar
 
@@ -32,6 +32,49 @@ async def cancel_tasks(*tasks: "asyncio.Future[Any] | None", retry_interval: flo
             task.cancel()
         await asyncio.wait(pending, timeout=retry_interval)
     await asyncio.gather(*futures, return_exceptions=True)
+
+
+class BackgroundTasks:
+    """Owns tasks that outlive the call that starts them, until `close`.
+
+    `asyncio.TaskGroup` suits only work that ends with one block and should stop at its first error.
+
+    Args:
+        on_error: Called with the name and exception of a task that failed. The other tasks keep running.
+    """
+
+    def __init__(self, on_error: Callable[[str, Exception], object]) -> None:
+        self._on_error = on_error
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def __len__(self) -> int:
+        return len(self._tasks)
+
+    def spawn(self, work: Coroutine[object, object, None], name: str, *, endless: bool = False) -> asyncio.Task[None]:
+        """Start `work`. If it is `endless`, returning counts as a failure too."""
+        task = asyncio.create_task(work, name=name)
+        self._tasks.add(task)
+        task.add_done_callback(self._on_endless_done if endless else self._on_done)
+        return task
+
+    async def close(self) -> None:
+        """Cancel the running tasks and wait for them."""
+        await cancel_tasks(*self._tasks)
+
+    def _on_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and isinstance(error := task.exception(), Exception):
+            self._on_error(task.get_name(), error)
+
+    def _on_endless_done(self, task: asyncio.Task[None]) -> None:
+        self._on_done(task)
+        if not task.cancelled() and task.exception() is None:
+            self._on_error(task.get_name(), RuntimeError(f"background task {task.get_name()!r} exited unexpectedly"))
+
+
+def log_errors(log: Callable[..., object]) -> Callable[[str, Exception], object]:
+    """Return an `on_error` for `BackgroundTasks` that calls a structured logger's method, such as `log.error`."""
+    return lambda name, error: log("background task failed", task=name, exc_info=error)
 
 
 async def wait_first(*awaitables: Awaitable[object]) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from unibus._util.tasks import MIN_ITEMS_PER_THREAD, cancel_tasks, map_in_threads
+from unibus._util.tasks import MIN_ITEMS_PER_THREAD, BackgroundTasks, cancel_tasks, map_in_threads
 
 
 async def swallow_cancellations(times: int, cancellations: list[int]) -> None:
@@ -23,6 +23,22 @@ async def swallow_cancellations(times: int, cancellations: list[int]) -> None:
 
 async def fail() -> None:
     raise RuntimeError
+
+
+async def test_background_tasks_report_failures_and_run_until_closed() -> None:
+    errors: list[tuple[str, type]] = []
+    tasks = BackgroundTasks(lambda name, error: errors.append((name, type(error))))
+    running = tasks.spawn(swallow_cancellations(0, []), "running", endless=True)
+    finishing = [
+        tasks.spawn(fail(), "fails", endless=True),
+        tasks.spawn(asyncio.sleep(0), "returns"),
+        tasks.spawn(asyncio.sleep(0), "returns too early", endless=True),
+    ]
+    await asyncio.wait(finishing)
+    assert len(tasks) == 1
+    await tasks.close()
+    assert running.cancelled()
+    assert errors == [("fails", RuntimeError), ("returns too early", RuntimeError)]
 
 
 async def test_swallowed_cancellation_is_repeated() -> None:

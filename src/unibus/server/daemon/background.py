@@ -1,12 +1,10 @@
 """A node's background tasks: periodic maintenance and, on the KV store, replication."""
 
-import asyncio
 import time
-from collections.abc import Coroutine
 
 import structlog
 
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks
 from unibus.model.records import DIRECTORY
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.state import NodeState
@@ -25,38 +23,6 @@ from unibus.server.services.maintenance import (
 from unibus.server.store.kv.engine import KvStore
 
 log = structlog.get_logger("unibus.node")
-
-
-class BackgroundTasks:
-    """Tasks that last as long as the node. `failed` gets the first exception; the process should then exit."""
-
-    def __init__(self) -> None:
-        self._tasks: list[asyncio.Task[None]] = []
-        self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-    def spawn(self, coroutine: Coroutine[object, object, None], name: str, *, may_finish: bool = False) -> None:
-        """Start a task. Unless it `may_finish`, returning counts as a failure too."""
-        task = asyncio.create_task(coroutine, name=name)
-        self._tasks.append(task)
-        self.watch(task, name, may_finish=may_finish)
-
-    def watch(self, future: asyncio.Future[None], name: str, *, may_finish: bool = False) -> None:
-        """Report the outcome of `future` as for `spawn`, without taking ownership of it."""
-
-        def on_done(_: object) -> None:
-            if future.cancelled() or self.failed.done():
-                return
-            if (error := future.exception()) is not None:
-                self.failed.set_exception(error)
-            elif not may_finish:
-                self.failed.set_exception(RuntimeError(f"background task {name!r} exited unexpectedly"))
-
-        future.add_done_callback(on_done)
-
-    async def close(self) -> None:
-        """Cancel all tasks and wait for them."""
-        await cancel_tasks(*self._tasks)
-        self.failed.cancel()
 
 
 def start_maintenance(
@@ -90,7 +56,7 @@ def start_maintenance(
             DEFAULT_INTERVAL,
         ),
     }.items():
-        tasks.spawn(coroutine, name)
+        tasks.spawn(coroutine, name, endless=True)
 
 
 def start_replication(tasks: BackgroundTasks, state: NodeState, broker: Broker, kv: KvStore) -> None:
@@ -108,9 +74,9 @@ def start_replication(tasks: BackgroundTasks, state: NodeState, broker: Broker, 
     follower = RecordFollower(state.cache, broker, state.reload, state.follower_progress)
     kv.on_entry(follower.on_record)
     kv.on_entry(discard_bootstrap_token)
-    tasks.spawn(follower.run(), "follower")
+    tasks.spawn(follower.run(), "follower", endless=True)
     # Quotas are cluster-wide, so include what other nodes store and delete.
-    tasks.spawn(run_periodically(state.blobs.recount, "cannot recount blobs"), "blob recount")
+    tasks.spawn(run_periodically(state.blobs.recount, "cannot recount blobs"), "blob recount", endless=True)
     if state.stores.blob_connection is not None:
-        tasks.spawn(state.stores.blob_connection.run(), "blob connection")
-    tasks.spawn(join(), "cluster join", may_finish=True)
+        tasks.spawn(state.stores.blob_connection.run(), "blob connection", endless=True)
+    tasks.spawn(join(), "cluster join")

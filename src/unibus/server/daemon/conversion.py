@@ -172,8 +172,8 @@ async def _wait_joined(node: Node) -> None:
     try:
         async with asyncio.timeout(READY_TIMEOUT):
             while not node.state.peers.joined:
-                if node.tasks.failed.done():
-                    node.tasks.failed.result()
+                if node.failed.done():
+                    node.failed.result()
                 await asyncio.sleep(_POLL_INTERVAL)
     except TimeoutError as error:
         reasons = "; ".join(node.health.readiness_errors())

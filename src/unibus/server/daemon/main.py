@@ -124,10 +124,10 @@ async def _serve(options: Options, reload_requested: asyncio.Event, notifier: Sy
         watchdog = notifier.run_watchdog(
             node.broker.status, lambda broker: status_line(addresses, broker), time.monotonic
         )
-        node.tasks.spawn(_reload_on_signal(reload_requested, node, notifier), "certificate renewal")
-        node.tasks.spawn(watchdog, "watchdog")
-        await asyncio.wait([node.tasks.failed])
-        error = node.tasks.failed.exception()
+        node.tasks.spawn(_reload_on_signal(reload_requested, node, notifier), "certificate renewal", endless=True)
+        node.tasks.spawn(watchdog, "watchdog", endless=True)
+        await asyncio.wait([node.failed])
+        error = node.failed.exception()
         if isinstance(error, UnibusError):
             raise error
         log.critical("node component failed", exc_info=error)

@@ -11,13 +11,14 @@ from dataclasses import dataclass
 
 import structlog
 
+from unibus._util.tasks import BackgroundTasks, resolve_future
 from unibus.server.backup.export import BackupService
 from unibus.server.backup.migration_target import MigrationService
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.deferred import DeferredBroker
-from unibus.server.daemon.background import BackgroundTasks, start_maintenance, start_replication
+from unibus.server.daemon.background import start_maintenance, start_replication
 from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.health import HealthChecker
@@ -38,7 +39,7 @@ DRAIN_SECONDS = 1.5
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A running node. Create it with `open_node`."""
+    """A running node. Create it with `open_node`. `failed` gets the first error of `tasks`; the process then exits."""
 
     state: NodeState
     broker: Broker
@@ -46,6 +47,7 @@ class Node:
     health: HealthChecker
     metrics: Metrics
     tasks: BackgroundTasks
+    failed: asyncio.Future[None]
     http_port: int
 
     async def renew_certificate(self) -> None:
@@ -67,7 +69,7 @@ async def open_node(options: Options, *, rate_clock: Callable[[], float] = time.
         try:
             yield node
         finally:
-            if options.cluster is not None and not node.tasks.failed.done():
+            if options.cluster is not None and not node.failed.done():
                 # Keep serving until clients and peers have learned that this node is going away.
                 node.state.peers.draining = True
                 await asyncio.sleep(DRAIN_SECONDS)
@@ -90,16 +92,18 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     metrics.track(state.cache.directory, state.data_dir, state.damage, health.report)
     services = _create_services(state, broker, certificates, health, metrics)
     stack.push_async_callback(services.membership.close)
-    tasks = BackgroundTasks()
+    failed: asyncio.Future[None] = asyncio.Future()
+    stack.callback(failed.cancel)
+    tasks = BackgroundTasks(lambda _, error: resolve_future(failed, error))
     stack.push_async_callback(tasks.close)
-    tasks.watch(broker.supervisor.failed, "broker")
+    tasks.spawn(broker.supervisor.wait_failed(), "broker", endless=True)
 
     http_port = await serve(services, stack, rate_clock)
     await certificates.probe(options.http_host, http_port)
     start_maintenance(tasks, state, broker, services.abandoned, metrics)
     if state.stores.kv is not None:
         start_replication(tasks, state, broker, state.stores.kv)
-    return Node(state, broker, certificates, health, metrics, tasks, http_port)
+    return Node(state, broker, certificates, health, metrics, tasks, failed, http_port)
 
 
 def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Metrics) -> Broker:

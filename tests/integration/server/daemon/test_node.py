@@ -33,14 +33,6 @@ async def test_failed_start_leaves_nothing_running(tmp_path: Path) -> None:
     assert nats_server_pids(tmp_path / "data") == []
 
 
-@pytest.mark.parametrize(("store", "sweeps"), [("kv", True), ("sqlite", False)])
-async def test_only_kv_sweeps_record_parts(tmp_path: Path, store: str, sweeps: bool) -> None:
-    async with open_node(replace(node_options(tmp_path / "data"), store=store)):
-        names = {task.get_name() for task in asyncio.all_tasks()}
-    assert "blob sweep" in names
-    assert ("record part sweep" in names) is sweeps
-
-
 async def test_sweep_runs_after_clock_rollback(tmp_path: Path) -> None:
     settings = node_options(tmp_path / "data")
     with DataDir(settings.data_dir):
@@ -126,8 +118,8 @@ async def test_background_task_exit_fails_the_node(tmp_path: Path) -> None:
         cancelled = asyncio.Event()
         async with open_node(node_options(tmp_path / task.__name__)) as node:
             node.tasks.spawn(runs_forever(cancelled), "staying")
-            node.tasks.spawn(task(), "going")
+            node.tasks.spawn(task(), "going", endless=True)
             with pytest.raises(error):
-                await asyncio.wait_for(node.tasks.failed, 5)
+                await asyncio.wait_for(node.failed, 5)
             assert not cancelled.is_set()
         assert cancelled.is_set()

@@ -14,7 +14,7 @@ import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors
 from unibus.errors import InvalidInputError, LimitReachedError, ServerTimeoutError, UnibusError
 from unibus.server.broker.auth import callout_protocol
 from unibus.server.broker.auth.authorizer import LoginAuthorizer
@@ -23,7 +23,6 @@ from unibus.server.broker.auth.login_queue import LoginQueue
 from unibus.server.broker.auth.permissions import Permissions
 from unibus.server.broker.process.config import AUTH_TIMEOUT
 from unibus.server.broker.settings.keys import BrokerKeys
-from unibus.server.broker.workers import WorkerPool
 
 MAX_CONCURRENT_LOGINS = 512
 _MAX_REQUEST_BYTES = 65_536
@@ -86,7 +85,7 @@ class CalloutService:
         self._authorizer = authorizer
         self._log = log
         self._monotonic = monotonic
-        self._workers = WorkerPool("auth callout", MAX_CONCURRENT_LOGINS, log.logger)
+        self._workers = BackgroundTasks(log_errors(log.logger.error))
         self._queue: LoginQueue[Msg] = LoginQueue()
         self._queued = asyncio.Event()
         self._reader: asyncio.Task[None] | None = None
@@ -141,11 +140,11 @@ class CalloutService:
             self._log.write("warning", "invalid callout request", reason=error.message)
             return
         attempt = self._authorizer.restore_login(attempt)
-        if self._workers.full:
+        if len(self._workers) >= MAX_CONCURRENT_LOGINS:
             overload = LimitReachedError(f"{MAX_CONCURRENT_LOGINS} logins are already in progress: try again")
             await self._respond(message, attempt, self._reject(attempt, overload))
         else:
-            self._workers.run(self._handle(message, attempt))
+            self._workers.spawn(self._handle(message, attempt), "auth callout")
 
     async def _handle(self, message: Msg, attempt: callout_protocol.LoginAttempt) -> None:
         try:

@@ -12,12 +12,11 @@ import nats.errors
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.consumers.listing import delete_consumers, list_revoked
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.server.broker.workers import WorkerPool
 from unibus.server.services.interfaces import RevokedAccess
 
 CONFIRM_TIMEOUT = 3.0
@@ -51,20 +50,20 @@ class PeerConfirmations:
         self._wait_applied = wait_applied
         self._log = log
         self._conns: SystemConnections | None = None
-        self._unresponsive: dict[str, asyncio.Task[None]] = {}
-        self._cleanup_tasks: set[asyncio.Task[None]] = set()
+        self._unresponsive: set[str] = set()
+        self._tasks = BackgroundTasks(log_errors(log.error))
 
     async def listen(self, conns: SystemConnections) -> Callable[[], Awaitable[None]]:
         """Start exchanging confirmations, and return a function that stops it."""
-        workers = WorkerPool("removal confirmation", _MAX_CONCURRENT_REQUESTS, self._log)
+        workers = BackgroundTasks(log_errors(self._log.error))
 
         async def on_request(message: Msg) -> None:
-            if not workers.full:
-                workers.run(self._respond(message))
+            if len(workers) < _MAX_CONCURRENT_REQUESTS:
+                workers.spawn(self._respond(message), "removal confirmation")
 
         async def close() -> None:
             self._conns = None
-            await cancel_tasks(*self._unresponsive.values(), *self._cleanup_tasks)
+            await self._tasks.close()
             self._unresponsive.clear()
             await workers.close()
 
@@ -80,19 +79,17 @@ class PeerConfirmations:
         if conns is None or not peers:
             return
         body = dump_json({"log": log, "position": position})
-        unresponsive = self._unresponsive.keys() & peers
+        unresponsive = self._unresponsive & peers
         requests = [
             asyncio.create_task(self._confirm(conns, node, body), name="removal confirmation")
             for node in peers - unresponsive
         ]
-        cleanup = asyncio.create_task(
-            self._delete_unconfirmed_consumers(conns, peers, revocations, requests), name="peer consumer cleanup"
+        cleanup = self._tasks.spawn(
+            self._delete_unconfirmed_consumers(conns, peers, revocations, requests), "peer consumer cleanup"
         )
-        self._cleanup_tasks.add(cleanup)
-        cleanup.add_done_callback(self._cleanup_tasks.discard)
         if requests:
             await asyncio.wait(requests)
-        if self._unresponsive.keys() & peers:
+        if self._unresponsive & peers:
             await asyncio.wait([cleanup], timeout=DELETE_TIMEOUT)
         else:
             await cancel_tasks(cleanup)
@@ -100,17 +97,17 @@ class PeerConfirmations:
     async def _delete_unconfirmed_consumers(
         self,
         conns: SystemConnections,
-        peers: Collection[str],
+        peers: set[str],
         revocations: Collection[RevokedAccess],
         requests: Collection[asyncio.Task[None]],
     ) -> None:
         try:
-            if requests and not self._unresponsive.keys() & peers:
+            if requests and not self._unresponsive & peers:
                 await asyncio.sleep(_LISTING_DELAY)
             names = await list_revoked(conns, revocations)
             if requests:
                 await asyncio.wait(requests)
-            if names and self._unresponsive.keys() & peers:
+            if names and self._unresponsive & peers:
                 await delete_consumers(conns, names)
         except BrokerUnavailableError as error:
             self._log.warning("cannot delete the consumers of unresponsive nodes", reason=error.message)
@@ -122,9 +119,8 @@ class PeerConfirmations:
         except (TimeoutError, nats.errors.NoRespondersError):
             self._log.warning("node did not confirm a removal", node=node)
             if node not in self._unresponsive:
-                self._unresponsive[node] = asyncio.create_task(
-                    self._retry_unresponsive(conns, node, body), name="removal confirmation retry"
-                )
+                self._unresponsive.add(node)
+                self._tasks.spawn(self._retry_unresponsive(conns, node, body), "removal confirmation retry")
         except nats.errors.Error as error:
             self._log.warning("cannot request removal confirmation", reason=str(error))
 
@@ -140,7 +136,7 @@ class PeerConfirmations:
         except nats.errors.Error as error:
             self._log.warning("stopped retrying unresponsive node", node=node, reason=str(error))
         finally:
-            self._unresponsive.pop(node, None)
+            self._unresponsive.discard(node)
 
     async def _respond(self, message: Msg) -> None:
         request = json.loads(message.data)

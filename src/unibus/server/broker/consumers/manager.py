@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError, NotFoundError, UnibusError
 from unibus.model import subjects
@@ -30,7 +30,6 @@ from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import find_last_before
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.server.broker.workers import WorkerPool
 from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook
 
 ReplyCallback = Callable[[bytes], Awaitable[None]]
@@ -94,7 +93,7 @@ class ConsumerManager:
         self._identity = identity
         self._deletions: dict[str, _PendingDeletion] = {}
         self._retry_task: asyncio.Task[None] | None = None
-        self._workers = WorkerPool("delivery", MAX_CONCURRENT_REQUESTS, log)
+        self._workers = BackgroundTasks(log_errors(log.error))
         self._in_flight: Counter[str] = Counter()
         self._open_rates = TokenBuckets(OPEN_RATE, OPEN_BURST, _MAX_TRACKED_USERS)
         self._seek_slots = asyncio.Semaphore(MAX_CONCURRENT_SEEKS)
@@ -141,7 +140,7 @@ class ConsumerManager:
         """Start handling the request of `user` for a delivery. The response is passed to `reply` when it is ready."""
         now = asyncio.get_running_loop().time()
         if (
-            self._workers.full
+            len(self._workers) >= MAX_CONCURRENT_REQUESTS
             or self._in_flight[user] >= MAX_USER_REQUESTS
             or self._open_rates.acquire_or_delay(user, now) > 0
         ):
@@ -149,7 +148,7 @@ class ConsumerManager:
             await reply(dump_json(to_error_reply(BrokerUnavailableError("too many delivery requests: try again"))))
         else:
             self._in_flight[user] += 1
-            self._workers.run(self._handle(user, body, reply))
+            self._workers.spawn(self._handle(user, body, reply), "delivery")
 
     async def _handle(self, user: str, body: bytes, reply: ReplyCallback) -> None:
         room = None

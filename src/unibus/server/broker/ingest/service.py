@@ -15,6 +15,7 @@ import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 
+from unibus._util.tasks import BackgroundTasks, log_errors
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError, InvalidInputError, StorageUnavailableError, UnibusError
 from unibus.model import subjects
@@ -24,11 +25,10 @@ from unibus.server.broker.context import SessionContext
 from unibus.server.broker.ingest import admission
 from unibus.server.broker.ingest.admission import Rejection, SenderRateLimiter, unavailable
 from unibus.server.broker.ingest.connections import IngestConnections
-from unibus.server.broker.ingest.fair_queue import NODE_IN_FLIGHT, FairQueue, PendingFrame
+from unibus.server.broker.ingest.fair_queue import FairQueue, PendingFrame
 from unibus.server.broker.ingest.quota import MessageQuota
 from unibus.server.broker.settings.cluster import node_local
 from unibus.server.broker.settings.options import BusAuth
-from unibus.server.broker.workers import WorkerPool
 
 QUEUE_TIMEOUT = 5.0
 """Seconds after which a frame that has not been sent to JetStream is rejected."""
@@ -73,13 +73,13 @@ class IngestService:
         self._limits = SenderRateLimiter()
         self._queue = FairQueue()
         self._order_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._workers = WorkerPool("ingest", NODE_IN_FLIGHT.frames, context.log)
+        self._workers = BackgroundTasks(log_errors(context.log.error))
         self._closed = False
 
     async def start(self) -> None:
         """Start the service. Without authentication, senders cannot be told apart and share one subscription."""
         if self._enforced:
-            self._workers.run(self._release_idle_users())
+            self._workers.spawn(self._release_idle_users(), "idle user release")
         else:
             await self._subscribe("*")
 
@@ -155,7 +155,7 @@ class IngestService:
             or self._connections.backlog(user) > admission.FLOOD_BURST
         ):
             self._connections.release(user)
-            self._workers.run(self._ban(user))
+            self._workers.spawn(self._ban(user), "ban")
         await asyncio.sleep(0)  # otherwise nats-py handles this user's whole backlog before any other task runs
 
     async def _ban(self, user: str) -> None:
@@ -173,7 +173,7 @@ class IngestService:
 
     def _dispatch(self) -> None:
         while not self._closed and (frame := self._queue.take()):
-            self._workers.run(self._process(frame))
+            self._workers.spawn(self._process(frame), "ingest")
 
     async def _process(self, frame: PendingFrame) -> None:
         try:

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import nats.errors
 
-from unibus._util.tasks import cancel_tasks, resolve_future
+from unibus._util.tasks import BackgroundTasks, cancel_tasks, resolve_future
 from unibus.errors import BrokerUnavailableError, StartupError
 from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.system_connections import SystemConnections
@@ -26,6 +26,7 @@ class SessionScope:
     """Owns everything that ends with one run of `server`.
 
     Attributes:
+        tasks: Run until the scope closes. If one raises, the run fails.
         failed: Resolves to the reason once the run cannot continue. The owner then calls `close`.
         fatal: Set if a restart would not help.
     """
@@ -33,6 +34,7 @@ class SessionScope:
     def __init__(self, server: ServerBackend) -> None:
         self._server = server
         self._cleanup = contextlib.AsyncExitStack()
+        self.tasks = BackgroundTasks(self._on_task_error)
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self.fatal: StartupError | None = None
 
@@ -46,14 +48,9 @@ class SessionScope:
         self._cleanup.push_async_callback(callback)
 
     async def close(self) -> None:
-        """Run the cleanup callbacks. An embedded server has exited when this returns."""
+        """Cancel the tasks and run the cleanup callbacks. An embedded server has exited when this returns."""
+        self.on_close(self.tasks.close)
         await self._cleanup.aclose()
-
-    def spawn(self, work: Coroutine[object, object, None], name: str) -> None:
-        """Run `work` until the scope closes. If it raises, the run fails."""
-        task = asyncio.create_task(work, name=name)
-        task.add_done_callback(self._on_task_done)
-        self._cleanup.push_async_callback(cancel_tasks, task)
 
     def adopt(self, conns: SystemConnections) -> None:
         """Close `conns` with the scope, and fail the run if one of them breaks."""
@@ -87,11 +84,10 @@ class SessionScope:
         self._fail(f"a revocation failed: {error.message}")
         await self._server.kill()
 
-    def _on_task_done(self, task: asyncio.Task[None]) -> None:
-        if not task.cancelled() and (error := task.exception()) is not None:
-            if isinstance(error, StartupError):
-                self.fatal = error
-            self._fail(f"nats-server health check failed: {error}")
+    def _on_task_error(self, _name: str, error: Exception) -> None:
+        if isinstance(error, StartupError):
+            self.fatal = error
+        self._fail(f"nats-server health check failed: {error}")
 
     def _on_connection_lost(self, lost: asyncio.Future[str]) -> None:
         # A dying server drops its connections first. Its exit status, a moment later, is the better reason.

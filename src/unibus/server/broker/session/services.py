@@ -128,7 +128,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
     scope.on_close(ingest_connections.close)
 
     scrubber = Scrubber(conns, options, endpoint.name, monitor.peers, context.loss_detector, log)
-    scope.spawn(scrubber.run(), "scrubber")
+    scope.tasks.spawn(scrubber.run(), "scrubber")
     identity = NodeIdentity(options.node, status.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(
         conns, context.policy, options.mode, log, identity, context.hooks.on_delivery_rejected, scrubber.check_readable
@@ -146,12 +146,12 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
     connection = await ingest_connections.connect()
     ingest = IngestService(context, ingest_connections, connection, conns.core, members, consumers, quota)
     scope.on_close(ingest.close)
-    scope.spawn(forward_flow_control(connection, conns.core, options.cluster_node), "flow control")
+    scope.tasks.spawn(forward_flow_control(connection, conns.core, options.cluster_node), "flow control")
     await ingest.start()
 
     if context.peers is not None:
         scope.on_close(await context.peers.listen(conns))
-    scope.spawn(monitor.run(consumers.on_deleted), "nats-server check")
+    scope.tasks.spawn(monitor.run(consumers.on_deleted), "nats-server check")
     return ServerSession(
         context=context,
         scope=scope,
@@ -185,8 +185,8 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: Serve
         await context.loss_detector.check_replica(conns, endpoint.name)
         cluster = ClusterMonitor(conns, options, options.cluster, context.loss_detector, log)
         scope.on_close(cluster.close)
-        scope.spawn(cluster.links.run(), "link monitor")
-        scope.spawn(ensure_unique_name(conns, status.server_id, options.node), "node name check")
+        scope.tasks.spawn(cluster.links.run(), "link monitor")
+        scope.tasks.spawn(ensure_unique_name(conns, status.server_id, options.node), "node name check")
     return ServerMonitor(context, conns, endpoint.name, status, digest, cluster)
 
 
@@ -196,14 +196,14 @@ async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: S
         conns, options.max_payload, keep_max_bytes=options.records or options.external is not None
     )
     await context.loss_detector.check_at_start(conns)
-    scope.spawn(context.loss_detector.follow(conns), "high-water mark")
+    scope.tasks.spawn(context.loss_detector.follow(conns), "high-water mark")
 
 
 def _start_limits(context: SessionContext, scope: SessionScope, monitor: ServerMonitor) -> StreamLimits | None:
     if not context.options.records:
         return None
     limits = StreamLimits(monitor.conns, monitor.name, monitor.server_ids, context.log)
-    scope.spawn(limits.run(), "storage limits")
+    scope.tasks.spawn(limits.run(), "storage limits")
     return limits
 
 
@@ -217,8 +217,8 @@ def _start_enforcement(
     rate_watch = watch_traffic(
         conns, server_id, members.registry, members.traffic, members.ban, context.monotonic, monitor.memory_bytes
     )
-    scope.spawn(rate_watch, "rate limit watch")
-    scope.spawn(watch_staleness(members, context.stale_reason, context.monotonic, log), "staleness watch")
+    scope.tasks.spawn(rate_watch, "rate limit watch")
+    scope.tasks.spawn(watch_staleness(members, context.stale_reason, context.monotonic, log), "staleness watch")
     quota = MessageQuota(context, conns, monitor.status.max_bytes, members)
-    scope.spawn(quota.run(), "quota")
+    scope.tasks.spawn(quota.run(), "quota")
     return quota

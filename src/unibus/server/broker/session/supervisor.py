@@ -63,6 +63,10 @@ class ServerSupervisor:
         self.failed.cancel()
         self.down_reason = "stopped"
 
+    async def wait_failed(self) -> None:
+        """Wait until the supervisor gives up, and raise the reason."""
+        await asyncio.shield(self.failed)
+
     def running(self) -> ServerSession:
         """Return the live session, whose cluster may lack a quorum.
 

@@ -1,4 +1,4 @@
-"""Populate a bus, migrate it with `unibus migrate-to-kv`, and check the result."""
+"""Populate a bus, export it with `unibus migrate-to-kv`, and check the result."""
 
 import asyncio
 import os
@@ -61,11 +61,9 @@ async def populate_bus(endpoint: BusEndpoint, home: Path) -> SourceBus:
         return SourceBus(endpoint.data_dir, states, ada.id, blob, reader.positions)
 
 
-async def migrate(
-    data_dir: Path, url: str, token: Path | str, *flags: str, options: tuple[str, ...] = ()
-) -> CommandResult:
-    """Run the migration command to completion."""
-    process = await start_migration(data_dir, url, token, *flags, options=options)
+async def export(data_dir: Path, path: Path, *flags: str) -> CommandResult:
+    """Run `unibus migrate-to-kv --export` to completion."""
+    process = await start_export(data_dir, path, *flags)
     async with asyncio.timeout(TIMEOUT):
         stdout, stderr = await process.communicate()
     assert b"Traceback" not in stderr, stderr.decode()
@@ -73,17 +71,23 @@ async def migrate(
     return CommandResult(process.returncode, stdout.decode(), stderr.decode())
 
 
-async def start_migration(
-    data_dir: Path, url: str, token: Path | str, *flags: str, options: tuple[str, ...] = ()
-) -> asyncio.subprocess.Process:
-    """Start the migration command without waiting for it."""
+async def start_export(data_dir: Path, path: Path, *flags: str) -> asyncio.subprocess.Process:
+    """Start the export without waiting for it."""
     return await asyncio.create_subprocess_exec(
-        *(UNIBUS, "--json", *options, "migrate-to-kv", url, "--from", data_dir, "--token-file", token, *flags),
+        *(str(UNIBUS), "--json", "migrate-to-kv", "--from", str(data_dir), "--export", str(path), *flags),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
         env={"HOME": str(data_dir.parent), "PATH": os.environ["PATH"]},
     )
+
+
+async def export_for_import(data_dir: Path) -> dict[str, str]:
+    """Export a stopped node to a file beside its directory, and return the environment that imports it."""
+    path = data_dir.with_suffix(".export")
+    result = await export(data_dir, path)
+    assert (result.status, result.err) == (0, ""), result
+    return {"UNIBUS_IMPORT": str(path), "UNIBUS_IMPORT_SHA256": result.json[0]["sha256"]}
 
 
 async def assert_migrated(

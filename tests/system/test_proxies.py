@@ -27,7 +27,6 @@ from tests.support.cli import UNIBUS, CliDaemon, CliUser, CommandResult, interru
 from tests.support.clients import BusEndpoint
 from tests.support.gateway import run_gateway
 from tests.support.internals import context_of
-from tests.support.migration import assert_migrated, migrate, populate_bus
 from tests.support.node_options import node_options
 from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
@@ -37,7 +36,7 @@ from unibus.client._blobs.source import PART_SIZE
 from unibus.deploy.ports import free_ports
 from unibus.errors import ConstraintError, DataDamagedError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
-from unibus.server.backup import export, migration_target
+from unibus.server.backup import export
 from unibus.server.backup.verify import verify
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.store.blobs.files import FileBlobStore
@@ -272,7 +271,7 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     ada.run_ok("user", "revoke", "bob")
     assert list(problems(bob, 1)) == ["identity"]
     assert "from 127.0.0.7" in ada.run_ok("audit")
-    assert commands_not_run(site.history) == {"mcp", "migrate-to-kv"}  # started by the MCP client, and tested below
+    assert commands_not_run(site.history) == {"mcp", "migrate-to-kv"}  # started by the MCP client; offline
 
 
 def after(wait: Callable[[], object], function: Callable[..., Any]) -> Callable[..., Any]:
@@ -314,29 +313,6 @@ async def test_rotation_in_a_full_room(site: Site, store: str) -> None:
             room = await member.room(full.id)
             assert (len(room.members), room.state.epoch.number) == (MAX_ROOM_MEMBERS, 3)
             assert (await room.history(1))[0].text == "new key"
-
-
-@pytest.mark.parametrize("proxy", ["nginx", "caddy"])
-async def test_large_and_slow_migration(site: Site, proxy: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with open_node(node_options(site.home / "source")) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", site.home / "source")
-        source = await populate_bus(endpoint, site.home)
-        async with endpoint.connect_as("ada") as ada:
-            room = await ada.create_room("bulk")
-            for _ in range(2):
-                await room.send(os.urandom(900_000))
-    if proxy == "nginx":
-        monkeypatch.setattr(migration_target, "verify", after(outlast_the_proxy, verify))
-        site.nginx(read_timeout=READ_TIMEOUT)
-    else:
-        site.caddy()
-    async with site.node(store="kv") as node:
-        while not node.state.peers.joined:  # noqa: ASYNC110 - no event to wait for
-            await asyncio.sleep(0.05)
-        token, ca = node.state.data_dir.token_path, site.authority.ca
-        result = await migrate(source.data_dir, site.url, token, options=("--ca", str(ca)))
-        assert (result.status, result.err) == (0, "")
-        await assert_migrated(source, site.url, site.home / "members", ca)
 
 
 @pytest.mark.parametrize("proxy", ["nginx", "caddy"])

@@ -8,9 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli import UNIBUS, CliDaemon, CliUser
-from unibus.cli.cluster.local_nodes import local_nodes
-from unibus.deploy.local import LocalNode, client_ca_path, data_dir
-from unibus.deploy.ports import free_ports
+from tests.support.cluster import open_cluster
 from unibus.model.api.health import BrokerStatus, StoreStatus
 from unibus.server.http.routes.health import build_health
 
@@ -69,20 +67,15 @@ async def test_migration_of_restored_bus_keeps_positions(tmp_path: Path) -> None
     finally:
         daemon.stop()
     ada.run_ok("restore", "saved", "--data-dir", NAME)
-    ports = iter(free_ports(9))
-    nodes = [LocalNode(name, next(ports), next(ports), next(ports)) for name in ("n1", "n2", "n3")]
-    base = ada.home / "cluster"
-    base.mkdir()
-    async with local_nodes(base, nodes) as cluster:
-        for node in nodes:
-            await cluster.start(node)
-        await cluster.wait_healthy()
-        ada.environment |= {"UNIBUS_URL": cluster.url, "UNIBUS_CA": str(client_ca_path(base))}
-        token = str(data_dir(base, nodes[0]) / "bootstrap-token")
-        migrated = ada.run("migrate-to-kv", "--from", NAME, nodes[0].url, "--token-file", token)
-        assert migrated.status == 0, migrated
-        await asyncio.sleep(5)  # the restore cooldown can outlast the timeout of `wait_healthy`
-        await cluster.wait_healthy()
+    (exported,) = ada.run_json("migrate-to-kv", "--from", NAME, "--export", f"{NAME}.export")
+    async with open_cluster(ada.home / "cluster") as nodes:
+        nodes["n1"].env |= {
+            "UNIBUS_IMPORT": str(ada.home / f"{NAME}.export"),
+            "UNIBUS_IMPORT_SHA256": exported["sha256"],
+        }
+        await asyncio.gather(*(node.start() for node in nodes.nodes))
+        await nodes.wait_for(lambda health: health["status"] == "ok" and health["initialized"], timeout=120)
+        ada.environment |= {"UNIBUS_URL": nodes.urls(), "UNIBUS_CA": str(nodes.ca)}
         (sent,) = ada.run_json("send", "ops", "new")
         result = ada.run("--json", "tail", "ops", "--since", "2.0", "--no-follow")
         assert [line["position"] for line in result.json] == [sent["position"]]

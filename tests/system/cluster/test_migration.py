@@ -1,4 +1,4 @@
-"""Migrating a standalone bus into a three-node cluster."""
+"""Filling a three-node cluster from an export or a backup."""
 
 import asyncio
 import shutil
@@ -8,12 +8,12 @@ import pytest
 
 from tests.support.clients import BusEndpoint
 from tests.support.cluster import Cluster, open_cluster
-from tests.support.migration import SourceBus, assert_migrated, migrate, populate_bus
+from tests.support.migration import SourceBus, assert_migrated, export_for_import, populate_bus
 from tests.support.node_options import node_options
 from unibus.server.daemon.node import open_node
 from unibus.server.store.sqlite.snapshot import read_snapshot
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.timeout(180)
 
 
 async def create_source_bus(home: Path) -> SourceBus:
@@ -33,25 +33,40 @@ def read_replica(nodes: Cluster, name: str) -> dict[str, list[tuple[int, bytes, 
 
 async def test_migrate_to_three_nodes(tmp_path: Path) -> None:
     original = await create_source_bus(tmp_path)
+    settings = await export_for_import(original.copy(tmp_path / "source"))
     async with open_cluster(tmp_path / "cluster") as nodes:
-        await nodes.start()
-        await asyncio.gather(*(node.running.wait_for_log("this bus has no users yet") for node in nodes.nodes))
-        source = original.copy(tmp_path / "source")
-        used_token = nodes.token_path("n2").read_text()
-        result = await migrate(source, nodes["n2"].url, nodes.token_path("n2"), options=("--ca", str(nodes.ca)))
-        assert (result.status, result.err) == (0, "")
-        assert result.json[0]["blobs"] == 1
-        reports = await nodes.wait_for(lambda health: health["status"] == "ok" and health["initialized"])
+        for node in nodes.others("n1"):  # one is enough, but two must do no harm
+            node.env |= settings
+        await asyncio.gather(*(node.start() for node in nodes.nodes))
+        reports = await nodes.wait_for(lambda health: health["status"] == "ok" and health["initialized"], timeout=90)
         assert all(health["store"]["replicas"] == 3 for health in reports.values())
         assert not any(nodes.token_path(node.name).exists() for node in nodes.nodes)
-        (tmp_path / "spent").write_text(used_token)
         for since, node in enumerate(nodes.nodes):
             await assert_migrated(
                 original, node.url, tmp_path / f"members at {node.name}", nodes.ca, new_messages=since
             )
-            repeat = await migrate(source, node.url, tmp_path / "spent", options=("--ca", str(nodes.ca)))
-            assert repeat.json == [{"bus": original.bus, "to": node.url, "already_migrated": True}]
         await asyncio.gather(*(node.stop() for node in nodes.nodes))
         first, *others = [read_replica(nodes, node.name) for node in nodes.nodes]
         assert all(other == first for other in others)
         assert first.keys() >= {"directory", "migrations", f"audit/here@{original.bus[:8]}"}
+
+
+async def test_restore_to_three_nodes(tmp_path: Path) -> None:
+    backup = tmp_path / "bus.backup"
+    async with open_node(node_options(tmp_path / "data")) as old_node:
+        endpoint = BusEndpoint(f"http://127.0.0.1:{old_node.http_port}", tmp_path / "data")
+        original = await populate_bus(endpoint, tmp_path)
+        async with endpoint.connect_as("ada") as ada:
+            await ada.backup(backup)
+            lost = await (await ada.room("hall")).send("lost")
+    async with open_cluster(tmp_path / "cluster") as nodes:
+        await nodes.start()
+        await nodes["n1"].stop()
+        await (await nodes["n1"].spawn("--import", str(backup))).wait_ready()
+        await nodes.wait_for(lambda health: "just restored" in str(health["reasons"]))
+        await nodes.wait_healthy(90)
+        await assert_migrated(original, nodes["n3"].url, tmp_path / "members", nodes.ca)
+        async with nodes.connect_as("ada", "n1") as ada:
+            (latest,) = await (await ada.room("hall")).history(1)
+            assert latest.position > lost
+            assert "restore" in {entry.action for entry in await ada.audit_log()}

@@ -22,7 +22,7 @@ from unibus.errors import NotFoundError
 from unibus.model import subjects
 from unibus.server.broker.cluster.peers import CONFIRM_TIMEOUT
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 PAUSE_SECONDS = 2.0
 """How long a node is paused: shorter than the timeout for its confirmation."""

@@ -222,17 +222,17 @@ def test_restore_backup(operator: Operator) -> None:
     with section(operator, "Restore from a backup") as run:
         stop = "ssh root@51.91.100.142 'systemctl stop membershipd-cluster; mv /var/lib/unibus /var/lib/unibus-old'"
         run.on_each(stop, "magnus", "new-homer", "datardos")
-        run(".venv/bin/unibus restore bus.backup --data-dir restored")
         assert run(".venv/bin/unibus cluster roll --yes").count("HUMAN") == 3
-        read = "ssh root@51.91.100.142 cat /var/lib/unibus/bootstrap-token"
-        migrate = ".venv/bin/unibus migrate-to-kv https://51.91.100.142:8470 --from restored --token-file -"
-        run(f"{read} | {migrate}")
+        run("ssh root@51.91.100.142 'install -m 600 -o unibus /dev/stdin /var/lib/unibus/bus.backup' < bus.backup")
+        run("ssh root@51.91.100.142 'echo UNIBUS_IMPORT=/var/lib/unibus/bus.backup > /opt/unibus/import.env'")
+        run("ssh root@51.91.100.142 systemctl restart membershipd-cluster")
         operator.environment["UNIBUS_URL"] = f"https://{ADDRESSES['magnus'].public}:8470"
-        error = operator.run_error(".venv/bin/unibus user list")
-        assert "the bus was just restored or migrated" in error
+        health = ".venv/bin/unibus --json health"
+        wait_until(lambda: "the bus was just restored" in operator.run(health).stdout, "the import", 90)
         wait_until(lambda: operator.run(".venv/bin/unibus user list").returncode == 0, "the minute after a restore", 90)
         operator.wait_healthy()
         run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
+        run("ssh root@51.91.100.142 rm /opt/unibus/import.env /var/lib/unibus/bus.backup")
     assert "before the backup" in operator.run_ok(".venv/bin/unibus tail ops --since start --count 1").stdout
 
 

@@ -17,7 +17,7 @@ from tests.support.cli import UNIBUS
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon
 from tests.support.health_checks import assert_serving, get_health, is_healthy, populate_bus, wait_for_health
-from tests.support.migration import migrate
+from tests.support.migration import export_for_import
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus.errors import BrokerUnavailableError, LimitReachedError
@@ -124,11 +124,12 @@ async def test_migration_reports_a_full_target_disk(data_dir: Path, nats_dir: Pa
         await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada:
             await (await ada.create_room("ops")).put_blob(io.BytesIO(os.urandom(DISK_SIZE)), "large")
-    async with on_small_disk(data_dir, nats_dir, DISK_SIZE, "--store", "kv") as daemon:
-        await daemon.wait_for_log("this bus has no users yet")
-        result = await migrate(source, daemon.url, data_dir / "bootstrap-token")
-    assert result.status == 1
-    assert "the target node reports: the disk for messages has" in result.err
+    path, sha256 = (await export_for_import(source)).values()
+    flags = ("--store", "kv", "--import", path, "--import-sha256", sha256)
+    async with on_small_disk(data_dir, nats_dir, DISK_SIZE, *flags) as daemon:
+        await daemon.wait_for_log("cannot import yet, retrying")
+        report = await wait_for_health(daemon, lambda status: "the disk for messages has" in str(status["reasons"]))
+        assert not report["initialized"]
 
 
 @pytest.mark.faults

@@ -30,7 +30,8 @@ from unibus.cli.progress import progress_bar
 def command(cli: CliContext, file: Path, data_dir: Path, nats_server: Path | None) -> None:
     """Restore the backup FILE into a new data directory on this host.
 
-    The whole backup is verified first. If verification fails, the directory is left unchanged.
+    The whole backup is verified first. If verification fails, the directory is left unchanged. To restore a
+    cluster, start one of its nodes with --import FILE instead.
     """
     require_server_support()
     from unibus.server.backup.restore import restore

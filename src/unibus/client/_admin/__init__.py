@@ -1,1 +1,1 @@
-"""Administrative operations: backup, storage verification and migration."""
+"""Administrative operations: backup and storage verification."""

@@ -37,7 +37,7 @@ class BusView(StrictModel):
     NATS listens on `nats_port`, on the HTTP host unless `nats_host` is set. `nats_private` means that only nodes can
     publish announcements. `nodes` lists the advertised URLs of the cluster's nodes, and is empty on a single node.
     `nats_relay` means that `/v1/nats` serves NATS over WebSocket. `public_url` is this node's URL, if its operator has
-    set one. `migrated_from` is the content digest of the data that was migrated here, if any.
+    set one.
     """
 
     bus: Digest | None
@@ -49,7 +49,6 @@ class BusView(StrictModel):
     nats_relay: bool = False
     public_url: Annotated[str, Field(max_length=256)] | None = None
     nodes: list[Annotated[str, Field(max_length=256)]] = Field(default_factory=list, max_length=16)
-    migrated_from: Digest | None = None
 
 
 class CreateBusRequest(StrictModel):

@@ -5,11 +5,11 @@ Output paths are always chosen by the caller, never by the archive.
 
 from collections.abc import Callable, Iterator
 from hashlib import sha256
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO
 
-from unibus.crypto.encoding import b64u
+from unibus.crypto.encoding import b64u, dump_json
 from unibus.errors import BackupInvalidError
 from unibus.model.api.damage import Damage, DamageHandler, fail_fast
 from unibus.model.backup import (
@@ -94,10 +94,32 @@ class ArchiveReader:
             for block in self.read_member(part):
                 file.write(block)
 
+    def extract_all(self, directory: Path) -> None:
+        """Check every member that precedes the signature, and write all but the blobs to `directory`."""
+        self.extract_manifest(directory / MANIFEST)
+        for part in Manifest(directory / MANIFEST).parts():
+            if isinstance(part, BlobPart):
+                for _ in self.read_member(part):
+                    pass
+            else:
+                self.extract(part, directory / part.name)
+
+    def verify_sha256(self, expected: str) -> None:
+        """Read the end of an unsigned archive, and check the whole file's hexadecimal SHA-256."""
+        if self._read_exactly(len(TAR_TRAILER)) != TAR_TRAILER or self._file.read(1):
+            raise BackupInvalidError("it is not an export: a backup is signed, and needs no --import-sha256")
+        if self.digest.hex() != expected:
+            raise BackupInvalidError(f"its SHA-256 is {self.digest.hex()}, not {expected}")
+
     def verify_signature(self) -> tuple[str, BackupSignature]:
         """Verify the final signature member and return the signer and payload."""
         actual_digest = b64u(self.digest)
-        size = read_size(self._read_exactly(TAR_BLOCK_BYTES), SIGNATURE)
+        header = self._read_exactly(TAR_BLOCK_BYTES)
+        if not any(header):
+            raise BackupInvalidError(
+                "it has no signature; only an export of `unibus migrate-to-kv` may lack one, and needs --import-sha256"
+            )
+        size = read_size(header, SIGNATURE)
         if size > MAX_SIGNATURE_BYTES:
             raise BackupInvalidError(f"the signature is too long: {size} bytes")
         signer, payload = read_signature(b"".join(self._read_contents(size)))
@@ -181,6 +203,22 @@ class Manifest:
             if not isinstance(line, LogHead):
                 raise BackupInvalidError("the manifest is out of order")
             yield line
+
+    def digest(self) -> str:
+        """Hash the logical contents, without timestamps and encodings, so all copies of an unchanged bus agree."""
+        hasher = sha256()
+        for line in chain([self.header()], self.parts(), self.heads()):
+            match line:
+                case BackupHeader():
+                    fields = line.model_dump(include={"bus"})
+                case MessagesPart():
+                    fields = line.model_dump(exclude={"size", "sha256"})
+                case RecordsPart():
+                    continue
+                case _:
+                    fields = line.model_dump()
+            hasher.update(dump_json(fields) + b"\n")
+        return b64u(hasher.digest())
 
     def lines(self) -> Iterator[ManifestLine]:
         """Yield all lines without checking their order."""

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from hashlib import file_digest, sha256
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, TypeVar
 
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import digest
@@ -55,6 +55,7 @@ from unibus.server.store.interface import Store
 from unibus.server.store.sqlite.snapshot import read_snapshot
 
 READ_SIZE = 2**20
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +199,7 @@ class BackupService:
                 manifest = Manifest(self._work_dir / MANIFEST)
                 progress("checking messages", 0, None)
                 loss = await self._check_messages(manifest.messages())
-                await _run_cancellable(partial(self._check_files, manifest), progress)
+                await run_cancellable(partial(self._check_files, manifest), progress)
         except OSError as error:
             reason = "the disk is full" if is_disk_full(error) else describe_os_error(error)
             raise StorageUnavailableError(f"the node cannot copy its data: {reason}; fix that and try again") from error
@@ -269,7 +270,7 @@ class BackupService:
         yield padding(size)
 
 
-async def _run_cancellable(function: Callable[[ProgressHandler], None], progress: ProgressHandler) -> None:
+async def run_cancellable(function: Callable[[ProgressHandler], T], progress: ProgressHandler) -> T:
     """Run `function` in a thread. If cancelled, stop it at its next progress report, before its files are deleted."""
     cancelled = threading.Event()
 
@@ -280,7 +281,7 @@ async def _run_cancellable(function: Callable[[ProgressHandler], None], progress
 
     worker = asyncio.create_task(asyncio.to_thread(function, report))
     try:
-        await asyncio.shield(worker)
+        return await asyncio.shield(worker)
     finally:
         cancelled.set()
         await asyncio.wait([worker])

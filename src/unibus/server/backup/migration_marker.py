@@ -1,15 +1,14 @@
 """The marker file that stops a daemon from starting in a data directory whose bus was migrated.
 
-It is synced to disk before any data is sent, so a crash cannot leave two live copies of the bus. A directory that was
-converted to the KV store in place has a marker of the same format under another name.
+It is synced to disk before any data leaves the directory, so a crash cannot leave two live copies of the bus. A
+directory that was converted to the KV store in place has a marker of the same format under another name.
 """
 
-import contextlib
 from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
-from unibus._util.files import replace, sync
+from unibus._util.files import replace
 from unibus.errors import StartupError
 from unibus.server.data_dir import MIGRATION_MARKER_FILE
 
@@ -18,18 +17,17 @@ EMBEDDED = "the embedded nats-server"
 
 
 class MigrationMarker(BaseModel):
-    """The bus ID, the target node, when the migration started (Unix seconds), and whether it has finished.
+    """The bus ID, where the bus went, and when its daemon had stopped (Unix seconds).
 
-    `source` is the digest of the data that was sent. The marker of a finished conversion has none.
+    `done` is false while a conversion to an external nats-server has yet to be completed by repeating the command.
     """
 
-    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+    model_config = ConfigDict(strict=True, frozen=True)
 
     bus: str
     to: str
     at: int
     done: bool
-    source: str | None = None
 
 
 def read_marker(data_dir: Path, name: str = MIGRATION_MARKER_FILE) -> MigrationMarker | None:
@@ -59,22 +57,17 @@ def check_not_migrated(data_dir: Path) -> None:
     marker = read_marker(data_dir)
     if marker is None:
         return
-    # Any other target is an in-place conversion, which is unfinished for as long as this marker exists.
-    if marker.done and marker.to.startswith("http"):
-        raise StartupError(f"the bus {marker.bus} in {data_dir} was migrated to {marker.to}: use that node")
+    if marker.done:
+        raise StartupError(
+            f"the bus {marker.bus} in {data_dir} was exported to {marker.to}: use the cluster that imported it, "
+            f"or wipe that cluster and remove {data_dir / MIGRATION_MARKER_FILE}"
+        )
     raise StartupError(
         f"the bus {marker.bus} in {data_dir} is being migrated to {marker.to}: run `unibus migrate-to-kv` again, "
-        f"or wipe the target nodes and remove {data_dir / MIGRATION_MARKER_FILE}"
+        f"or wipe that server and remove {data_dir / MIGRATION_MARKER_FILE}"
     )
 
 
 def write_marker(data_dir: Path, marker: MigrationMarker, name: str = MIGRATION_MARKER_FILE) -> None:
     """Write the marker durably."""
     replace(data_dir / name, marker.model_dump_json().encode())
-
-
-def remove_marker(data_dir: Path) -> None:
-    """Remove the marker durably."""
-    with contextlib.suppress(FileNotFoundError):
-        (data_dir / MIGRATION_MARKER_FILE).unlink()
-    sync(data_dir)

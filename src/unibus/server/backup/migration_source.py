@@ -1,26 +1,39 @@
-"""The source side of a migration: export and verify the bus of a stopped daemon.
+"""The source side of a migration: read and verify the bus of a stopped daemon, and export it to a file.
 
 Snapshots go to a temporary directory. The only lasting change is the migration marker, which is written before any data
-reaches the cluster, so that two copies of the bus never run at once.
+leaves the directory, so that two copies of the bus never run at once.
 """
 
 import asyncio
 import contextlib
 import shutil
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from itertools import chain
+from dataclasses import dataclass
+from functools import partial
+from hashlib import sha256
 from pathlib import Path
+from typing import BinaryIO
 
+from unibus._util.files import rename_durably
+from unibus._util.partial_files import open_partial
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import digest
-from unibus.errors import BrokerUnavailableError, StartupError, StorageUnavailableError, describe_os_error
-from unibus.model.backup import MANIFEST, BackupHeader, BlobPart
-from unibus.model.migration import BusTotals, manifest_digest
+from unibus.errors import (
+    BrokerUnavailableError,
+    DataDamagedError,
+    InvalidInputError,
+    StartupError,
+    StorageUnavailableError,
+    describe_os_error,
+)
+from unibus.model.api.damage import ProgressHandler
+from unibus.model.backup import MANIFEST, TAR_TRAILER, BackupHeader, BlobPart, member_header, padding
 from unibus.model.records import DIRECTORY
 from unibus.server.backup.archive import Manifest
+from unibus.server.backup.contents import BusContents, ReadBlob, read_range
 from unibus.server.backup.export import write_snapshots
-from unibus.server.backup.migration_marker import MigrationMarker, read_marker, remove_marker, write_marker
+from unibus.server.backup.migration_marker import MigrationMarker, check_not_migrated, read_marker, write_marker
 from unibus.server.backup.verify import verify
 from unibus.server.broker.external.key_file import KEY_FILE_NAME
 from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryServer, temporary_server
@@ -46,112 +59,130 @@ from unibus.server.store.kv.engine import KvStore
 NODE_NAME = "migrate-to-kv"
 READY_TIMEOUT = 60.0
 """Seconds to wait for a KV store's replica to catch up."""
-Progress = Callable[[str, int, int | None], object]
-"""Called with the current stage, the units done, and the total if it is known."""
 
 
-class LocalMigrationSource:
-    """A stopped bus. Call `copy` before accessing its contents.
+@dataclass(frozen=True, slots=True)
+class BusTotals:
+    """The amount of data in a bus."""
 
-    `marked_digest` is the digest in the marker of an earlier attempt, if there is one.
+    bus: str
+    logs: int
+    records: int
+    messages: int
+    message_bytes: int
+    blobs: int
+    blob_bytes: int
+
+
+def count_totals(manifest: Manifest) -> BusTotals:
+    """Add up what a manifest lists."""
+    lengths, messages = [head.sequence for head in manifest.heads()], manifest.messages()
+    blob_sizes = [blob.size for blob in manifest.blobs()]
+    return BusTotals(
+        bus=manifest.header().bus,
+        logs=len(lengths),
+        records=sum(lengths),
+        messages=messages.messages,
+        message_bytes=messages.bytes,
+        blobs=len(blob_sizes),
+        blob_bytes=sum(blob_sizes),
+    )
+
+
+async def export_bus(
+    data_dir: Path,
+    path: Path,
+    *,
+    nats_server: Path | None,
+    clock: Callable[[], float],
+    progress: ProgressHandler,
+    dry_run: bool = False,
+) -> tuple[BusTotals, str | None]:
+    """Write a stopped node's bus to a new file for `--import`, and mark its directory. This can be repeated.
+
+    Args:
+        data_dir: The data directory of a stopped daemon.
+        path: The file to create.
+        nats_server: The binary that reads the messages, or None for the installed one.
+        clock: Returns Unix seconds.
+        progress: Called as the export advances.
+        dry_run: Only verify the bus.
+
+    Returns:
+        The amount of data, and the file's hexadecimal SHA-256 unless this is a dry run.
+
+    Raises:
+        StartupError: The directory is in use or has no bus that can be migrated.
+        InvalidInputError: `path` exists or cannot be written.
+        UnibusError: The data is unreadable or fails verification.
     """
+    check_has_bus(data_dir)
+    with DataDir(data_dir):
+        if was_clustered(data_dir):
+            raise StartupError(f"{data_dir} already belongs to a cluster: there is nothing to migrate")
+        if (marker := read_marker(data_dir)) is not None and not marker.done:
+            check_not_migrated(data_dir)
+        check_embedded_messages(data_dir)
+        async with read_source(data_dir, nats_server=nats_server, clock=clock, progress=progress) as contents:
+            checksum = None if dry_run else await _export(contents, data_dir, path, progress)
+            return count_totals(contents.manifest), checksum
 
-    def __init__(
-        self,
-        data_dir: Path,
-        store: Store,
-        blobs: BlobStore,
-        messages: MessageExporter,
-        bus: str,
-        clock: Callable[[], float],
-    ) -> None:
-        self.bus = bus
-        self._data_dir = data_dir
-        self._work_dir = data_dir / MIGRATION_DIR
-        self._store = store
-        self._blobs = blobs
-        self._messages = messages
-        marker = read_marker(data_dir)
-        self._had_marker = marker is not None
-        self.marked_digest = marker.source if marker is not None else None
-        # Reuse the first attempt's timestamp, so that a resumed migration sends the same manifest.
-        self._started_at = marker.at if marker is not None else int(clock())
 
-    async def copy(self, progress: Progress) -> BusTotals:
-        """Snapshot and verify the bus.
+async def _export(contents: BusContents, data_dir: Path, path: Path, progress: ProgressHandler) -> str:
+    target = str(Path.cwd() / path)
+    if (marker := read_marker(data_dir)) is not None and marker.to == target:
+        with contextlib.suppress(OSError):  # an earlier attempt may have been killed before it printed the SHA-256
+            await asyncio.to_thread(path.unlink)
+    partial_path = path.with_name(f".{path.name[:50]}.part")
+    with open_partial(path, partial_path) as file:
+        try:
+            file.truncate(0)  # a killed export may have left data
+            with open(file.fileno(), "wb", closefd=False) as buffered:  # noqa: ASYNC230 - nothing else is running
+                checksum = await _write_archive(contents, buffered, progress)
+            mark_source(data_dir, contents, target, done=True)
+            rename_durably(partial_path, path)
+        except OSError as error:
+            raise InvalidInputError(f"cannot write {path}: {describe_os_error(error)}") from error
+        finally:
+            partial_path.unlink(missing_ok=True)
+    return checksum
 
-        Returns:
-            The amount of data to migrate.
 
-        Raises:
-            BackupInvalidError: The data fails verification.
-            BrokerUnavailableError: The temporary nats-server does not respond.
-            StorageUnavailableError: The snapshots cannot be written.
-        """
-        progress("copying", 0, None)
-        header = BackupHeader(bus=self.bus, at=self._started_at, node="")
-        with translate_disk_errors(self._data_dir):
-            await write_snapshots(self._work_dir, header, self._messages, self._list_blobs(), self._store)
-        return await asyncio.to_thread(self._verify, progress)
+async def _write_archive(contents: BusContents, file: BinaryIO, progress: ProgressHandler) -> str:
+    hasher = sha256()
 
-    @property
-    def manifest(self) -> Path:
-        """The manifest file."""
-        return self._work_dir / MANIFEST
+    def write(data: bytes) -> None:
+        hasher.update(data)
+        file.write(data)
 
-    @property
-    def records(self) -> Path:
-        """The snapshot of the record store."""
-        return self._work_dir / "store.sqlite3"
+    async def write_member(name: str, size: int, read: ReadBlob) -> str:
+        member_hasher = sha256()
+        write(member_header(name, size))
+        async for block in read(0, size):
+            member_hasher.update(block)
+            write(block)
+            progress("exporting", file.tell(), None)
+        write(padding(size))
+        return b64u(member_hasher.digest())
 
-    @property
-    def messages(self) -> Path:
-        """The snapshot of the messages."""
-        return self._work_dir / "stream.snapshot"
+    async def write_file(path: Path) -> None:
+        await write_member(path.name, path.stat().st_size, partial(read_range, path, 0))  # noqa: ASYNC240 - as above
 
-    @property
-    def digest(self) -> str:
-        """The digest of the bus's contents; see `manifest_digest`."""
-        manifest = Manifest(self.manifest)
-        return manifest_digest(chain([manifest.header()], manifest.parts(), manifest.heads()))
+    await write_file(contents.directory / MANIFEST)
+    await write_file(contents.directory / contents.manifest.messages().name)
+    for blob, read in contents.blobs():
+        if await write_member(blob.name, blob.size, read) != blob.id:
+            raise DataDamagedError(f"{blob.name} is damaged: start the daemon and run `unibus verify`")
+    await write_file(contents.records)
+    write(TAR_TRAILER)
+    return hasher.hexdigest()
 
-    def blobs(self) -> list[BlobPart]:
-        """List all blobs."""
-        return [part for part in Manifest(self.manifest).parts() if isinstance(part, BlobPart)]
 
-    def read(self, blob: BlobPart, start: int, stop: int) -> AsyncGenerator[bytes, None]:
-        """Stream a blob's bytes from `start` up to `stop`."""
-        return self._blobs.read(blob.room, blob.id, start, stop)
-
-    def mark_migrated(self, to: str, source: str, *, done: bool) -> None:
-        """Write the migration marker, after which no daemon starts in this directory."""
-        marker = MigrationMarker(bus=self.bus, to=to, at=self._started_at, done=done, source=source)
-        with translate_disk_errors(self._data_dir):
-            write_marker(self._data_dir, marker)
-
-    def clear_marker(self) -> None:
-        """Remove the marker after a migration failed to start, unless an earlier attempt wrote it."""
-        if not self._had_marker:
-            remove_marker(self._data_dir)
-
-    async def _list_blobs(self) -> AsyncIterator[BlobInfo]:
-        """Yield all blobs in a deterministic order. They need no snapshot, because the daemon is stopped."""
-        _, blobs = await self._blobs.scan()
-        for blob in sorted(blobs, key=lambda blob: blob.key):
-            yield blob
-
-    def _verify(self, progress: Progress) -> BusTotals:
-        manifest = Manifest(self.manifest)
-        verify(manifest, self.records, self.bus, lambda done, total: progress("verifying", done, total))
-        lengths, blobs, messages = [head.sequence for head in manifest.heads()], self.blobs(), manifest.messages()
-        return BusTotals(
-            logs=len(lengths),
-            records=sum(lengths),
-            messages=messages.messages,
-            message_bytes=messages.bytes,
-            blobs=len(blobs),
-            blob_bytes=sum(part.size for part in blobs),
-        )
+def mark_source(data_dir: Path, contents: BusContents, to: str, *, done: bool) -> None:
+    """Write the migration marker, after which no daemon starts in `data_dir`."""
+    header = contents.manifest.header()
+    with translate_disk_errors(data_dir):
+        write_marker(data_dir, MigrationMarker(bus=header.bus, to=to, at=header.at, done=done))
 
 
 @contextlib.contextmanager
@@ -163,33 +194,6 @@ def translate_disk_errors(data_dir: Path) -> Iterator[None]:
         raise StorageUnavailableError(
             f"cannot copy records and messages within {data_dir}: {describe_os_error(error)}; fix that and try again"
         ) from error
-
-
-@asynccontextmanager
-async def open_source(
-    data_dir: Path, *, nats_server: Path | None, clock: Callable[[], float]
-) -> AsyncIterator[LocalMigrationSource]:
-    """Lock a data directory and open its bus for migration.
-
-    Args:
-        data_dir: The data directory of a stopped daemon.
-        nats_server: The binary that reads the messages, or None for the installed one.
-        clock: Returns Unix seconds.
-
-    Yields:
-        The source, which is usable until the block exits.
-
-    Raises:
-        StartupError: The directory is in use or has no bus that can be migrated.
-        StorageUnavailableError: The data cannot be read.
-    """
-    check_has_bus(data_dir)
-    with DataDir(data_dir):
-        if was_clustered(data_dir):
-            raise StartupError(f"{data_dir} already belongs to a cluster: there is nothing to migrate")
-        check_embedded_messages(data_dir)
-        async with read_source(data_dir, nats_server=nats_server, clock=clock) as source:
-            yield source
 
 
 def check_has_bus(data_dir: Path) -> None:
@@ -213,9 +217,14 @@ def _uses_kv(data_dir: Path) -> bool:
 
 @asynccontextmanager
 async def read_source(
-    data_dir: Path, *, nats_server: Path | None, clock: Callable[[], float], messages: MessageExporter | None = None
-) -> AsyncIterator[LocalMigrationSource]:
-    """Open the bus in a locked directory, like `open_source`. Pass `messages` if an external server has them."""
+    data_dir: Path,
+    *,
+    nats_server: Path | None,
+    clock: Callable[[], float],
+    progress: ProgressHandler,
+    messages: MessageExporter | None = None,
+) -> AsyncIterator[BusContents]:
+    """Snapshot and verify the bus in a locked directory. Pass `messages` if an external server has them."""
     async with AsyncExitStack() as stack:
         work_dir = data_dir / MIGRATION_DIR
         work_dir.mkdir(mode=0o700)
@@ -233,7 +242,7 @@ async def read_source(
             store, blobs = await _open_kv(data_dir, server, stack, clock)
         else:
             store, blobs = await open_sqlite(data_dir, stack, damage)
-        await blobs.scan()  # skips blobs with damaged metadata, which must not be left behind unnoticed
+        _, blob_list = await blobs.scan()  # skips blobs with damaged metadata, which must not be left behind unnoticed
         if damage.summary:
             raise StartupError(f"{data_dir} has damaged blobs: start its daemon and run `unibus verify`")
         first = await store.entries(DIRECTORY, 0, 1)
@@ -241,7 +250,23 @@ async def read_source(
             raise StartupError(
                 f"the bus in {data_dir} has no users yet: start a KV node on an empty directory and run `unibus init`"
             )
-        yield LocalMigrationSource(data_dir, store, blobs, messages, b64u(digest(first[0].value)), clock)
+        marker = read_marker(data_dir)  # no daemon has run since it was written
+        header = BackupHeader(bus=b64u(digest(first[0].value)), at=marker.at if marker else int(clock()), node="")
+        manifest = Manifest(work_dir / MANIFEST)
+
+        async def sorted_blobs() -> AsyncIterator[BlobInfo]:
+            for blob in sorted(blob_list, key=lambda blob: blob.key):  # the order is part of the manifest's digest
+                yield blob
+
+        def blob_readers() -> Iterator[tuple[BlobPart, ReadBlob]]:
+            return ((blob, partial(blobs.read, blob.room, blob.id)) for blob in manifest.blobs())
+
+        progress("copying", 0, None)
+        with translate_disk_errors(data_dir):
+            await write_snapshots(work_dir, header, messages, sorted_blobs(), store)
+        records = work_dir / "store.sqlite3"
+        verified = await asyncio.to_thread(verify, manifest, records, header.bus, partial(progress, "verifying"))
+        yield BusContents(work_dir, verified, blob_readers)
 
 
 async def _open_kv(

@@ -7,11 +7,12 @@ skipped, so an interrupted import can resume. Success is established by reading 
 import contextlib
 from collections import defaultdict
 from collections.abc import Callable
-from itertools import zip_longest
+from itertools import islice, zip_longest
 
 from unibus._util.tasks import for_each
-from unibus.errors import StorageUnavailableError
+from unibus.errors import ConstraintError
 from unibus.model.records import DIRECTORY, room_log
+from unibus.server.backup.restore_log import RESTORE_LOG
 from unibus.server.services.migration_log import MIGRATION_LOG
 from unibus.server.store.interface import Append, PositionConflictError, Store
 from unibus.server.store.sqlite.snapshot import SnapshotReader
@@ -19,17 +20,17 @@ from unibus.server.store.sqlite.snapshot import SnapshotReader
 MAX_CONCURRENT_LOGS = 32
 """Logs are copied concurrently because each write waits for a quorum to sync."""
 RenameLog = Callable[[str], str | None]
-"""`target_log_name` for one migration."""
+"""`target_log_name` for one import."""
 
 
-def target_log_name(log: str, bus: str, reserved_prefix: str) -> str | None:
-    """Return a log's name in the target store, or None if it is not migrated.
+def target_log_name(log: str, bus: str, reserved_prefix: str | None) -> str | None:
+    """Return a log's name in the target store, or None if it is not imported.
 
     The target writes its own audit logs under `reserved_prefix`, so such a name gets part of the bus ID as a suffix.
     """
     if log == MIGRATION_LOG:
         return None
-    return f"{log}@{bus[:8]}" if log.startswith(reserved_prefix) else log
+    return f"{log}@{bus[:8]}" if reserved_prefix and log.startswith(reserved_prefix) else log
 
 
 async def copy_records(source: SnapshotReader, store: Store, rename: RenameLog, progress: Callable[[], object]) -> None:
@@ -64,7 +65,7 @@ async def _copy_log(
     target_length = last.position if last is not None else 0
     for position, value, attachments in source.entries(log):
         if position > target_length:
-            # Nothing reads the index during a migration, so write its final state with the last entry.
+            # Nothing reads the index during an import, so write its final state with the last entry.
             change = Append(name, position, value, attachments, index_entries if position == length else {})
             with contextlib.suppress(PositionConflictError):  # probably a concurrent retry; the final comparison checks
                 await store.append(change)
@@ -75,18 +76,14 @@ def compare_snapshots(source: SnapshotReader, target: SnapshotReader, rename: Re
     """Check that `target` contains everything in `source`, byte for byte.
 
     Raises:
-        StorageUnavailableError: A log or the index differs.
+        ConstraintError: A log or the index differs.
     """
-    for log, _, _ in source.heads():
+    for log, length, _ in source.heads():
         if (name := rename(log)) is None:
             continue
-        if any(expected != actual for expected, actual in zip_longest(source.entries(log), target.entries(name))):
-            raise StorageUnavailableError(
-                f"the imported log {log!r} differs from the source: "
-                "empty the target nodes' data directories and migrate again"
-            )
+        # An interrupted attempt may have recorded its restore already.
+        limit = length if log == RESTORE_LOG else None
+        if any(old != new for old, new in zip_longest(source.entries(log), islice(target.entries(name), limit))):
+            raise ConstraintError(f"the imported log {log!r} differs from the source: empty the target and start again")
     if dict(source.index_entries()) != dict(target.index_entries()):
-        raise StorageUnavailableError(
-            "the imported membership index differs from the source: "
-            "empty the target nodes' data directories and migrate again"
-        )
+        raise ConstraintError("the imported membership index differs from the source: empty the target and start again")

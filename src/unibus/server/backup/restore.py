@@ -1,19 +1,16 @@
 """Offline restore of backup files.
 
-A backup is unpacked and verified in a subdirectory of the data directory, then committed with one rename. An
+A backup is verified and imported into a subdirectory of the data directory, then committed with one rename. An
 interruption before that leaves the data directory unchanged.
 """
 
 import contextlib
-import os
 import shutil
-from collections.abc import AsyncIterator, Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 from unibus._util.files import sync_tree
-from unibus.crypto.encoding import unb64u
-from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import (
     BackupInvalidError,
     BrokerUnavailableError,
@@ -23,17 +20,13 @@ from unibus.errors import (
     is_disk_full,
 )
 from unibus.model.api.damage import ProgressHandler
-from unibus.model.backup import MANIFEST, BackupSignature, BlobPart, MessagesPart, RecordsPart
-from unibus.server.backup.archive import ArchiveReader, Manifest, stream_state
-from unibus.server.backup.restore_log import record_restore
-from unibus.server.backup.verify import verify
-from unibus.server.backup.verify_file import check_signer
+from unibus.server.backup.contents import unpack
+from unibus.server.backup.importer import ImportTarget, import_bus
 from unibus.server.broker.process.temporary import restore_stream
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.data_dir import BLOBS_DIR, FORMAT_FILE, RESTORING_DIR, STORE_FILE, DataDir
-from unibus.server.services.audit import AuditLog
+from unibus.server.services.interfaces import Capacity, StreamState
 from unibus.server.store.blobs.files import FileBlobStore
-from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.sqlite.engine import SqliteStore
 
 
@@ -69,13 +62,14 @@ async def restore(
     Raises:
         BackupInvalidError: The backup fails verification.
         StartupError: The directory is in use or has a bus, the clock is wrong, or nats-server is missing.
+        ConstraintError: The disk is too small.
         StorageUnavailableError: The data cannot be written.
     """
     with _lock_empty_data_dir(data_dir) as locked_dir:
         work_dir = data_dir / RESTORING_DIR
         try:
             work_dir.mkdir(mode=0o700)
-            summary = await _RestoreJob(work_dir, clock, progress).run(path, nats_server)
+            summary = await _restore_into(work_dir, path, nats_server, clock, progress)
             progress("writing to disk", 0, None)
             sync_tree(work_dir)
             locked_dir.commit_restore()
@@ -110,89 +104,59 @@ def _lock_empty_data_dir(path: Path) -> Iterator[DataDir]:
             raise
 
 
-class _RestoreJob:
-    """Unpacks and verifies one backup in `work_dir`."""
-
-    def __init__(self, work_dir: Path, clock: Callable[[], float], progress: ProgressHandler) -> None:
-        self._work_dir = work_dir
-        self._clock = clock
-        self._progress = progress
-
-    async def run(self, path: Path, nats_server: Path | None) -> RestoreSummary:
-        manifest = Manifest(self._work_dir / MANIFEST)
-        signer, signature = await self._unpack(path, manifest)
-        header, messages = manifest.header(), manifest.messages()
-        verified = verify(
-            manifest,
-            self._work_dir / STORE_FILE,
-            header.bus,
-            lambda done, total: self._progress("verifying", done, total),
+async def _restore_into(
+    work_dir: Path, path: Path, nats_server: Path | None, clock: Callable[[], float], progress: ProgressHandler
+) -> RestoreSummary:
+    unpacked = work_dir / "unpacked"
+    unpacked.mkdir(mode=0o700)
+    contents = unpack(path, unpacked, None, progress)
+    header, verified = contents.manifest.header(), contents.verified
+    messages = _OfflineMessages(BrokerOptions(work_dir, port=0, binary=nats_server, node=header.node))
+    store = await SqliteStore.open(work_dir / STORE_FILE, synchronous="OFF")  # synced once, before the commit
+    try:
+        target = ImportTarget(
+            store=store,
+            blobs=await FileBlobStore.open(work_dir / BLOBS_DIR),
+            messages=messages,
+            node=header.node,
+            reserved_prefix=None,
+            name=f"the disk of {work_dir.parent}",
+            space_hint="free up disk space",
         )
-        check_signer(verified, signer, signature)
-        now = int(self._clock())
-        # This clock sets the replay cutoff, so it must not be behind any time that the backed-up node has seen.
-        if max(header.at, verified.latest_audit_time) > now + MAX_CLOCK_SKEW:
-            raise StartupError(
-                "this machine's clock is behind the backup's newest timestamp: "
-                "correct the clock, or wait until that time"
-            )
-        frames = await self._restore_messages(messages, header.node, nats_server)
-        await self._record_restore(header.node, signer, signature.sha256, now)
-        for name in (MANIFEST, messages.name):
-            (self._work_dir / name).unlink()
-        shutil.rmtree(self._work_dir / "run")
-        return RestoreSummary(
-            bus=header.bus,
-            at=signature.at,
-            user=signer,
-            handle=verified.directory.handle_of(signer),
-            rooms=len(verified.epochs),
-            records=verified.records,
-            messages=frames,
-            blobs=verified.blobs,
-        )
+        await import_bus(contents, target, clock, progress)
+    finally:
+        await store.close()
+    shutil.rmtree(unpacked)
+    shutil.rmtree(work_dir / "run")
+    assert contents.backup is not None  # noqa: S101 - unpacked without a SHA-256
+    signer, signature = contents.backup
+    return RestoreSummary(
+        bus=header.bus,
+        at=signature.at,
+        user=signer,
+        handle=verified.directory.handle_of(signer),
+        rooms=len(verified.epochs),
+        records=verified.records,
+        messages=messages.count,
+        blobs=verified.blobs,
+    )
 
-    async def _unpack(self, path: Path, manifest: Manifest) -> tuple[str, BackupSignature]:
-        blobs = await FileBlobStore.open(self._work_dir / BLOBS_DIR)
-        with path.open("rb") as file:
-            size = file.seek(0, os.SEEK_END)
-            file.seek(0)
-            archive = ArchiveReader(file, lambda done: self._progress("reading", done, size))
-            archive.extract_manifest(self._work_dir / MANIFEST)
-            for part in manifest.parts():
-                match part:
-                    case MessagesPart():
-                        archive.extract(part, self._work_dir / part.name)
-                    case RecordsPart():
-                        archive.extract(part, self._work_dir / STORE_FILE)
-                    case BlobPart():
-                        key = BlobKey(part.room, part.id, part.owner)
-                        await blobs.begin_upload(key, part.size)
-                        await blobs.write_part(key, 0, _as_async(archive.read_member(part)))
-                        await blobs.finish_upload(key, unb64u(part.manifest), part.stored_at)
-            return archive.verify_signature()
 
-    async def _restore_messages(self, part: MessagesPart, node: str, nats_server: Path | None) -> int:
-        self._progress("restoring messages", 0, None)
-        options = BrokerOptions(self._work_dir, port=0, binary=nats_server, node=node)
-        state = stream_state(part)
-        state = replace(state, numbering=state.numbering.with_discontinuity(state.last, self._clock()))
+@dataclass(slots=True)
+class _OfflineMessages:
+    """Imports messages through a temporary nats-server. `count` is the number of frames imported."""
+
+    options: BrokerOptions
+    count: int = 0
+
+    async def capacity(self) -> Capacity:
+        free = shutil.disk_usage(self.options.data_dir).free
+        return Capacity(free, free, free)
+
+    async def import_snapshot(self, path: Path, state: StreamState, _source: str, /) -> StreamState:
         try:
-            restored_state = await restore_stream(options, self._work_dir / part.name, state)
+            imported = await restore_stream(self.options, path, state)
         except BrokerUnavailableError as error:
             raise StorageUnavailableError(f"the messages cannot be restored: {error.message}") from error
-        return restored_state.messages
-
-    async def _record_restore(self, node: str, signer: str, backup: str, now: int) -> None:
-        store = await SqliteStore.open(self._work_dir / STORE_FILE)
-        try:
-            await record_restore(store, now, backup)
-            audit = AuditLog(store, node, self._clock)
-            await audit.record("restore", actor="-", target=signer, backup=backup)
-        finally:
-            await store.close()
-
-
-async def _as_async(blocks: Iterator[bytes]) -> AsyncIterator[bytes]:
-    for block in blocks:
-        yield block
+        self.count = imported.messages
+        return imported

@@ -9,7 +9,7 @@ from unibus.errors import (
     BackupInvalidError,
 )
 from unibus.model.api.damage import Damage, DamageHandler, ProgressHandler, catch_damage
-from unibus.model.backup import MANIFEST, BackupSignature, BlobPart
+from unibus.model.backup import MANIFEST, BackupSignature
 from unibus.model.records import DIRECTORY
 from unibus.server.backup.archive import ArchiveReader, Manifest, stream_state
 from unibus.server.backup.verify import VerifiedState, verify
@@ -59,13 +59,7 @@ def _extract_for_checks(
     size, signature = path.stat().st_size, None
     with path.open("rb") as file:
         archive = ArchiveReader(file, lambda done: progress("reading", done, size), on_damage)
-        archive.extract_manifest(work_dir / MANIFEST)
-        for part in Manifest(work_dir / MANIFEST).parts():
-            if isinstance(part, BlobPart):
-                for _ in archive.read_member(part):
-                    pass
-            else:
-                archive.extract(part, work_dir / part.name)
+        archive.extract_all(work_dir)
         with catch_damage(on_damage, "archive"):
             signature = archive.verify_signature()
     return signature

@@ -13,7 +13,7 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import retention, rooms_stream, snapshot, stream_import
 from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.loss import LossDetector, describe_unreadable
-from unibus.server.services.interfaces import StreamState
+from unibus.server.services.interfaces import Capacity, StreamState
 
 
 class StreamAdmin:
@@ -54,25 +54,23 @@ class StreamAdmin:
         restored = await trial_restore(path, state, self._options.binary)
         return self._options.redact_paths(self._loss_detector.loss) or describe_unreadable(state, current, restored)
 
-    async def capacity(self) -> int:
-        """Return the bytes that messages and new blobs can take together."""
+    async def capacity(self) -> Capacity:
+        """Return the room for an import."""
         session = self._supervisor.running()
-        if session.limits is not None:  # each has its own limit, so only the smaller is certain to fit
+        if session.limits is not None:
             limits = await session.limits.refresh()
-            return max(0, min(limits.messages, limits.blobs - session.limits.used.blobs))
+            free = max(0, limits.blobs - session.limits.used.blobs)
+            return Capacity(limits.messages, free, limits.messages + free)
         replicas = (await fetch_jsz(session.conns, session.monitor.name)).replicas
         other_bytes = sum(replica.bytes for stream, replica in replicas.items() if stream != STREAM)
-        return max(0, session.monitor.status.max_bytes - other_bytes)
+        free = max(0, session.monitor.status.max_bytes - other_bytes)
+        return Capacity(free, free, free)
 
-    async def matches(self, state: StreamState) -> bool:
-        """Return whether the stream matches `state` on a majority of its replicas."""
-        return await stream_import.is_replicated(self._supervisor.writable().conns, state)
-
-    async def import_snapshot(self, path: Path, state: StreamState, source: str) -> None:
+    async def import_snapshot(self, path: Path, state: StreamState, source: str) -> StreamState:
         """Replace the unused stream, or an unfinished import of `source`, with the snapshot at `path`."""
         session = self._supervisor.writable()
         async with session.monitor.poll_lock:  # a stream that is being replaced would be reported as lost
-            await stream_import.import_snapshot(session.conns, self._options, path, state, source)
+            return await stream_import.import_snapshot(session.conns, self._options, path, state, source)
 
 
 class ClusterAdmin:

@@ -7,6 +7,7 @@ import structlog
 from unibus._util.tasks import BackgroundTasks
 from unibus.model.records import DIRECTORY
 from unibus.server.broker.broker import Broker
+from unibus.server.daemon.startup_import import import_file
 from unibus.server.daemon.state import NodeState
 from unibus.server.http.metrics import Metrics
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
@@ -68,7 +69,9 @@ def start_replication(tasks: BackgroundTasks, state: NodeState, broker: Broker, 
 
     async def join() -> None:
         await state.peers.join(kv, state.load)
-        if not state.initialized:
+        if state.options.import_file is not None:
+            await import_file(state.options.import_file, state, broker)
+        elif not state.initialized:
             log.info("this bus has no users yet", token=str(state.data_dir.token_path))
 
     follower = RecordFollower(state.cache, broker, state.reload, state.follower_progress)

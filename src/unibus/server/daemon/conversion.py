@@ -1,20 +1,22 @@
 """Converts a stopped node from SQLite to the KV store, within its own data directory.
 
-This is an ordinary migration whose target is a temporary node that runs in this process, in a staging directory. One
-rename commits the result; see `DataDir.commit_conversion`.
+The bus is imported into a temporary node that runs in this process, in a staging directory. One rename commits the
+result; see `DataDir.commit_conversion`.
 """
 
 import asyncio
 import math
 import shutil
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from unibus._util.files import shell_quote
 from unibus.errors import ConstraintError, StartupError, StorageUnavailableError
+from unibus.model.api.damage import ProgressHandler
+from unibus.server.backup.importer import ImportTarget, check_import, import_bus
 from unibus.server.backup.migration_marker import (
     EMBEDDED,
     MigrationMarker,
@@ -25,12 +27,15 @@ from unibus.server.backup.migration_marker import (
 from unibus.server.backup.migration_source import (
     NODE_NAME,
     READY_TIMEOUT,
-    LocalMigrationSource,
+    BusTotals,
     check_embedded_messages,
     check_has_bus,
+    count_totals,
+    mark_source,
     read_source,
     translate_disk_errors,
 )
+from unibus.server.backup.verify import AUDIT_PREFIX
 from unibus.server.broker.external.key_file import KEY_FILE_NAME
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE, read_checkpoint
 from unibus.server.daemon.config.broker import NatsUrl
@@ -46,43 +51,47 @@ from unibus.server.data_dir import (
 )
 from unibus.server.services.interfaces import MessageExporter
 
-T = TypeVar("T")
 _LOOPBACK = "127.0.0.1"
 _POLL_INTERVAL = 0.1
+_IN_PLACE_SPACE_HINT = "free up disk space; a tenth of the disk must stay free, and more is reserved for records"
+_EXTERNAL_SPACE_HINT = "free up disk space there, or raise its max_file_store"
+
+
+@dataclass(frozen=True, slots=True)
+class Conversion:
+    """The outcome of `convert`. `totals` is None if the directory was converted earlier."""
+
+    bus: str
+    to: str
+    totals: BusTotals | None = None
+    resumed: bool = False
 
 
 async def convert(
-    path: Path,
-    transfer: Callable[[LocalMigrationSource, str, str], Awaitable[T]],
-    *,
-    nats_url: NatsUrl | None,
-    nats_server: Path | None,
-    dry_run: bool,
-) -> tuple[str, T | None]:
+    path: Path, *, nats_url: NatsUrl | None, nats_server: Path | None, progress: ProgressHandler, dry_run: bool
+) -> Conversion:
     """Convert the data directory at `path`.
 
     Args:
         path: The data directory of a stopped daemon.
-        transfer: Migrates a source, given the target's URL and bootstrap token.
         nats_url: The external server that will store the bus, or None for the embedded one.
         nats_server: The binary to run, or None for the installed one.
-        dry_run: Do not commit the result.
-
-    Returns:
-        The bus id, and the result of `transfer` or None if the directory was converted earlier.
+        progress: Called as the conversion advances.
+        dry_run: Only verify the source and check the target.
 
     Raises:
         StartupError: The directory cannot be converted, or the external server cannot be used.
-        ConstraintError: The external server has other data.
+        ConstraintError: The target has other data or is too small.
     """
     check_has_bus(path)
     destination = EMBEDDED if nats_url is None else str(nats_url)
+    name = f"the KV store in {path}" if nats_url is None else destination
     with DataDir(path) as data_dir:
         attempt = read_marker(path)
         if attempt is not None and attempt.to != destination:
             check_not_migrated(path)
         if (converted := read_marker(path, CONVERSION_MARKER_FILE)) is not None and converted.to == destination:
-            return converted.bus, None
+            return Conversion(converted.bus, name)
         _check_convertible(path, external=nats_url is not None)
         staging = path / CONVERTING_DIR
         try:
@@ -94,23 +103,42 @@ async def convert(
                 if node.state.initialized and attempt is None:  # even a copy of this bus may lack recent revocations
                     raise ConstraintError(f"{destination} already has a bus: use a server with an empty store_dir")
                 messages = await _get_external_messages(path, node) if nats_url is not None else None
-                async with read_source(path, nats_server=nats_server, clock=time.time, messages=messages) as source:
-                    result = await transfer(
-                        source, f"http://{_LOOPBACK}:{node.http_port}", node.state.bootstrap_token() or ""
-                    )
+                target = _import_target(node, name)
+                async with read_source(
+                    path, nats_server=nats_server, clock=time.time, progress=progress, messages=messages
+                ) as contents:
+                    totals = count_totals(contents.manifest)
+                    stage = await check_import(contents, target, time.time())
+                    if not dry_run:
+                        if nats_url is not None:  # the staging directory is discarded after a crash, but not the server
+                            mark_source(path, contents, destination, done=False)
+                        with translate_disk_errors(path):
+                            await import_bus(contents, target, time.time, progress)
             if not dry_run:
-                marker = MigrationMarker(bus=source.bus, to=destination, at=int(time.time()), done=True)
+                marker = MigrationMarker(bus=totals.bus, to=destination, at=int(time.time()), done=True)
                 with translate_disk_errors(path):
                     write_marker(staging, marker, CONVERSION_MARKER_FILE)
                     data_dir.commit_conversion()
         finally:
             shutil.rmtree(staging, ignore_errors=True)
-        return source.bus, result
+        return Conversion(totals.bus, name, totals, resumed=stage != "empty")
+
+
+def _import_target(node: Node, name: str) -> ImportTarget:
+    return ImportTarget(
+        store=node.state.store,
+        blobs=node.state.stores.blobs,
+        messages=node.broker.messages,
+        node=NODE_NAME,
+        reserved_prefix=AUDIT_PREFIX + NODE_NAME,  # the source's audit log keeps its name, and continues
+        name=name,
+        space_hint=_IN_PLACE_SPACE_HINT if node.state.options.nats_url is None else _EXTERNAL_SPACE_HINT,
+    )
 
 
 def _check_convertible(path: Path, *, external: bool) -> None:
     if (path / REPLICA_FILE).exists() or (path / CONVERSION_MARKER_FILE).exists():
-        raise StartupError(f"{path} already uses the KV store: to move it into a cluster, give a node's URL")
+        raise StartupError(f"{path} already uses the KV store: to move it into a cluster, use --export")
     if not external:
         check_embedded_messages(path)
     elif not (path / KEY_FILE_NAME).exists():
@@ -121,8 +149,8 @@ def _check_convertible(path: Path, *, external: bool) -> None:
     messages = path / MESSAGES_DIR
     if messages.is_symlink() or messages.is_mount():
         raise StartupError(
-            f"cannot replace {messages}, which is a link or a mount point: start a second daemon with --store kv and "
-            "give its URL"
+            f"cannot replace {messages}, which is a link or a mount point: use --export, and start a daemon "
+            "with --store kv and --import in another directory"
         )
     if (path / OLD_MESSAGES_DIR).exists():
         raise StartupError(f"{path / OLD_MESSAGES_DIR} is left from an earlier conversion: move it away")
@@ -155,7 +183,6 @@ async def _temporary_node(staging: Path, nats_url: NatsUrl | None, nats_server: 
         node_name=NODE_NAME,
         nats_url=nats_url,
         store="kv",
-        converting=True,
         abandoned_seconds=math.inf,  # the real daemon's --abandoned-days is unknown here
     )
     async with open_node(options) as node:

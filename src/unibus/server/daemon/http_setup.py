@@ -15,7 +15,6 @@ from unibus.errors import InviteUnknownError, StartupError, UnibusError, Unknown
 from unibus.model.api.health import Health
 from unibus.model.rate_limit import address_key
 from unibus.server.backup.export import BackupService
-from unibus.server.backup.migration_target import MigrationService
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.broker_setup import nats_endpoint
 from unibus.server.daemon.state import NodeState
@@ -35,7 +34,6 @@ from unibus.server.http.routes.backup import BackupApi
 from unibus.server.http.routes.blobs import BlobApi
 from unibus.server.http.routes.cluster import ClusterApi
 from unibus.server.http.routes.health import health_operations
-from unibus.server.http.routes.migration import MigrationApi
 from unibus.server.http.routes.purge import PurgeApi
 from unibus.server.http.routes.records import RecordsApi
 from unibus.server.http.routes.relay import RelayApi
@@ -55,7 +53,6 @@ class HttpDependencies:
     membership: MembershipService
     abandoned: AbandonedRoomPurger
     backups: BackupService
-    migration: MigrationService
     cluster: ClusterAdminService
     metrics: Metrics
     health_report: Callable[[], Awaitable[Health]]
@@ -152,6 +149,5 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
         *BlobApi(user_auth, state.blobs, limiter.charge_appends).operations(),
         *BackupApi(user_auth, deps.backups).operations(),
         *PurgeApi(user_auth, deps.abandoned).operations(),
-        *MigrationApi(deps.migration).operations(),
         *ClusterApi(user_auth, deps.cluster, limits).operations(),
     ]

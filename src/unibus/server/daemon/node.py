@@ -13,7 +13,6 @@ import structlog
 
 from unibus._util.tasks import BackgroundTasks, resolve_future
 from unibus.server.backup.export import BackupService
-from unibus.server.backup.migration_target import MigrationService
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.context import BrokerHooks
@@ -25,7 +24,7 @@ from unibus.server.daemon.health import HealthChecker
 from unibus.server.daemon.http_setup import HttpDependencies, serve
 from unibus.server.daemon.state import NodeState, open_state
 from unibus.server.daemon.tls.certificates import NodeCertificates
-from unibus.server.data_dir import BACKUP_DIR, MIGRATION_DIR
+from unibus.server.data_dir import BACKUP_DIR
 from unibus.server.http.metrics import Metrics
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.cluster_admin import ClusterAdminService
@@ -166,25 +165,12 @@ def _create_services(
         work_dir=options.data_dir / BACKUP_DIR,
         on_complete=state.data_dir.record_backup,
     )
-    migration = MigrationService(
-        cache=state.cache,
-        store=state.store,
-        blobs=state.stores.blobs,
-        messages=broker.messages,
-        audit=state.audit,
-        bootstrap=state.bootstrap_token,
-        clock=time.time,
-        work_dir=options.data_dir / MIGRATION_DIR,
-        shared=state.stores.kv is not None,
-        temporary_node=options.node_name if options.converting else "",
-    )
     return HttpDependencies(
         state=state,
         broker=broker,
         membership=membership,
         abandoned=abandoned,
         backups=backups,
-        migration=migration,
         cluster=_cluster_admin(state, broker),
         metrics=metrics,
         health_report=health.report,

@@ -121,7 +121,7 @@ def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool, external: bo
     if in_cluster and (data_dir / _KV_BUCKET_DIR).exists() and not was_clustered(data_dir):
         raise StartupError(
             f"{data_dir} contains a standalone node's data, which nats-server cannot use in a cluster: "
-            "use another --data-dir and migrate with `unibus migrate-to-kv`"
+            "move it with `unibus migrate-to-kv --export`, and --import it into another --data-dir"
         )
     if not in_cluster and was_clustered(data_dir):
         # A standalone nats-server does not load replicated streams and would create empty ones instead.

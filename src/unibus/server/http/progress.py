@@ -36,17 +36,13 @@ class ProgressStream:
         """Set the progress to send next. May be called from any thread."""
         self._latest = ProgressEvent(stage=stage, done=done, total=total)
 
-    async def run(self, work: Coroutine[Any, Any, T], *, cancel_on_disconnect: bool = True) -> T:
+    async def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Send progress until `work` is done, and return its result."""
         task = asyncio.create_task(work, name="long operation")
         try:
             while not (await asyncio.wait([task], timeout=PROGRESS_INTERVAL))[0]:
                 await self._send(self._latest)
             return task.result()
-        except ClientConnectionResetError:
-            if not cancel_on_disconnect:
-                await task
-            raise
         finally:
             await cancel_tasks(task, retry_interval=CLEANUP_TIMEOUT)
 

@@ -217,30 +217,32 @@ class ClusterControl(Protocol):
         """
 
 
+@dataclass(frozen=True, slots=True)
+class Capacity:
+    """The bytes that a store has room for: of messages, of new blobs, and of both together."""
+
+    messages: int
+    blobs: int
+    total: int
+
+
 class MessageImporter(Protocol):
-    """Broker operations for the target of a migration."""
+    """Broker operations for the target of a restore or migration."""
 
-    async def capacity(self) -> int:
-        """Return the bytes that messages and new blobs can take together.
-
-        Raises:
-            BrokerUnavailableError: nats-server does not respond.
-        """
-
-    async def matches(self, state: StreamState) -> bool:
-        """Return whether the message stream matches `state`.
+    async def capacity(self) -> Capacity:
+        """Return the room for an import.
 
         Raises:
             BrokerUnavailableError: nats-server does not respond.
         """
 
-    async def import_snapshot(self, path: Path, state: StreamState, source: str) -> None:
-        """Import a stream snapshot, preserving its sequence numbers. Idempotent.
+    async def import_snapshot(self, path: Path, state: StreamState, source: str, /) -> StreamState:
+        """Import a stream snapshot, preserving its sequence numbers, and return the stream's state. Idempotent.
 
         Args:
             path: The snapshot file.
             state: Its expected contents.
-            source: The migration's digest. What an interrupted import with this digest left behind is replaced.
+            source: The bus's content digest. What an interrupted import with this digest left behind is replaced.
 
         Raises:
             ConstraintError: The stream already contains other messages.

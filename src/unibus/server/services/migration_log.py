@@ -1,4 +1,4 @@
-"""The log that records the start and the end of a migration into this store.
+"""The log that records the start and the end of an import into this store, by a migration or a restore.
 
 No node serves in between, because the bus is incomplete. Used request nonces are not migrated, so the target cannot
 tell which requests the source has already accepted. It rejects all that may have been: those signed up to
@@ -23,14 +23,16 @@ class MigrationEntry(StrictModel):
 
     Attributes:
         stage: `aborted` means that the cluster turned out to have another bus.
-        source: The digest of the migrated data; see `manifest_digest`.
+        source: The digest of the imported data; see `Manifest.digest`.
         at: A Unix time by which the source had stopped.
+        node: The only node that may continue the import.
     """
 
     stage: Literal["started", "aborted", "finished"]
     bus: Digest
     source: Digest
     at: int
+    node: str = ""
 
     @property
     def replay_cutoff(self) -> int:

@@ -71,10 +71,6 @@ class QueryService:
         self._cache.check_current()
         return self._cache.directory.bus
 
-    def migrated_from(self) -> str | None:
-        """Return the digest of the data that was migrated here, which is public, or None without a migration."""
-        return self._cache.migrated_from
-
     async def get_genesis(self) -> bytes | None:
         """Return the bus's first record, which is public, or None if the bus has not been created."""
         bus = self._cache.directory.bus

@@ -14,7 +14,6 @@ from unibus.crypto.heads import EMPTY_HEAD, Head, digest
 from unibus.errors import HeadConflictError, NotFoundError, StorageUnavailableError, UnibusError
 from unibus.model.api.damage import Damage
 from unibus.model.directory import Directory
-from unibus.model.migration import MIGRATION_IN_PROGRESS
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_records, room_log
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.migration_log import MIGRATION_LOG, MigrationEntry, last_migration
@@ -24,6 +23,7 @@ from unibus.server.store.interface import Append, PositionConflictError, Store
 PAGE_SIZE = 500
 MAX_CACHED_ROOMS = 2048
 MAX_PARTIAL_ROOMS = 64
+MIGRATION_IN_PROGRESS = "a restore or migration to this cluster is in progress: wait for the node with --import"
 _STILL_LOADING = "this node is still loading the bus's records: try again"
 
 
@@ -87,11 +87,6 @@ class StateCache:
         """Whether a migration into this store is in progress."""
         started = self._migration is not None and self._migration.stage == "started"
         return started or self._migration_log_latest > self._migration_log_loaded
-
-    @property
-    def migrated_from(self) -> str | None:
-        """The digest of the data that a finished migration brought into this store."""
-        return self._migration.source if self._migration is not None and self._migration.stage == "finished" else None
 
     @property
     def migration_cutoff(self) -> int:

@@ -72,8 +72,9 @@ async def run_restored_node(data_dir: Path) -> AsyncIterator[BusEndpoint]:
 
 
 async def dump_store(node: Node) -> dict[str, Any]:
-    """Return the store's contents, except for the audit and restore logs."""
-    logs = [log for log in await node.state.store.logs("", "", 1000) if not log.startswith(("audit/", "restores"))]
+    """Return the store's contents, except for the audit, restore and migration logs."""
+    unsigned = ("audit/", "restores", "migrations")
+    logs = [log for log in await node.state.store.logs("", "", 1000) if not log.startswith(unsigned)]
     return {
         "logs": {log: await node.state.store.entries(log, 0, 10_000) for log in logs},
         "keys": {

@@ -17,7 +17,7 @@ from tests.support.broker.external import jetstream_config
 from tests.support.builders import identity
 from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
-from tests.support.migration import TIMEOUT, SourceBus, assert_migrated, migrate, populate_bus
+from tests.support.migration import TIMEOUT, SourceBus, assert_migrated, export_for_import, populate_bus
 from tests.support.nats_server import nats_server
 from tests.support.node_options import node_options
 from tests.support.pki import LocalCA
@@ -36,7 +36,7 @@ from unibus.server.data_dir import DataDir
 async def healthy_node(options: Options) -> AsyncIterator[str]:
     async with open_node(options) as node:
         deadline = time.monotonic() + TIMEOUT / 2
-        while reasons := (await node.health.report()).reasons:
+        while (reasons := (await node.health.report()).reasons) or (options.import_file and not node.state.initialized):
             assert time.monotonic() < deadline, reasons
             await asyncio.sleep(0.1)
         assert [peer.name for peer in node.state.peers.node_states()] in ([], [options.node_name])
@@ -136,34 +136,33 @@ def test_rejected_conversions_change_nothing(source_bus: SourceBus, operator: Cl
         (["--from", "nowhere"], "nowhere contains no bus"),
     ):
         assert reason in operator.run_error("migrate-to-kv", *flags)
-    for target in ("http://127.0.0.1:1", "--url=http://127.0.0.1:1"):
-        assert "--token-file" in operator.run_error("migrate-to-kv", target, status=2)
+    assert "--export" in operator.run_error("migrate-to-kv", "--export=x", "--nats-url=nats://127.0.0.1:1", status=2)
     with DataDir(options.data_dir):
         assert "stop it" in operator.run_error("migrate-to-kv")
     assert sorted(options.data_dir.iterdir()) == before
-    write_marker(options.data_dir, MigrationMarker(bus=source_bus.bus, to="https://n1.example", at=0, done=True))
-    assert "was migrated to https://n1.example" in operator.run_error("migrate-to-kv")
+    write_marker(options.data_dir, MigrationMarker(bus=source_bus.bus, to="/bus.export", at=0, done=True))
+    assert "was exported to /bus.export" in operator.run_error("migrate-to-kv")
 
 
-@pytest.mark.slow
+@pytest.mark.system
 @pytest.mark.timeout(300)
 async def test_interrupted_conversion_then_migration_to_another_node(
     source_bus: SourceBus, operator: CliUser, options: Options, tmp_path: Path
 ) -> None:
     assert (await convert(operator, "--dry-run"))["dry_run"]
-    await kill_conversion(operator, options.data_dir / "converting/migrating/store.sqlite3")
+    await kill_conversion(operator, options.data_dir / "migrating/store.sqlite3")
     async with healthy_node(options) as url:
         await assert_migrated(source_bus, url, tmp_path / "on sqlite")
     assert (await convert(operator))["messages"] == 7
     async with healthy_node(replace(options, store="kv")) as url:
         await assert_migrated(source_bus, url, tmp_path / "on kv", new_messages=1)
-    async with healthy_node(replace(node_options(tmp_path / "target"), store="kv")) as url:
-        result = await migrate(options.data_dir, url, tmp_path / "target/bootstrap-token")
-        assert result.status == 0, result
+    path, sha256 = (await export_for_import(options.data_dir)).values()
+    target = replace(node_options(tmp_path / "target"), store="kv", import_file=Path(path), import_sha256=sha256)
+    async with healthy_node(target) as url:
         await assert_migrated(source_bus, url, tmp_path / "moved", new_messages=2)
 
 
-@pytest.mark.slow
+@pytest.mark.system
 @pytest.mark.timeout(300)
 async def test_interrupted_conversion_to_external_server(
     source_bus: SourceBus, operator: CliUser, options: Options, tmp_path: Path
@@ -176,7 +175,7 @@ async def test_interrupted_conversion_to_external_server(
     async with nats_server(home, f"{jetstream_config(home)}\n{tls}\n{config}") as server:
         nats_url = f"tls://127.0.0.1:{server.port}"
         flags = ("--nats-url", nats_url, "--ca", str(authority.ca))
-        await kill_conversion(operator, options.data_dir / "converting/migrating/copy.sqlite3", *flags)
+        await kill_conversion(operator, options.data_dir / "migrating/copy.sqlite3", *flags)
         await assert_refuses_to_start(options, "run `unibus migrate-to-kv` again")
         assert (await convert(operator, *flags))["bus"] == source_bus.bus
         error = await asyncio.to_thread(operator.run_error, "migrate-to-kv", "--from", str(outdated), *flags)
@@ -186,7 +185,7 @@ async def test_interrupted_conversion_to_external_server(
             await assert_migrated(source_bus, url, tmp_path / "members", authority.ca)
 
 
-@pytest.mark.slow
+@pytest.mark.system
 async def test_too_small_external_server_is_rejected(operator: CliUser, options: Options, tmp_path: Path) -> None:
     config, home = await asyncio.to_thread(operator.run_ok, "nats-config"), tmp_path / "server"
     jetstream = f'jetstream {{ store_dir: "{home}/js", sync_interval: always, max_file_store: 6MB }}'
@@ -196,7 +195,7 @@ async def test_too_small_external_server_is_rejected(operator: CliUser, options:
     assert not (options.data_dir / "migrated").exists()
 
 
-@pytest.mark.slow
+@pytest.mark.system
 async def test_messages_already_in_the_external_server_stay(operator: CliUser, tmp_path: Path) -> None:
     config, home = await asyncio.to_thread(operator.run_ok, "nats-config"), tmp_path / "server"
     async with nats_server(home, f"{jetstream_config(home)}\n{config}") as server:

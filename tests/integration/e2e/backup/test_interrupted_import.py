@@ -1,4 +1,4 @@
-"""`unibus migrate-to-kv` resumes after a kill in the middle of the message import."""
+"""An import resumes after a kill in the middle of the messages."""
 
 import asyncio
 import os
@@ -14,15 +14,16 @@ from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
 from tests.support.cluster import open_cluster
 from tests.support.daemon import Daemon, fork
-from tests.support.migration import TIMEOUT, SourceBus, assert_migrated, migrate, populate_bus, start_migration
+from tests.support.health_checks import is_healthy, wait_for_health
+from tests.support.migration import TIMEOUT, SourceBus, assert_migrated, export_for_import, populate_bus
 from tests.support.nats_server import nats_server
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
-from unibus.model.migration import MIGRATION_IN_PROGRESS
 from unibus.server.daemon.config.broker import parse_url
 from unibus.server.daemon.node import open_node
+from unibus.server.services.state_cache import MIGRATION_IN_PROGRESS
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
 MESSAGE_BYTES = 500_000
 MESSAGE_COUNT = 80
@@ -87,46 +88,35 @@ async def test_into_external_server(source_bus: SourceBus, tmp_path: Path, victi
 
 
 async def test_into_node(source_bus: SourceBus, tmp_path: Path) -> None:
-    source, target = source_bus.copy(tmp_path / "source"), tmp_path / "target"
-    daemon = Daemon(await fork(target, "--store", "kv"), target)
+    settings, target = await export_for_import(source_bus.copy(tmp_path / "source")), tmp_path / "target"
+    daemon = Daemon(await fork(target, "--store", "kv", **settings), target)
     try:
-        await daemon.wait_ready()
-        await daemon.wait_for_log("this bus has no users yet")
-        command = await start_migration(source, daemon.url, target / "bootstrap-token")
         await wait_import_started(target)
     finally:
         await daemon.kill()
-    await command.communicate()
     await wait_nats_server_exit(target)
     assert_partly_imported(target)
-    options = replace(node_options(target), store="kv", node_name="unibus")
-    async with open_node(options) as node:
-        async with asyncio.timeout(TIMEOUT):
-            while not node.state.peers.joined:  # noqa: ASYNC110 - there is no event for this
-                await asyncio.sleep(0.1)
-        url = f"http://127.0.0.1:{node.http_port}"
-        result = await migrate(source, url, target / "bootstrap-token")
-        assert result.status == 0, result
-        await assert_migrated(source_bus, url, tmp_path / "members")
-        assert not (await node.health.report()).reasons
+    daemon = Daemon(await fork(target, "--store", "kv", **settings), target)
+    try:
+        await daemon.wait_ready()
+        await daemon.wait_for_log("imported the bus")
+        await assert_migrated(source_bus, daemon.url, tmp_path / "members")
+        await wait_for_health(daemon, is_healthy)
+    finally:
+        await daemon.kill()
 
 
-@pytest.mark.system
 async def test_into_cluster(source_bus: SourceBus, tmp_path: Path) -> None:
-    source = source_bus.copy(tmp_path / "source")
+    settings = await export_for_import(source_bus.copy(tmp_path / "source"))
     async with open_cluster(tmp_path / "cluster") as nodes:
-        await nodes.start()
-        await nodes["n2"].running.wait_for_log("this bus has no users yet")
-        url, token, options = nodes["n2"].url, nodes.token_path("n2"), ("--ca", str(nodes.ca))
-        command = await start_migration(source, url, token, options=options)
+        nodes["n2"].env |= settings
+        await asyncio.gather(*(node.start() for node in nodes.nodes))
         await wait_import_started(nodes.base)
         await asyncio.gather(*(node.kill() for node in nodes.nodes))
-        await command.communicate()
-        await asyncio.gather(*(wait_nats_server_exit(node.data_dir) for node in nodes.nodes))
         assert_partly_imported(nodes.base)
-        await asyncio.gather(*(node.start() for node in nodes.nodes))
-        await nodes.wait_for(lambda health: health["reasons"] == [MIGRATION_IN_PROGRESS])
-        result = await migrate(source, url, token, options=options)
-        assert result.status == 0, result
-        await nodes.wait_for(lambda health: health["status"] == "ok" and health["initialized"])
-        await assert_migrated(source_bus, url, tmp_path / "members", nodes.ca)
+        others = nodes.others("n2")
+        await asyncio.gather(*(node.start() for node in others))
+        await nodes.wait_for(lambda health: MIGRATION_IN_PROGRESS in health["reasons"], others)
+        await nodes["n2"].start()
+        await nodes.wait_for(lambda health: health["status"] == "ok" and health["initialized"], timeout=2 * TIMEOUT)
+        await assert_migrated(source_bus, nodes["n2"].url, tmp_path / "members", nodes.ca)

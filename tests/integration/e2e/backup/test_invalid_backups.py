@@ -153,7 +153,7 @@ def append_member(extra: bytes) -> Callable[[bytes], bytes]:
         (lambda data: data.replace(b'"node":"here"', b'"node":"hers"'), "do not match the signature"),
         (
             lambda data: data[: data.index(SIGNATURE.encode() + b"\0")] + TAR_TRAILER,
-            "expected the tar header of signature.jws",
+            "it has no signature",
         ),
         (lambda _: b"this is no backup " * 1000, "expected the tar header of manifest.jsonl"),
         (lambda _: bytes(20 * TAR_BLOCK_BYTES), "expected the tar header of manifest.jsonl"),

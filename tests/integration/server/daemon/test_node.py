@@ -16,7 +16,7 @@ from tests.support.node_options import node_options
 from tests.support.processes import nats_server_pids
 from unibus.crypto.encoding import b64u
 from unibus.errors import StartupError
-from unibus.server.backup.migration_source import open_source
+from unibus.server.backup.migration_source import export_bus
 from unibus.server.daemon.node import open_node
 from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir
 from unibus.server.store.blobs.files import FileBlobStore
@@ -82,8 +82,7 @@ async def test_missing_blob_disk_prevents_startup(tmp_path: Path) -> None:
         with pytest.raises(StartupError, match=f"the blobs of this bus are not in {blobs}: mount their disk"):
             await open_node(settings).__aenter__()
         with pytest.raises(StartupError, match="mount their disk"):
-            async with open_source(settings.data_dir, nats_server=None, clock=time.time):
-                pytest.fail("the migration would omit the blobs")
+            await export_bus(settings.data_dir, tmp_path / "export", nats_server=None, clock=time.time, progress=print)
     assert list(disk.iterdir()) == []
     (disk / "committed").mkdir()
     async with open_node(settings):

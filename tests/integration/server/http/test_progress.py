@@ -11,7 +11,7 @@ from tests.integration.server.http.raw_server import RunningServer, serve
 from unibus.client._http.progress import read_result
 from unibus.errors import UnibusError, UnreachableError, UploadConflictError, VerificationError
 from unibus.model.api.damage import DamageReport
-from unibus.server.http.progress import PROGRESS_INTERVAL, ProgressStream
+from unibus.server.http.progress import ProgressStream
 
 
 async def fetch(server: RunningServer, on_progress: Callable[[], object] = lambda: None) -> DamageReport:
@@ -45,12 +45,11 @@ async def test_error_after_progress(error: Exception, expected: type[UnibusError
     assert "secret" not in caught.value.message
 
 
-@pytest.mark.parametrize("cancel", [True, False])
-async def test_disconnect(cancel: bool) -> None:
+async def test_disconnect_cancels_the_work() -> None:
     finished, ended = asyncio.Event(), asyncio.Event()
 
     async def work() -> None:
-        await asyncio.sleep(60 if cancel else 2 * PROGRESS_INTERVAL)
+        await asyncio.sleep(60)
         finished.set()
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -58,7 +57,7 @@ async def test_disconnect(cancel: bool) -> None:
         assert request.transport is not None
         request.transport.abort()
         try:
-            await stream.run(work(), cancel_on_disconnect=cancel)
+            await stream.run(work())
         finally:
             ended.set()
         return stream.response
@@ -66,7 +65,7 @@ async def test_disconnect(cancel: bool) -> None:
     async with serve([web.get("/", handler)]) as server:
         assert await server.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n") is None
         await ended.wait()
-    assert finished.is_set() != cancel
+    assert not finished.is_set()
 
 
 @pytest.mark.parametrize(

@@ -176,11 +176,17 @@ class RouteFlags(_Section):
 
 
 class ClusterFlags(RouteFlags):
-    """Routes and replication."""
+    """Routes, replication and the first contents."""
 
     kv_replicas: Annotated[
         int | None,
         Flag("Initial replica count for records and messages.", click.INT, show_default="3 in a cluster, else 1"),
+    ] = None
+    import_: Annotated[
+        Path | None, Flag("Fill the empty cluster from this backup or export. Set it on one node.", _PATH, "FILE")
+    ] = None
+    import_sha256: Annotated[
+        str | None, Flag("The SHA-256 that `migrate-to-kv --export` printed. A backup needs none.", metavar="HEX")
     ] = None
 
 
@@ -266,8 +272,8 @@ def click_options() -> list[click.Parameter]:
 def _click_option(name: str, info: FieldInfo) -> click.Option:
     flag = next(item for item in info.metadata if isinstance(item, Flag))
     return click.Option(
-        [_flag_name(name)],
-        envvar=f"UNIBUS_{name.upper()}",
+        [_flag_name(name), name],
+        envvar=f"UNIBUS_{name.upper().removesuffix('_')}",
         type=flag.type,
         default=_format_size(info.default) if isinstance(flag.type, SizeRange) else info.default,
         multiple=isinstance(info.default, tuple),
@@ -279,7 +285,7 @@ def _click_option(name: str, info: FieldInfo) -> click.Option:
 
 
 def _flag_name(field_name: str) -> str:
-    return "--" + field_name.replace("_", "-")
+    return "--" + field_name.removesuffix("_").replace("_", "-")  # a trailing underscore avoids a Python keyword
 
 
 class SectionedCommand(click.Command):

@@ -49,8 +49,8 @@ class Options:
     abandoned_seconds: float = GRACE_PERIOD
     scrub_interval: float = SCRUB_INTERVAL
     nats_operators: tuple[str, ...] = ()
-    converting: bool = False
-    """This is the temporary node of `migrate-to-kv`."""
+    import_file: Path | None = None
+    import_sha256: str | None = None
 
     @property
     def loopback_only(self) -> bool:
@@ -102,6 +102,7 @@ def resolve(flags: Flags) -> Options:
         flags, node=flags.node_name, bus_auth=flags.bus_auth, store=flags.store, external=external is not None
     )
     clustered = cluster_options is not None
+    _check_import(flags)
     return Options(
         http_host=http_host,
         http_port=http_port,
@@ -130,7 +131,16 @@ def resolve(flags: Flags) -> Options:
         abandoned_seconds=flags.abandoned_days * SECONDS_PER_DAY,
         scrub_interval=flags.scrub_interval,
         nats_operators=broker.parse_operators(flags.nats_operator),
+        import_file=flags.import_,
+        import_sha256=flags.import_sha256,
     )
+
+
+def _check_import(flags: Flags) -> None:
+    if flags.import_ is not None and flags.store != "kv":
+        raise StartupError("--import requires --store kv: restore a SQLite node with `unibus restore`")
+    if flags.import_sha256 is not None and flags.import_ is None:
+        raise StartupError("--import-sha256 requires --import")
 
 
 def _limits(flags: LimitFlags) -> HttpLimits:

@@ -45,16 +45,10 @@ _MAX_BODY_BYTES = 2 * MAX_MANIFEST_BYTES
 _DELETED = ResponseSpec(204, "Deleted")
 
 
-def upload_view(state: Upload | BlobInfo) -> UploadView:
-    """Describe an upload's progress."""
-    stored = isinstance(state, BlobInfo)
-    offset = state.size if isinstance(state, BlobInfo) else state.received
-    return UploadView(offset=offset, size=state.size, stored=stored)
-
-
 def upload_response(state: Upload | BlobInfo) -> web.Response:
     """Create the response that reports an upload's progress."""
-    return json_response(upload_view(state))
+    offset = state.size if isinstance(state, BlobInfo) else state.received
+    return json_response(UploadView(offset=offset, size=state.size, stored=isinstance(state, BlobInfo)))
 
 
 def _blob_view(blob: BlobInfo) -> BlobView:

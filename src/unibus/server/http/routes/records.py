@@ -234,7 +234,6 @@ class RecordsApi:
                 nats_relay=nats_endpoint.relay,
                 public_url=request.get(PUBLIC_URL),
                 nodes=self._node_urls(),
-                migrated_from=self._queries.migrated_from(),
             )
         )
 

@@ -54,9 +54,9 @@ async def test_unfinished_import_takes_no_messages_and_is_replaced_only_by_its_o
         await attempt.publish()
     with pytest.raises(ConstraintError, match="already has messages"):
         await attempt.run("other")
-    assert not await stream_import.is_replicated(conns, attempt.state)
+    assert (await rooms_stream.fetch_state(conns)).messages == 0
     await attempt.run("own")
-    assert await stream_import.is_replicated(conns, attempt.state)
+    assert await rooms_stream.fetch_state(conns) == attempt.state
 
 
 async def test_messages_after_a_finished_import_are_never_deleted(attempt: Import) -> None:

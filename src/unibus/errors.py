@@ -37,7 +37,6 @@ class UnibusError(Exception):
     def __init__(self, message: str = "", /, **extra: object) -> None:
         super().__init__(message or self.default_message or self.title)
         self.extra: Mapping[str, object] = extra
-        self.audited = False  # already written to the audit log
 
     @property
     def message(self) -> str:

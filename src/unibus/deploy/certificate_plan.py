@@ -107,9 +107,11 @@ def check_certificates(cluster: ClusterSpec, existing: FileContents, now: float)
         for paths in AUTHORITIES.values()
         if _is_parsable(name := paths.certificate, existing)
     ]
-    ca_problem = (
-        "a CA is missing" if len(ca_keys) < 2 else "" if len(set(ca_keys)) == 2 else "both CAs use the same key"
-    )
+    ca_problem = ""
+    if len(ca_keys) < 2:
+        ca_problem = "a CA is missing"
+    elif len(set(ca_keys)) < 2:
+        ca_problem = "both CAs use the same key"
     return [*rows, CertificateCheck("distinct CA keys", None, ca_problem)]
 
 

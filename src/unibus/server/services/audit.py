@@ -11,6 +11,7 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Literal, NamedTuple
+from weakref import WeakSet
 
 from unibus.crypto.encoding import load_json
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
@@ -54,6 +55,7 @@ class AuditLog:
         self._log = f"audit/{node}"
         self._clock = clock
         self._throttle = LogThrottle()
+        self._recorded_errors: WeakSet[UnibusError] = WeakSet()  # a service and the HTTP layer may both report one
         self._write_tasks: set[asyncio.Task[None]] = set()
         self._appended: asyncio.Event | None = None
         """Set when an entry is written. Only created if a reader is waiting."""
@@ -97,9 +99,9 @@ class AuditLog:
             unknown_client: The actor has a valid signature but is not a user, so it gets no limit of its own.
             **details: Further fields. None values are omitted.
         """
-        if error.audited:
+        if error in self._recorded_errors:
             return
-        error.audited = True
+        self._recorded_errors.add(error)
         throttle_key = None if unknown_client else _throttle_key(actor)
         if len(self._write_tasks) >= MAX_PENDING_REJECTIONS or not self._throttle.try_acquire(
             throttle_key, self._clock()

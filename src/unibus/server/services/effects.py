@@ -5,12 +5,16 @@ Disconnects come before announcements, so a removed user can no longer send by t
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import assert_never
 
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRemove, RoomRetention, RoomSetRole, UserRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.interfaces import BrokerEffects, RevokedAccess
+
+RevokingBody = UserRevoke | RoomRemove | RoomLeave | RoomSetRole | RoomArchive
+"""The only records that can revoke access, on this node or any other."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,9 +56,7 @@ Action = ApplyRetention | Disconnect | RevokeRoom | Announce
 def directory_actions(record: Record, directory: Directory) -> Sequence[Action]:
     """Return the actions for a record that `directory` has just applied."""
     announce = Announce(frozenset(directory.users).difference(directory.revoked), record, {})
-    if isinstance(record.body, UserRevoke):
-        return (Disconnect(record.body.user), announce)
-    return (announce,)
+    return (*map(Disconnect, _users_losing_access(record, announce.users)), announce)
 
 
 def room_actions(
@@ -75,17 +77,19 @@ def _retention_actions(record: Record, room: VerifiedRoom) -> Sequence[Action]:
 
 
 def _users_losing_access(record: Record, members: frozenset[str]) -> frozenset[str]:
+    if not isinstance(record.body, RevokingBody):
+        return frozenset()
     match record.body:
-        case RoomRemove(user=user):
+        case UserRevoke(user=user) | RoomRemove(user=user):
             return frozenset({user})
         case RoomLeave():
             return frozenset({record.signer})
-        case RoomSetRole(user=user, role="reader"):
-            return frozenset({user})
+        case RoomSetRole(user=user, role=role):
+            return frozenset({user} if role == "reader" else ())
         case RoomArchive():
             return members
         case _:
-            return frozenset()
+            assert_never(record.body)
 
 
 def revoked_access(actions: Sequence[Action]) -> list[RevokedAccess]:

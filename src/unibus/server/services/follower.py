@@ -12,9 +12,16 @@ import structlog
 
 from unibus.crypto.encoding import load_json, unb64u
 from unibus.errors import InvalidInputError, StorageUnavailableError
-from unibus.model.bodies import RoomArchive, RoomLeave, RoomRemove, RoomSetRole, UserRevoke
 from unibus.model.records import DIRECTORY, RECORD_TYPES, ROOM_PREFIX, Record, read_record
-from unibus.server.services.effects import Action, Disconnect, RevokeRoom, directory_actions, perform, room_actions
+from unibus.server.services.effects import (
+    Action,
+    Disconnect,
+    RevokeRoom,
+    RevokingBody,
+    directory_actions,
+    perform,
+    room_actions,
+)
 from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.services.migration_log import MIGRATION_LOG
 from unibus.server.services.state_cache import StateCache
@@ -25,8 +32,6 @@ MAX_TRACKED_RECORDS = 10_000
 """Peers ask whether a record is enforced within seconds of storing it, so older records need no tracking."""
 REPORT_TIMEOUT = 1.0
 """Seconds within which the store must report a stored record. It normally takes milliseconds."""
-
-_REVOKING_TYPES = (UserRevoke, RoomRemove, RoomLeave, RoomSetRole, RoomArchive)
 
 log = structlog.stdlib.get_logger("unibus.follower")
 
@@ -158,4 +163,4 @@ def may_revoke_access(raw: bytes) -> bool:
     except (InvalidInputError, IndexError):
         return True
     kind = payload.get("type") if isinstance(payload, dict) else None
-    return not isinstance(kind, str) or kind not in RECORD_TYPES or RECORD_TYPES[kind] in _REVOKING_TYPES
+    return not isinstance(kind, str) or kind not in RECORD_TYPES or issubclass(RECORD_TYPES[kind], RevokingBody)

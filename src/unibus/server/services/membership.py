@@ -44,7 +44,7 @@ from unibus.model.bodies import (
 from unibus.model.directory import Directory
 from unibus.model.directory.rules import get_usable_invite
 from unibus.model.rate_limit import TokenBuckets
-from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_record, room_log
+from unibus.model.records import DIRECTORY, Record, read_record, room_log
 from unibus.model.room import VerifiedRoom, check_recipients
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import check_invite_after_restore, member_index_key, retention_index_key
@@ -109,7 +109,7 @@ class MembershipService:
         """
         self.check_token(token)
         record = read_record(raw)
-        return await asyncio.shield(self._spawn_audited(record, self._append_genesis(record)))
+        return await self._run_shielded(record, self._append_genesis(record))
 
     async def append_directory(self, actor: str, raw: bytes, sealed: Mapping[str, bytes] = NO_KEYS) -> Head:
         """Append a directory record and return the new head. `sealed` must be empty.
@@ -118,7 +118,8 @@ class MembershipService:
             ForbiddenError: `actor` did not sign the record.
             UnibusError: `Directory.check` rejects the record.
         """
-        return await asyncio.shield(self._start_append(self._parse_record(actor, raw, sealed, DIRECTORY), sealed))
+        record = self._parse_record(actor, raw, sealed, DIRECTORY)
+        return await self._run_shielded(record, self._append_directory(record))
 
     async def join(self, invite: str, raw: bytes) -> Head:
         """Append an invitee's `user.join` record and return the new head.
@@ -131,7 +132,7 @@ class MembershipService:
         if not isinstance(record.body, UserJoin) or record.body.invite != invite:
             raise ForbiddenError("an invite key can only submit the user.join record for that invite")
         check_invite_after_restore(self._cache, invite)
-        return await asyncio.shield(self._spawn_audited(record, self._append_directory(record)))
+        return await self._run_shielded(record, self._append_directory(record))
 
     async def append_room(self, actor: str, room: str, raw: bytes, sealed: Mapping[str, bytes]) -> Head:
         """Append a room record and its sealed keys atomically.
@@ -149,7 +150,8 @@ class MembershipService:
             ConstraintError: The sealed keys do not match the record.
             UnibusError: `VerifiedRoom.check` rejects the record.
         """
-        return await asyncio.shield(self._start_append(self._parse_record(actor, raw, sealed, room_log(room)), sealed))
+        record = self._parse_record(actor, raw, sealed, room_log(room))
+        return await self._run_shielded(record, self._append_room(record, room, sealed))
 
     def _parse_record(self, actor: str, raw: bytes, sealed: Mapping[str, bytes], log: str) -> Record:
         record = read_record(raw)
@@ -164,36 +166,29 @@ class MembershipService:
                 raise ConstraintError("this bus already exists: ask an admin for an invite")
         return record
 
-    def _start_append(self, record: Record, sealed: Mapping[str, bytes]) -> asyncio.Task[Head]:
-        """Start appending `record`. The caller must shield the task from cancellation."""
-        if record.log == DIRECTORY:
-            return self._spawn_audited(record, self._append_directory(record))
-        return self._spawn_audited(record, self._append_room(record, record.log.removeprefix(ROOM_PREFIX), sealed))
+    async def _run_shielded(self, record: Record, append: Coroutine[Any, Any, Head]) -> Head:
+        """Run `append` and audit its rejection in a task, so that a client can prevent neither by disconnecting."""
 
-    def _spawn_audited(self, record: Record, work: Coroutine[Any, Any, Head]) -> asyncio.Task[Head]:
-        # Audit inside the task, so that a client cannot hide a rejection by disconnecting.
-        task = asyncio.create_task(self._audit_rejection(record, work))
+        async def run() -> Head:
+            try:
+                return await append
+            except UnibusError as error:
+                self._audit.record_rejection(
+                    record.type,
+                    error,
+                    actor=record.signer,
+                    target=_audit_target(record),
+                    # Keys are free to generate, so non-users get no audit budget of their own.
+                    unknown_client=not self._cache.directory.is_active(record.signer),
+                    log=record.log,
+                )
+                raise
+
+        task = asyncio.create_task(run())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(retrieve_exception)
-        return task
-
-    async def _audit_rejection(self, record: Record, work: Coroutine[Any, Any, Head]) -> Head:
-        try:
-            return await work
-        except UnibusError as error:
-            # Keys are free to generate, so non-users get no audit budget of their own.
-            actor = record.signer
-            unknown_client = not self._cache.directory.is_active(actor)
-            self._audit.record_rejection(
-                record.type,
-                error,
-                actor=actor,
-                target=_audit_target(record),
-                unknown_client=unknown_client,
-                log=record.log,
-            )
-            raise
+        return await asyncio.shield(task)
 
     def _audit_entry(self, record: Record) -> AbstractContextManager[Append]:
         return self._audit.prepare_entry(

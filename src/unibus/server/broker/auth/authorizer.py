@@ -69,7 +69,7 @@ class LoginAuthorizer:
         registry: The connections on this server.
         traffic: Holds the temporary bans.
         log: Where outcomes are reported.
-        revoking: Returns whether a revocation for a user is still in progress.
+        is_revoking: Returns whether a revocation for a user is still in progress.
         prepare: Called with an admitted user before the login completes; raises to reject it.
         monotonic: A monotonic clock, in seconds.
     """

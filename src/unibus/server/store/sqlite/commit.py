@@ -7,6 +7,7 @@ so rows are inserted with multi-row statements.
 import sqlite3
 from collections.abc import Sequence
 from itertools import chain
+from typing import TypeVar
 
 from unibus.server.store.interface import Append, PositionConflictError
 from unibus.server.store.sqlite.plan import (
@@ -20,6 +21,8 @@ from unibus.server.store.sqlite.plan import (
     plan,
     resolve_claims,
 )
+
+W = TypeVar("W", bound=Write)
 
 # Size of the test write that checks whether a full disk has recovered. A page or two often fits even if it has not.
 PROBE_BYTES = 256 * 1024
@@ -63,18 +66,23 @@ def commit(db: sqlite3.Connection, writes: Sequence[Write]) -> list[WriteResult]
     db.execute("BEGIN IMMEDIATE")
     try:
         # Prune first, so that expired names can be claimed again in the same batch.
-        results = {
-            PruneRequest: iter([_prune(db, write) for write in writes if isinstance(write, PruneRequest)]),
-            Claim: iter(_claim(db, [write for write in writes if isinstance(write, Claim)])),
-            AppendGroup: iter(_append(db, [write.appends for write in writes if isinstance(write, AppendGroup)])),
-            ReplicaUpdate: iter([_update_replica(db, write) for write in writes if isinstance(write, ReplicaUpdate)]),
-            Probe: iter([_probe(db) for write in writes if isinstance(write, Probe)]),
-        }
+        results = {index: _prune(db, write) for index, write in _select(writes, PruneRequest).items()}
+        claims = _select(writes, Claim)
+        results.update(zip(claims, _claim(db, list(claims.values())), strict=True))
+        groups = _select(writes, AppendGroup)
+        results.update(zip(groups, _append(db, [group.appends for group in groups.values()]), strict=True))
+        results |= {index: _update_replica(db, write) for index, write in _select(writes, ReplicaUpdate).items()}
+        results |= {index: _probe(db) for index in _select(writes, Probe)}
         db.execute("COMMIT")
     except BaseException:
         db.rollback()
         raise
-    return [next(results[type(write)]) for write in writes]
+    return [results[index] for index in range(len(writes))]
+
+
+def _select(writes: Sequence[Write], kind: type[W]) -> dict[int, W]:
+    """Return the writes of one kind, by their index in the batch."""
+    return {index: write for index, write in enumerate(writes) if isinstance(write, kind)}
 
 
 def _prune(db: sqlite3.Connection, write: PruneRequest) -> WriteResult:

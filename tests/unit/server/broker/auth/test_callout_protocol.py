@@ -1,6 +1,5 @@
 """Decoding and verifying callout requests, including forged, expired and malformed ones."""
 
-import json
 from collections.abc import Callable
 from typing import Any
 
@@ -9,7 +8,7 @@ from nacl.public import Box, PrivateKey, PublicKey
 
 from tests.support.broker.harness import BUS, Member, connect_options
 from unibus.crypto.encoding import b64u
-from unibus.crypto.nkeys import SigningKey, decode_public, encode_public
+from unibus.crypto.nkeys import SigningKey, decode_public, encode_public, encode_seed
 from unibus.errors import InvalidInputError, SignatureInvalidError, SignatureMissingError, UnibusError
 from unibus.server.broker.auth import callout_protocol, nats_jwt
 from unibus.server.broker.auth.permissions import ALLOW_ALL
@@ -191,6 +190,10 @@ def test_response_is_encrypted_for_server() -> None:
 
 
 def test_keys_do_not_show_in_a_repr() -> None:
-    text = repr(KEYS) + json.dumps(str(KEYS))
-    assert not [key for key in (KEYS.issuer, KEYS.core, KEYS.auth, KEYS.system) if key.seed.decode("latin-1") in text]
+    signing_keys = (KEYS.issuer, KEYS.core, KEYS.auth, KEYS.system, KEYS.ingest)
+    text = "".join(f"{value!r} {value}" for value in (KEYS, *signing_keys))
+    for seed in (*(key.seed for key in signing_keys), bytes(KEYS.curve)):
+        assert repr(seed)[2:-1] not in text
+        assert seed.hex() not in text
+    assert not [key for key in signing_keys if encode_seed(key.kind, key.seed) in text]
     assert text.startswith(f"{BrokerKeys.__name__}()")

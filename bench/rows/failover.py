@@ -73,7 +73,7 @@ async def _unibus(nodes: LocalNodes, bus: Client, numbers: Iterator[int]) -> Sam
     try:
         return await _time_until_success(add_user)
     finally:
-        await nodes.start(leader)
+        nodes.start(leader)
 
 
 async def _leader(nodes: LocalNodes) -> LocalNode:

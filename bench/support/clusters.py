@@ -23,7 +23,7 @@ async def unibus_cluster(base: Path) -> AsyncIterator[LocalNodes]:
     nodes = free_nodes(NODES)
     async with local_nodes(base, nodes) as cluster:
         for node in nodes:
-            await cluster.start(node)
+            cluster.start(node)
         await cluster.wait_healthy()
         yield cluster
 

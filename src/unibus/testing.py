@@ -6,9 +6,6 @@ PYTEST_DONT_REWRITE: this marker lets a test import the module before enabling t
 """
 
 import asyncio
-import os
-import subprocess
-import sys
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -21,8 +18,7 @@ import unibus
 from unibus import sync
 from unibus._util.platforms import require_server_support
 from unibus.deploy.ports import free_ports
-from unibus.errors import StartupError
-from unibus.server.broker.process import launch
+from unibus.server.daemon.child import ChildDaemon, stop_daemons
 
 __all__ = ["TemporaryBus", "unibus_bus"]
 
@@ -106,20 +102,10 @@ class TemporaryBus:
 
     def start(self) -> None:
         """Start the daemon again after `stop`. Raises `StartupError` if it exits."""
-        log_path = self._directory / "daemon.log"
-        options = ["--data-dir", str(self._directory / "data"), "--http-bind", self._http, "--nats-bind", self._nats]
-        with log_path.open("ab") as log:
-            process = subprocess.Popen(  # noqa: S603 - our own daemon
-                [*launch.command_prefix(), sys.executable, "-m", "unibus.server.daemon", *options],
-                env={"PYTHONPATH": os.pathsep.join(sys.path)},  # and no UNIBUS_ variables
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                stderr=log,
-            )
-        self._daemon.enter_context(process)
-        self._daemon.callback(process.terminate)
-        if not any(line.split()[:1] == [b"http"] for line in process.stdout or ()):
-            raise StartupError(f"the daemon did not start: {log_path.read_text()[-400:]}")
+        flags = ["--data-dir", str(self._directory / "data"), "--http-bind", self._http, "--nats-bind", self._nats]
+        daemon = ChildDaemon(self._directory / "daemon.log", flags)
+        self._daemon.callback(stop_daemons, [daemon])
+        daemon.wait_listening()
 
     def stop(self) -> None:
         """Stop the daemon, to test an outage."""

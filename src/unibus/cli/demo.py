@@ -4,8 +4,6 @@ Every step is checked, and the first failure exits with status 1. All processes 
 """
 
 import asyncio
-import contextlib
-import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable
@@ -19,7 +17,7 @@ from unibus._util.platforms import require_server_support
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import print_json, print_line
-from unibus.errors import NotFoundError, StartupError, UnibusError
+from unibus.errors import NotFoundError, UnibusError
 
 if TYPE_CHECKING:
     from unibus.client.messages import Message
@@ -91,36 +89,14 @@ async def demo_timeout(seconds: float) -> AsyncIterator[None]:
 @asynccontextmanager
 async def run_daemon(data_dir: Path) -> AsyncIterator[str]:
     """Run a daemon on free loopback ports and yield its URL."""
-    from unibus.server.broker.process import launch
+    from unibus.server.daemon.child import ChildDaemon, stop_daemons
 
-    process = await asyncio.create_subprocess_exec(
-        *launch.command_prefix(),
-        sys.executable,
-        "-m",
-        "unibus.server.daemon",
-        "--data-dir",
-        str(data_dir),
-        "--http-bind",
-        "127.0.0.1:0",
-        "--nats-bind",
-        "127.0.0.1:0",
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    assert process.stdout is not None  # noqa: S101 - narrows the type
-    assert process.stderr is not None  # noqa: S101 - narrows the type
-    log = asyncio.create_task(process.stderr.read(), name="demo daemon log")
+    flags = ["--data-dir", str(data_dir), "--http-bind", "127.0.0.1:0", "--nats-bind", "127.0.0.1:0"]
+    daemon = ChildDaemon(data_dir.with_name("daemon.log"), flags)
     try:
-        while line := (await process.stdout.readline()).decode():
-            if line.split()[:1] == ["http"]:
-                yield f"http://{line.split()[1]}"
-                break
-        else:
-            raise StartupError(f"the daemon did not start: {(await log).decode().strip()[-400:]}")
+        yield f"http://{await asyncio.to_thread(daemon.wait_listening)}"
     finally:
-        with contextlib.suppress(ProcessLookupError):
-            process.terminate()
-        await process.communicate() if log.done() else await asyncio.gather(process.wait(), log)
+        await asyncio.to_thread(stop_daemons, [daemon])
 
 
 async def _run_scenario(reporter: StepReporter, url: str, home: Path) -> None:

@@ -58,7 +58,7 @@ async def _run_scenario(reporter: StepReporter, cluster: "LocalNodes", home: Pat
 
     print_note(f"starting {len(cluster.nodes)} nodes (about ten seconds)")
     for node in cluster.nodes:
-        await cluster.start(node)
+        cluster.start(node)
     await cluster.wait_healthy()
     reporter.step("three nodes are running with TLS and the same posture", ok=await _posture_ok(cluster))
     alice, bob = (new_identity(home / f"{name}.nk") for name in ("alice", "bob"))
@@ -110,7 +110,7 @@ async def _fail_over(
         )
     finally:
         await cancel_tasks(reader)
-    await cluster.start(leader)
+    cluster.start(leader)
     await cluster.wait_healthy()
     reporter.step(f"{leader.name} is back: all three nodes are healthy", ok=await _posture_ok(cluster))
     await _send(room, BEFORE + DURING, AFTER)

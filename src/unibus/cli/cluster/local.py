@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from unibus.cli.cluster.local_nodes import LocalNodes
     from unibus.deploy.local import LocalNode
 
+_EXIT_POLL_INTERVAL = 0.2
+
 BASE_PORT = 8470
 
 
@@ -73,7 +75,7 @@ async def _serve(cli: CliContext, cluster: "LocalNodes") -> None:
     """Start the nodes, print their addresses and wait until all have exited."""
     print_note(f"starting {len(cluster.nodes)} nodes (about ten seconds)")
     for node in cluster.nodes:
-        await cluster.start(node)
+        cluster.start(node)
     try:
         with progress_bar() as progress:
             progress("waiting for the cluster to form", 0, None)
@@ -83,16 +85,14 @@ async def _serve(cli: CliContext, cluster: "LocalNodes") -> None:
             raise StartupError(f"{error.message} (set the ports with --base-port)") from error
         raise
     _print_instructions(cli, cluster)
-    exit_tasks = {asyncio.create_task(process.wait()): name for name, process in cluster.processes.items()}
-    pending = set(exit_tasks)
-    while pending:
-        done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-        for task in done:
-            name = exit_tasks[task]
-            restart_command = (
-                f"(. {shell_quote(str(cluster.base / 'cluster' / 'out' / name / 'cluster.env'))}; unibus-membershipd)"
-            )
-            print_note(f"{name} exited with status {task.result()}; to start it again: {restart_command}")
+    reported: set[str] = set()
+    while len(reported) < len(cluster.nodes):
+        await asyncio.sleep(_EXIT_POLL_INTERVAL)
+        for name, status in cluster.exit_statuses.items():
+            if name not in reported:
+                reported.add(name)
+                settings = shell_quote(str(cluster.base / "cluster" / "out" / name / "cluster.env"))
+                print_note(f"{name} exited with status {status}; to start it again: (. {settings}; unibus-membershipd)")
 
 
 def _print_instructions(cli: CliContext, cluster: "LocalNodes") -> None:

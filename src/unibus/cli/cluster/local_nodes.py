@@ -7,8 +7,6 @@ users can observe the effect of losing one.
 import asyncio
 import contextlib
 import os
-import signal
-import sys
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -19,20 +17,19 @@ from unibus.client._http.tls import create_tls_context
 from unibus.deploy.local import LocalNode, client_ca_path, data_dir, environment, prepare
 from unibus.errors import StartupError, UnibusError
 from unibus.model.api.health import Health
-from unibus.server.broker.process import launch
+from unibus.server.daemon.child import ChildDaemon, stop_daemons
 
 STARTUP_TIMEOUT = 60.0
-STOP_TIMEOUT = 15.0
 _HEALTH_TIMEOUT = 3.0
 _POLL_INTERVAL = 0.1
 
 
 class LocalNodes:
-    """The processes of a local cluster. `processes` maps the name of each started node to its process."""
+    """The processes of a local cluster."""
 
     def __init__(self, base: Path, nodes: Sequence[LocalNode]) -> None:
         self.base, self.nodes = base, tuple(nodes)
-        self.processes: dict[str, asyncio.subprocess.Process] = {}
+        self._daemons: dict[str, ChildDaemon] = {}
         self.tls = create_tls_context(client_ca_path(base))
 
     @property
@@ -43,26 +40,17 @@ class LocalNodes:
     @property
     def exit_statuses(self) -> dict[str, int]:
         """The exit status of each node that has exited, by name."""
-        return {name: process.returncode for name, process in self.processes.items() if process.returncode is not None}
+        statuses = {name: daemon.process.poll() for name, daemon in self._daemons.items()}
+        return {name: status for name, status in statuses.items() if status is not None}
 
     def log_path(self, node: LocalNode) -> Path:
         """Return the path of a node's log file."""
         return self.base / f"{node.name}.log"
 
-    async def start(self, node: LocalNode) -> None:
+    def start(self, node: LocalNode) -> None:
         """Start a node without waiting for it to become healthy."""
-        with self.log_path(node).open("ab") as log:
-            self.processes[node.name] = await asyncio.create_subprocess_exec(
-                *launch.command_prefix(),
-                sys.executable,
-                "-m",
-                "unibus.server.daemon",
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                env=environment(self.base, self.nodes, node),  # do not inherit another daemon's settings
-                start_new_session=True,  # Ctrl-C must reach only this process, which then stops the nodes
-            )
+        env = environment(self.base, self.nodes, node)
+        self._daemons[node.name] = ChildDaemon(self.log_path(node), env=env, name=node.name)
 
     async def health(self, node: LocalNode) -> Health | None:
         """Fetch a node's health, or return None if it is unreachable."""
@@ -79,9 +67,8 @@ class LocalNodes:
         pending = list(self.nodes)
         deadline = time.monotonic() + STARTUP_TIMEOUT
         while pending:
-            for name, status in self.exit_statuses.items():
-                (node,) = (node for node in self.nodes if node.name == name)
-                raise StartupError(f"{name} exited with status {status}: {self._last_log_line(node)}")
+            for daemon in self._daemons.values():
+                daemon.check_running()
             if time.monotonic() > deadline:
                 raise StartupError(
                     f"{pending[0].name} is not healthy after {STARTUP_TIMEOUT:.0f} s: see {self.log_path(pending[0])}"
@@ -94,27 +81,13 @@ class LocalNodes:
 
     async def kill(self, node: LocalNode) -> None:
         """Kill a node with SIGKILL, which also kills its nats-server."""
-        process = self.processes[node.name]
+        process = self._daemons[node.name].process
         process.kill()
-        await process.wait()
+        await asyncio.to_thread(process.wait)
 
     async def stop(self) -> None:
         """Stop all nodes with SIGTERM, then SIGKILL, and wait for them to exit."""
-        alive = [process for process in self.processes.values() if process.returncode is None]
-        for process in alive:
-            with contextlib.suppress(ProcessLookupError):
-                process.send_signal(signal.SIGTERM)
-        exit_tasks = [asyncio.ensure_future(process.wait()) for process in alive]
-        if exit_tasks:
-            await asyncio.wait(exit_tasks, timeout=STOP_TIMEOUT)
-        for process in alive:
-            if process.returncode is None:
-                process.kill()
-        await asyncio.gather(*exit_tasks)
-
-    def _last_log_line(self, node: LocalNode) -> str:
-        lines = self.log_path(node).read_text(errors="replace").splitlines()
-        return (lines or ["no output"])[-1].removeprefix("unibus-membershipd: ")
+        await asyncio.to_thread(stop_daemons, self._daemons.values())
 
 
 @asynccontextmanager

@@ -66,7 +66,6 @@ class FileSource:
         self._plaintext = memoryview(bytearray(CHUNK_BYTES))
 
     def read_part(self, number: int, buffer: memoryview, hasher: Hasher) -> int:
-        """See `PartSource.read_part`."""
         filled, last = 0, chunk_count(self.size) - 1
         for chunk in range(number * PART_CHUNKS, min((number + 1) * PART_CHUNKS, last + 1)):
             plaintext = self._plaintext[: self.size - chunk * CHUNK_BYTES]
@@ -94,7 +93,6 @@ class SpooledSource:
         self.size = size
 
     def read_part(self, number: int, buffer: memoryview, hasher: Hasher) -> int:
-        """See `PartSource.read_part`."""
         start, end = part_offset(number), min(part_offset(number + 1), sealed_size(self.size))
         ciphertext = buffer[: end - start]
         if _read_into(self._spool.fileno(), ciphertext, start) != len(ciphertext):

@@ -180,7 +180,6 @@ class BackupService:
         Raises:
             NotFoundError: The bus has not been created yet.
             StorageUnavailableError: The copies cannot be written.
-            BrokerUnavailableError: nats-server does not respond.
         """
         bus = self._cache.directory.bus
         if bus is None:
@@ -303,7 +302,6 @@ async def write_snapshots(
     Raises:
         BackupInvalidError: The data is damaged and `on_damage` is the default.
         StorageUnavailableError: A store cannot be read.
-        BrokerUnavailableError: nats-server does not respond.
         OSError: The snapshots cannot be written.
     """
     size = len(TAR_TRAILER)

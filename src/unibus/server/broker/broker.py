@@ -122,7 +122,6 @@ class Broker:
 
     @property
     def private(self) -> bool:
-        """See `BrokerOptions.private`."""
         return self._options.private
 
     async def renew_certificate(self) -> None:

@@ -119,11 +119,7 @@ class SystemConnections:
         return SessionJetStream(self.system, SERVER_TIMEOUT, self.lost)
 
     async def whoami(self, client: Client) -> dict[str, object]:
-        """Return the server's USER.INFO for a connection: its account and server.
-
-        Raises:
-            BrokerUnavailableError: The request to nats-server failed.
-        """
+        """Return the server's USER.INFO for a connection: its account and server."""
         return await self._request_json(client, "$SYS.REQ.USER.INFO", None, SERVER_TIMEOUT)
 
     @property
@@ -140,11 +136,7 @@ class SystemConnections:
         return await _unless_lost(request, self.lost)
 
     async def request_server(self, target: str, body: object = None) -> dict[str, object]:
-        """Send a system request, such as `<id>.VARZ`, and return the response.
-
-        Raises:
-            BrokerUnavailableError: The request to nats-server failed.
-        """
+        """Send a system request, such as `<id>.VARZ`, and return the response."""
         return await self._request_json(self.system, f"$SYS.REQ.SERVER.{target}", body, SERVER_TIMEOUT)
 
     async def query(self, model: type[M], target: str, body: object = None) -> M:
@@ -160,11 +152,7 @@ class SystemConnections:
             raise BrokerUnavailableError(f"invalid {target.rpartition('.')[2]} response from nats-server") from error
 
     async def kick(self, server_id: str, cids: Sequence[int]) -> None:
-        """Disconnect clients, ignoring unknown ids. The server closes them just after it responds.
-
-        Raises:
-            BrokerUnavailableError: The request to nats-server failed.
-        """
+        """Disconnect clients, ignoring unknown ids. The server closes them just after it responds."""
         for start in range(0, len(cids), _MAX_CONCURRENT_KICKS):
             kicks = (
                 self.request_server(f"{server_id}.KICK", {"cid": cid})

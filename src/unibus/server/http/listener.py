@@ -157,7 +157,6 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         )
 
     def accept(self, transport: asyncio.BaseTransport) -> bool:
-        """See `PendingConnection.accept`."""
         peer = _peer(transport)
         try:
             self._options.charge_address(peer)
@@ -176,11 +175,9 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         return admission is not Admission.DROP
 
     def set_handshake(self, handshake: asyncio.Task[None]) -> None:
-        """See `PendingConnection.set_handshake`."""
         self._handshake = handshake
 
     def release(self) -> None:
-        """See `PendingConnection.release`."""
         self._listener.connections.remove(self)
 
     def detach(self) -> None:

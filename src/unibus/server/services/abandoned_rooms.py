@@ -57,7 +57,6 @@ class AbandonedRoomPurger:
             InvalidInputError: The room ID is malformed.
             NotFoundError: The room does not exist or is not abandoned.
             StorageUnavailableError: The store is unavailable.
-            BrokerUnavailableError: nats-server does not respond.
         """
         self._authorizer.require_admin(actor)
         await self._catch_up()
@@ -71,7 +70,6 @@ class AbandonedRoomPurger:
 
         Raises:
             StorageUnavailableError: The store is unavailable.
-            BrokerUnavailableError: nats-server does not respond.
         """
         await self._catch_up()
         cutoff, due = self._clock() - self._grace, set()

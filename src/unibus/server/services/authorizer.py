@@ -117,14 +117,12 @@ class Authorizer:
         return [name.removeprefix(prefix) for name, _ in entries]
 
     def bus_id(self) -> str:
-        """See `AccessPolicy.bus_id`."""
         if self._cache.directory.bus is None:
             self._cache.check_current()
             raise UnknownUserError
         return self._cache.directory.bus
 
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
-        """See `AccessPolicy.authorize_connection`."""
         self.require_user(user)
         if rooms is None:
             # Truncate rather than reject, or anyone could lock a user out by adding them to many rooms.
@@ -152,10 +150,8 @@ class Authorizer:
             return None
 
     async def may_write(self, user: str, room: str) -> bool:
-        """See `AccessPolicy.may_write`."""
         state = await self._find_room(room)
         return state is not None and state.may_write(user, self._cache.directory)
 
     async def require_read(self, user: str, room: str) -> None:
-        """See `AccessPolicy.require_read`."""
         await self.require_member(user, room)

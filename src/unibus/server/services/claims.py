@@ -27,7 +27,6 @@ class ClaimService:
         self._standalone = standalone
 
     async def claim(self, name: str, expires_at: int) -> bool:
-        """See `Store.claim`."""
         self._check_clock()
         claimed = await self._store.claim(name, expires_at)
         await self._cache.refresh()

@@ -37,7 +37,6 @@ class ClusterAdminService:
         Raises:
             ForbiddenError: `actor` is not an admin.
             ConstraintError: There is no cluster, or it cannot use that count.
-            BrokerUnavailableError: nats-server does not respond.
         """
         await self._authorize(actor).set_replicas(replicas)
         await self._audit.record("cluster.scale", actor=actor, replicas=replicas)
@@ -49,7 +48,6 @@ class ClusterAdminService:
             ForbiddenError: `actor` is not an admin.
             NotFoundError: The node is unknown.
             ConstraintError: There is no cluster, or the node is still running.
-            BrokerUnavailableError: nats-server does not respond.
         """
         cluster = self._authorize(actor)
         alive = self._liveness().get(node)

@@ -153,9 +153,6 @@ class MessagePurger(Protocol):
 
         Returns:
             The number of deleted messages.
-
-        Raises:
-            BrokerUnavailableError: nats-server does not respond.
         """
 
 
@@ -169,7 +166,6 @@ class MessageExporter(Protocol):
             The state of the stream in the snapshot.
 
         Raises:
-            BrokerUnavailableError: nats-server does not respond.
             OSError: The file cannot be written.
         """
 
@@ -206,15 +202,10 @@ class ClusterControl(Protocol):
 
         Raises:
             ConstraintError: The cluster cannot use that count.
-            BrokerUnavailableError: nats-server does not respond.
         """
 
     async def remove_peer(self, node: str) -> None:
-        """Permanently remove `node` from the cluster.
-
-        Raises:
-            BrokerUnavailableError: nats-server does not respond.
-        """
+        """Permanently remove `node` from the cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,11 +221,7 @@ class MessageImporter(Protocol):
     """Broker operations for the target of a restore or migration."""
 
     async def capacity(self) -> Capacity:
-        """Return the room for an import.
-
-        Raises:
-            BrokerUnavailableError: nats-server does not respond.
-        """
+        """Return the room for an import."""
 
     async def import_snapshot(self, path: Path, state: StreamState, source: str, /) -> StreamState:
         """Import a stream snapshot, preserving its sequence numbers, and return the stream's state. Idempotent.
@@ -248,7 +235,6 @@ class MessageImporter(Protocol):
             ConstraintError: The stream already contains other messages.
             BackupInvalidError: The snapshot does not match `state`.
             StorageUnavailableError: There is not enough disk space.
-            BrokerUnavailableError: nats-server does not respond.
             OSError: The file cannot be read.
         """
 

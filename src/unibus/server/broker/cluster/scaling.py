@@ -32,9 +32,5 @@ async def set_replicas(conns: SystemConnections, node: str, replicas: int) -> No
 
 
 async def remove_peer(conns: SystemConnections, node: str) -> None:
-    """Remove a server from the cluster, which replaces its replicas if it can. This is idempotent.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Remove a server from the cluster, which replaces its replicas if it can. This is idempotent."""
     await conns.system_js.remove_server(node)

@@ -67,11 +67,7 @@ class MemberConnections:
             await self._on_revocation_failed(error)
 
     async def ban(self, user: str) -> None:
-        """Disconnect a user who exceeded a limit, and reject their logins temporarily.
-
-        Raises:
-            BrokerUnavailableError: The request to nats-server failed.
-        """
+        """Disconnect a user who exceeded a limit, and reject their logins temporarily."""
         if not self.traffic.is_banned(user, self._context.monotonic()):
             self._context.log.warning("user temporarily banned", user=user)
             self._context.hooks.on_limit_exceeded(
@@ -84,11 +80,7 @@ class MemberConnections:
         await self._conns.kick(self._server_id, self.registry.revoke(user))
 
     async def disconnect_all(self) -> int:
-        """Close all connections and return how many were not already revoked.
-
-        Raises:
-            BrokerUnavailableError: The request to nats-server failed.
-        """
+        """Close all connections and return how many were not already revoked."""
         cids = self.registry.revoke_all()
         await self._conns.kick(self._server_id, cids)
         return len(cids)

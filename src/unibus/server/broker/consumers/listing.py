@@ -82,11 +82,7 @@ async def list_consumer_names(conns: SystemConnections) -> set[str]:
 
 
 async def list_consumers(conns: SystemConnections) -> tuple[list[ListedConsumer], list[str]]:
-    """Return all consumers, and the names of those whose server did not respond.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Return all consumers, and the names of those whose server did not respond."""
     consumers: list[ListedConsumer] = []
     unresponsive: set[str] = set()
     offset = 0
@@ -106,11 +102,7 @@ async def list_consumers(conns: SystemConnections) -> tuple[list[ListedConsumer]
 
 
 async def delete_consumers(conns: SystemConnections, names: Sequence[str]) -> None:
-    """Delete the named consumers, if they exist.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Delete the named consumers, if they exist."""
     for start in range(0, len(names), _MAX_CONCURRENT_DELETES):
         deletions = (conns.js.delete_consumer(STREAM, name) for name in names[start : start + _MAX_CONCURRENT_DELETES])
         await asyncio.gather(*deletions)
@@ -131,11 +123,7 @@ def select_revoked(consumers: Iterable[ListedConsumer], revocations: Collection[
 
 
 async def list_revoked(conns: SystemConnections, revocations: Collection[RevokedAccess]) -> list[str]:
-    """Fetch the names of the consumers that `revocations` affect, on all nodes.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Fetch the names of the consumers that `revocations` affect, on all nodes."""
     if not revocations:
         return []
     consumers, _ = await list_consumers(conns)

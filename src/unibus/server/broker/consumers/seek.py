@@ -28,9 +28,6 @@ async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, 
     """Return the sequence before the latest frames up to `end`. `last` is the result of `find_last`.
 
     The result is below `end`, or 0. The distance is approximate while frames are being stored or a replica lags.
-
-    Raises:
-        BrokerUnavailableError: A request to nats-server failed.
     """
     end = min(end, last)
     if end == 0:

@@ -16,11 +16,7 @@ _DELIVERY_PREFIX = "dlv."
 
 
 async def disconnect_all(conns: SystemConnections, server_id: str) -> int:
-    """Close all members' connections and return their number.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Close all members' connections and return their number."""
     closed_cids: set[int] = set()
     while connections := (await fetch_connections(conns, server_id, limit=_PAGE_SIZE)).connections:
         cids = [connection.cid for connection in connections]
@@ -31,11 +27,7 @@ async def disconnect_all(conns: SystemConnections, server_id: str) -> int:
 
 
 async def delete_all_consumers(conns: SystemConnections) -> None:
-    """Delete the consumers of all deliveries.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Delete the consumers of all deliveries."""
     if await conns.js.stream_info(subjects.STREAM) is None:
         return
     consumers, _ = await listing.list_consumers(conns)

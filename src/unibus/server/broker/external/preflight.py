@@ -112,7 +112,6 @@ async def check_logins(conns: SystemConnections, ingest: Client) -> str:
 
     Raises:
         PreflightError: They do not.
-        BrokerUnavailableError: The request to nats-server failed.
     """
     server_ids = set()
     for client, account in (
@@ -140,7 +139,6 @@ async def check_config(conns: SystemConnections, server_id: str, max_payload: in
 
     Raises:
         PreflightError: The configuration is unsuitable.
-        BrokerUnavailableError: The request to nats-server failed.
     """
     core, members, auth = [await _fetch_account(conns, server_id, name) for name in ("CORE", MEMBER_ACCOUNT, "AUTH")]
     varz = await _fetch_varz(conns, server_id)
@@ -155,11 +153,7 @@ async def check_config(conns: SystemConnections, server_id: str, max_payload: in
 
 
 async def fetch_config_revision(conns: SystemConnections, server_id: str) -> str:
-    """Return a string that changes whenever the server loads a configuration.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Return a string that changes whenever the server loads a configuration."""
     return _config_revision(await _fetch_varz(conns, server_id))
 
 

@@ -28,9 +28,5 @@ class ConnzPage(BaseModel):
 
 
 async def fetch_connections(conns: SystemConnections, server_id: str, **options: object) -> ConnzPage:
-    """Fetch a page of connections, with the CONNZ options `limit`, `offset` and `sort`.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Fetch a page of connections, with the CONNZ options `limit`, `offset` and `sort`."""
     return await conns.query(ConnzPage, f"{server_id}.CONNZ", {"acc": MEMBER_ACCOUNT, **options})

@@ -102,11 +102,7 @@ class ServerStatus:
 
 
 async def fetch_status(conns: SystemConnections, node: str) -> ServerStatus:
-    """Fetch the status of the server called `node`.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Fetch the status of the server called `node`."""
     varz = await conns.query(_Varz, "PING.VARZ", {"server_name": node, "exact_match": True})
     settings = varz.jetstream.config
     return ServerStatus(

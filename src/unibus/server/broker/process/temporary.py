@@ -54,7 +54,6 @@ class TemporaryServer:
 
         Raises:
             BackupInvalidError: There is no stream.
-            BrokerUnavailableError: The request to nats-server failed.
             OSError: The file cannot be written.
         """
         if await snapshot.current_state(self.conns) is None:

@@ -59,20 +59,12 @@ class ServerMonitor:
         return self.status.memory if self.context.options.external is None else 0
 
     async def refresh(self) -> ServerStatus:
-        """Fetch the status again.
-
-        Raises:
-            BrokerUnavailableError: The request to nats-server failed.
-        """
+        """Fetch the status again."""
         self.status = await fetch_status(self.conns, self.name)
         return self.status
 
     async def wait_reloaded(self, before: ServerStatus) -> None:
-        """Wait until the server has reloaded its configuration since `before`.
-
-        Raises:
-            BrokerUnavailableError: The request to nats-server failed.
-        """
+        """Wait until the server has reloaded its configuration since `before`."""
         while (await self.refresh()).loaded_at == before.loaded_at:  # noqa: ASYNC110 - there is no reload event
             await asyncio.sleep(_RELOAD_POLL_INTERVAL)
 

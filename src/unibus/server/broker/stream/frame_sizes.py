@@ -45,7 +45,6 @@ async def scan_frames_after(
     The scan stops early after `time_limit` seconds, because nats-server reads whole frames from disk.
 
     Raises:
-        BrokerUnavailableError: A JetStream request failed.
         nats.errors.Error: The connection failed.
         TimeoutError: No frames arrived in time.
     """
@@ -66,11 +65,7 @@ async def scan_frames_after(
 
 
 async def count_after(conns: SystemConnections, room: str, after: int) -> int:
-    """Count the frames of `room` after the sequence `after`.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Count the frames of `room` after the sequence `after`."""
     async with _header_consumer(conns, room, after) as (_, pending):
         return pending
 
@@ -94,9 +89,6 @@ async def find_last_before(conns: SystemConnections, room: str, timestamp: float
 
     The result comes from the timestamp of a stored frame, never from the absence of one. A server that lags, such as a
     deposed leader, can thus make it too low but never too high.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
     """
     for _ in range(2):  # a frame may arrive between the two requests
         # Search all rooms, so that a damaged replica cannot skip past a quiet room's frames.

@@ -39,10 +39,6 @@ class Jsz(BaseModel):
 
 
 async def fetch_jsz(conns: SystemConnections, server: str) -> Jsz:
-    """Fetch the report of the server with this name.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Fetch the report of the server with this name."""
     request = {"server_name": server, "exact_match": True, "account": "CORE", "streams": True}
     return await conns.query(Jsz, "PING.JSZ", request)

@@ -108,9 +108,6 @@ class RetentionEnforcer:
 
         Returns:
             Whether frames remain to be counted. A call counts for about a second, so that other rooms get their turn.
-
-        Raises:
-            BrokerUnavailableError: The request to nats-server failed.
         """
         async with self._locks.setdefault(room, asyncio.Lock()):
             expired = 0 if max_age is None else await find_last_before(self._conns, room, now - max_age)
@@ -150,9 +147,5 @@ class RetentionEnforcer:
 
 
 async def purge_room(conns: SystemConnections, room: str) -> int:
-    """Delete all frames of a room and return their number.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Delete all frames of a room and return their number."""
     return await conns.js.purge(STREAM, room_messages(room))

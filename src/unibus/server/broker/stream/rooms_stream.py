@@ -67,11 +67,7 @@ def is_unfinished_import(subjects: Sequence[str] | None) -> bool:
 
 
 async def finish_import(conns: SystemConnections) -> None:
-    """Let an imported stream accept frames. It is never replaced after this.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Let an imported stream accept frames. It is never replaced after this."""
     info = await conns.js.request(f"STREAM.INFO.{STREAM}")
     await conns.js.update_stream({**info["config"], "subjects": [STORED]})
 
@@ -89,9 +85,6 @@ async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, 
         max_payload: The largest frame, in bytes.
         replicas: Applies only to a new stream, because operators may have raised it since.
         keep_max_bytes: Preserve `max_bytes`, which `limits` or an external server's operator manages.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
     """
     config = await conns.js.stream_config(STREAM)
     if config is None:
@@ -113,11 +106,7 @@ def with_numbering(config: Mapping[str, Any], numbering: Numbering) -> dict[str,
 
 
 async def set_numbering(conns: SystemConnections, numbering: Numbering) -> None:
-    """Store `numbering` in the stream's configuration.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Store `numbering` in the stream's configuration."""
     info = await conns.js.request(f"STREAM.INFO.{STREAM}")
     await conns.js.update_stream(with_numbering(info["config"], numbering))
 

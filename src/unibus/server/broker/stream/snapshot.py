@@ -105,11 +105,7 @@ async def load(
 
 
 async def current_state(conns: SystemConnections) -> StreamState | None:
-    """Return the stream's state, or None if it does not exist.
-
-    Raises:
-        BrokerUnavailableError: The request to nats-server failed.
-    """
+    """Return the stream's state, or None if it does not exist."""
     info = await conns.js.stream_info(STREAM)
     return None if info is None else rooms_stream.state_of(info)
 

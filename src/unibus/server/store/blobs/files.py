@@ -118,7 +118,6 @@ class FileBlobStore:
         return cls(layout)
 
     async def begin_upload(self, key: BlobKey, size: int) -> Upload:
-        """See `BlobStore.begin_upload`."""
         async with self._create_lock:
             existing = await self.get_upload(key)
             if existing is None:
@@ -130,13 +129,11 @@ class FileBlobStore:
         return existing
 
     async def get_upload(self, key: BlobKey) -> Upload | None:
-        """See `BlobStore.get_upload`."""
         return await self._in_thread(self._layout.get_upload, key)
 
     async def write_part(
         self, key: BlobKey, offset: int, blocks: AsyncIterator[bytes], prefix_digest: str | None = None
     ) -> Upload:
-        """See `BlobStore.write_part`."""
         active = await self._get_active(key)
         async with active.order.after_earlier(offset):
             if offset < active.written:
@@ -209,7 +206,6 @@ class FileBlobStore:
         return position
 
     async def finish_upload(self, key: BlobKey, metadata: bytes, stored_at: int, blob: str | None = None) -> BlobInfo:
-        """See `BlobStore.finish_upload`."""
         active = await self._get_active(key)
         async with active.sync_lock, active.lock:
             if active.received != active.size:
@@ -238,7 +234,6 @@ class FileBlobStore:
         return existing
 
     async def abort_upload(self, key: BlobKey) -> bool:
-        """See `BlobStore.abort_upload`."""
         active = self._active.get(key)
         if active is None:
             return await self._delete_upload(key)
@@ -247,11 +242,9 @@ class FileBlobStore:
             return await self._delete_upload(key)
 
     async def find(self, scope: str, blob: str) -> BlobInfo | None:
-        """See `BlobStore.find`."""
         return await self._in_thread(self._layout.find, scope, blob)
 
     async def list_blobs(self, scope: str, after: str, limit: int) -> list[BlobInfo]:
-        """See `BlobStore.list_blobs`."""
 
         def read_page() -> list[BlobInfo]:
             blobs = (self._layout.find(scope, name) for name in self._layout.list_ids(scope) if name > after)
@@ -260,7 +253,6 @@ class FileBlobStore:
         return await self._in_thread(read_page)
 
     async def read(self, scope: str, blob: str, start: int, stop: int) -> AsyncGenerator[bytes, None]:
-        """See `BlobStore.read`."""
         try:
             fd = await self._in_thread(self._layout.open_blob, scope, blob)
         except StorageUnavailableError as error:
@@ -276,25 +268,21 @@ class FileBlobStore:
                 start += len(block)
 
     async def snapshot(self, target: Path) -> AsyncGenerator[BlobInfo, None]:
-        """See `BlobStore.snapshot`."""
         blobs = self._layout.link_all(target)
         while (info := await self._in_thread(next, blobs, None)) is not None:
             yield info
 
     async def remove(self, scope: str, blob: str) -> BlobInfo | None:
-        """See `BlobStore.remove`."""
         existing = await self.find(scope, blob)
         return (
             existing if existing is not None and await self._in_thread(self._layout.delete_blob, scope, blob) else None
         )
 
     async def sizes(self) -> Mapping[BlobKey, int]:
-        """See `BlobStore.sizes`."""
         uploads, blobs = await self.scan()
         return {upload.key: upload.size for upload in uploads} | {blob.key: blob.size for blob in blobs}
 
     async def scan(self) -> tuple[Collection[Upload], Collection[BlobInfo]]:
-        """See `BlobStore.scan`."""
         return await self._in_thread(lambda: (list(self._layout.uploads()), list(self._layout.blobs())))
 
     async def _in_thread(self, func: Callable[[*Ts], T], *args: *Ts) -> T:

@@ -110,12 +110,10 @@ class KvStore:
         return cls(kv_node, clock, durable)
 
     def check_current(self) -> None:
-        """See `Store.check_current`."""
         if (error := self._node.stale_error()) is not None:
             raise error
 
     def stale_reason(self) -> str | None:
-        """See `Store.stale_reason`."""
         error = self._node.stale_error()
         return None if error is None else error.message
 
@@ -146,40 +144,31 @@ class KvStore:
             await self._node.remove_heartbeat()
 
     async def append(self, *changes: Append) -> None:
-        """See `Store.append`."""
         check_appends(changes)
         await self._run_write(self._writer.append(changes))
 
     async def last(self, log: str) -> Entry | None:
-        """See `Store.last`."""
         return await self._read(lambda: self._node.replica.last(log))
 
     async def entries(self, log: str, after: int, limit: int) -> list[Entry]:
-        """See `Store.entries`."""
         return await self._read(lambda: self._node.replica.entries(log, after, limit))
 
     async def logs(self, prefix: str, after: str, limit: int) -> list[str]:
-        """See `Store.logs`."""
         return await self._read(lambda: self._node.replica.logs(prefix, after, limit))
 
     async def attachments(self, log: str, name: str, after: int, limit: int) -> list[Entry]:
-        """See `Store.attachments`."""
         return await self._read(lambda: self._node.replica.attachments(log, name, after, limit))
 
     async def index_entries(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
-        """See `Store.index_entries`."""
         return await self._read(lambda: self._node.replica.index_entries(prefix, after, limit))
 
     async def snapshot(self, path: Path) -> None:
-        """See `Store.snapshot`."""
         await self._read(lambda: self._node.replica.snapshot(path))
 
     async def counts(self, prefix: str) -> LogCounts:
-        """See `Store.counts`."""
         return await self._read(lambda: self._node.replica.counts(prefix))
 
     async def claim(self, name: str, expires_at: int) -> bool:
-        """See `Store.claim`."""
         return await self._run_write(self._writer.claim(name, expires_at - self._clock()))
 
     async def prune_claims(self, now: int) -> int:  # noqa: ARG002 - required by `Store`
@@ -188,12 +177,11 @@ class KvStore:
         return 0
 
     async def sync(self) -> None:
-        """See `Store.sync`. Fails if the cluster does not respond within 2 s."""
+        """Fails if the cluster does not respond within 2 s."""
         self._require_open()
         await self._writer.sync()
 
     async def status(self) -> StoreStatus:
-        """See `Store.status`."""
         self._require_open()
         info = None
         with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
@@ -202,7 +190,6 @@ class KvStore:
         return build_status(info, self.stale_reason(), self._node.progress.applied, durable=durable)
 
     async def close(self) -> None:
-        """See `Store.close`."""
         if self._closing is None:
             self._closing = asyncio.create_task(self._close())
         await asyncio.shield(self._closing)

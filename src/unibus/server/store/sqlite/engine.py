@@ -127,45 +127,37 @@ class SqliteStore:
             raise translate_error(error) from error
 
     async def append(self, *changes: Append) -> None:
-        """See `Store.append`."""
         try:
             await self._writer.write(AppendGroup(changes))
         except UnicodeEncodeError as error:
             raise InvalidInputError(INVALID_UNICODE) from error
 
     async def last(self, log: str) -> Entry | None:
-        """See `Store.last`."""
         return next((Entry(*row) for row in await self._read(_LAST, _encode_name(log))), None)
 
     async def entries(self, log: str, after: int, limit: int) -> list[Entry]:
-        """See `Store.entries`."""
         rows = await self._read(
             _ENTRIES, _encode_name(log), _clamp(after), _clamp_limit(limit), PAGE_BYTES, MAX_INTEGER
         )
         return [Entry(*row) for row in rows]
 
     async def logs(self, prefix: str, after: str, limit: int) -> list[str]:
-        """See `Store.logs`."""
         return [
             str(name, "utf-8") for (name,) in await self._read(_LOGS, *_name_range(prefix, after), _clamp_limit(limit))
         ]
 
     async def attachments(self, log: str, name: str, after: int, limit: int) -> list[Entry]:
-        """See `Store.attachments`."""
         rows = await self._read(_ATTACHMENTS, _encode_name(log), _encode_name(name), _clamp(after), _clamp_limit(limit))
         return [Entry(*row) for row in rows]
 
     async def index_entries(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
-        """See `Store.index_entries`."""
         rows = await self._read(_INDEX_ENTRIES, *_name_range(prefix, after), _clamp_limit(limit))
         return [(str(name, "utf-8"), value) for name, value in rows]
 
     async def claim(self, name: str, expires_at: int) -> bool:
-        """See `Store.claim`."""
         return await self._writer.write(Claim(_encode_name(name), _clamp(expires_at))) == 1
 
     async def prune_claims(self, now: int) -> int:
-        """See `Store.prune_claims`."""
         return await self._writer.write(PruneRequest(_clamp(now)))
 
     async def pruned_until(self) -> int:
@@ -177,7 +169,7 @@ class SqliteStore:
         return int(until or 0)
 
     async def sync(self) -> None:
-        """See `Store.sync`: there is no other node."""
+        """Do nothing, because there is no other node."""
         self._require_open()
 
     def check_current(self) -> None:
@@ -187,7 +179,6 @@ class SqliteStore:
         """Return None: a store with a single writer is never stale."""
 
     async def snapshot(self, path: Path) -> None:
-        """See `Store.snapshot`."""
         self._require_open()
         try:
             await write_snapshot(self._path, path)
@@ -199,12 +190,11 @@ class SqliteStore:
             raise translate_error(error) from error
 
     async def counts(self, prefix: str) -> LogCounts:
-        """See `Store.counts`."""
         ((logs, entries),) = await self._query(self._count_db, _COUNTS, *_name_range(prefix, ""))
         return LogCounts(logs, entries)
 
     async def status(self) -> StoreStatus:
-        """See `Store.status`. After a failed write, this probes whether the disk has recovered."""
+        """After a failed write, this probes whether the disk has recovered."""
         if self._health.cannot_write:
             with suppress(StorageUnavailableError):
                 await self._writer.write(Probe())
@@ -219,7 +209,6 @@ class SqliteStore:
         return build_status(journal_mode, synchronous, self._health.reasons, pruned_until=pruned_until)
 
     async def close(self) -> None:
-        """See `Store.close`."""
         if self._closing is None:
             self._closing = asyncio.create_task(self._close())
         await asyncio.shield(self._closing)

@@ -94,7 +94,6 @@ class ObjectBlobStore:
         self._orders: WeakValueDictionary[BlobKey, PartOrder] = WeakValueDictionary()
 
     async def begin_upload(self, key: BlobKey, size: int) -> Upload:
-        """See `BlobStore.begin_upload`."""
         while True:
             current, sequence = await self._load_upload(key)
             if current is not None and current.live:
@@ -111,14 +110,12 @@ class ObjectBlobStore:
                 return initial.upload
 
     async def get_upload(self, key: BlobKey) -> Upload | None:
-        """See `BlobStore.get_upload`."""
         current, _ = await self._load_upload(key)
         return current.upload if current is not None and current.live else None
 
     async def write_part(
         self, key: BlobKey, offset: int, blocks: AsyncIterator[bytes], prefix_digest: str | None = None
     ) -> Upload:
-        """See `BlobStore.write_part`."""
         order = self._orders.setdefault(key, PartOrder())
         async with order.after_earlier(offset):
             return await self._receive(key, offset, blocks, prefix_digest)
@@ -206,7 +203,6 @@ class ObjectBlobStore:
         )
 
     async def finish_upload(self, key: BlobKey, metadata: bytes, stored_at: int, blob: str | None = None) -> BlobInfo:
-        """See `BlobStore.finish_upload`."""
         blob_key = key._replace(blob=blob or key.blob)
         while True:
             state, sequence = await self._require_upload(key)
@@ -273,7 +269,6 @@ class ObjectBlobStore:
         return hasher
 
     async def abort_upload(self, key: BlobKey) -> bool:
-        """See `BlobStore.abort_upload`."""
         while True:
             current, sequence = await self._load_upload(key)
             if current is None:
@@ -299,12 +294,10 @@ class ObjectBlobStore:
             return True
 
     async def find(self, scope: str, blob: str) -> BlobInfo | None:
-        """See `BlobStore.find`."""
         current, _ = await self._load_object(scope, blob)
         return None if current is None else current.info
 
     async def list_blobs(self, scope: str, after: str, limit: int) -> list[BlobInfo]:
-        """See `BlobStore.list_blobs`."""
         listing = await self._bucket.list_subjects(self._subjects.scope(scope), 0)
         names = sorted(name for subject in listing.counts if (name := subject.rpartition(".")[2]) > after)
         page: list[BlobInfo] = []
@@ -319,7 +312,6 @@ class ObjectBlobStore:
         return page
 
     async def read(self, scope: str, blob: str, start: int, stop: int) -> AsyncGenerator[bytes, None]:
-        """See `BlobStore.read`."""
         blob_object, _ = await self._load_object(scope, blob)
         if blob_object is None:
             raise NotFoundError(f"blob {blob} not found: it may have been deleted")
@@ -338,13 +330,11 @@ class ObjectBlobStore:
                     yield piece
 
     async def snapshot(self, target: Path) -> AsyncGenerator[BlobInfo, None]:
-        """See `BlobStore.snapshot`."""
         async with aclosing(copy_all(self, target)) as copies:
             async for info in copies:
                 yield info
 
     async def remove(self, scope: str, blob: str) -> BlobInfo | None:
-        """See `BlobStore.remove`."""
         current, sequence = await self._load_object(scope, blob)
         if current is None or not await self._bucket.purge(self._subjects.meta(scope, blob), sequence):
             return None
@@ -353,11 +343,9 @@ class ObjectBlobStore:
         return current.info
 
     async def sizes(self) -> Mapping[BlobKey, int]:
-        """See `BlobStore.sizes`."""
         return await self._sizes.refresh()
 
     async def scan(self) -> tuple[Collection[Upload], Collection[BlobInfo]]:
-        """See `BlobStore.scan`."""
         return await scan_bucket(self._bucket, self._subjects)
 
     async def _load_upload(self, key: BlobKey) -> tuple[UploadState | None, int]:

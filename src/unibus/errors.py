@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, ClassVar
 
 if TYPE_CHECKING:
-    from pathlib import Path
     from ssl import SSLCertVerificationError
 
 PROBLEM_PREFIX = "urn:unibus:problem:"
@@ -473,12 +472,12 @@ def is_disk_full(error: OSError) -> bool:
     return error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 
 
-def explain_rollback(error: LogRolledBackError, state: "Path") -> LogRolledBackError:
-    """Add the possible causes to `error`, and how to reset the state file."""
-    return LogRolledBackError(
-        f"{error.message}: the server is withholding records or was restored from an older backup. only if "
-        f"someone you trust confirms a restore, move {state} aside and retry"
-    )
+def is_rollback(error: BaseException) -> bool:
+    """Return whether the server's logs lack records that were verified, which `unibus rollback accept` resolves.
+
+    The class does not tell: a single sender can also cause a `LogRolledBackError` or a `LogForkedError`.
+    """
+    return isinstance(error, VerificationError) and error.extra.get("rollback") is True
 
 
 def describe_certificate_error(error: "SSLCertVerificationError", option: str) -> str:

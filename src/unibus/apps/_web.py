@@ -16,7 +16,7 @@ from aiohttp.typedefs import Handler
 from pydantic import ValidationError
 from yarl import URL
 
-from unibus.errors import InvalidInputError, StartupError, UnibusError, describe_errno
+from unibus.errors import InvalidInputError, StartupError, UnibusError, describe_errno, is_rollback
 
 KEEPALIVE_INTERVAL = 15.0  # seconds
 SHUTDOWN_TIMEOUT = 5.0  # seconds that requests in flight get to finish
@@ -94,6 +94,9 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
                 request.transport.abort()
             return web.Response(status=500)
         if isinstance(error, UnibusError):
+            if is_rollback(error):  # callers should retry, because the request succeeds once it is accepted
+                _log.warning("%s", error.message)
+                return error_response(503, error.code, error.message)
             return error_response(error.status, error.code, error.message)
         if isinstance(error, ValidationError):
             return error_response(400, InvalidInputError.code, describe_validation_error(error))

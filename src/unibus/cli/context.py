@@ -16,7 +16,6 @@ import unibus
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus.cli.output import format_table, print_json, print_line, print_note
 from unibus.cli.start import exit_on_interrupt
-from unibus.errors import LogRolledBackError, explain_rollback
 
 if TYPE_CHECKING:
     import ssl
@@ -121,15 +120,10 @@ class CliContext:
         from unibus.cli.log_handler import enable_wait_notice
 
         enable_wait_notice()
-        try:
-            async with unibus.connect(
-                profile=self.profile,
-                timeout=self.timeout,
-                on_first_contact=_report_first_contact,
-            ) as client:
-                yield client
-        except LogRolledBackError as error:
-            raise explain_rollback(error, self.state_path) from error
+        async with unibus.connect(
+            profile=self.profile, timeout=self.timeout, on_first_contact=_report_first_contact
+        ) as client:
+            yield client
 
     def run_with_client(self, operation: "Callable[[Client], Coroutine[Any, Any, T]]") -> T:
         """Connect, run `operation` with the client and return its result."""

@@ -27,14 +27,12 @@ from unibus.crypto.identity import Identity
 from unibus.crypto.nats_login import NatsLogin
 from unibus.errors import (
     CertificateRejectedError,
-    LogRolledBackError,
     NotFoundError,
     TlsDowngradedError,
     UnibusError,
     UnknownUserError,
     WrongBusError,
     describe_os_error,
-    explain_rollback,
 )
 from unibus.model.addresses import is_loopback
 from unibus.model.api.health import Health
@@ -162,8 +160,6 @@ async def _check_state(api: ControlApi, path: Path, bus: str, user: str) -> Chec
         replica = LogReplica(api, trust_store, bus, user)
         await replica.sync_directory()
         await for_each(sync_room, trust_store.joined_rooms(), MAX_CONCURRENT_FETCHES)
-    except LogRolledBackError as error:
-        return Check("state", "fail", explain_rollback(error, path).message)
     except UnibusError as error:
         return Check("state", "fail", error.message)
     return Check("state", "ok", f"{path} is writable and agrees with the node's logs")

@@ -32,6 +32,7 @@ from unibus.errors import (
     UnibusError,
     UnreachableError,
     describe_os_error,
+    is_rollback,
 )
 
 MAX_TEXT_BYTES = 64 * 1024  # a longer body becomes an attachment
@@ -88,7 +89,9 @@ class _Gateway:
         async with self._stack:
             try:
                 await self._call_bus(self._connect())
-            except UnreachableError as error:
+            except UnibusError as error:
+                if not (isinstance(error, UnreachableError) or is_rollback(error)):
+                    raise
                 _log.warning("%s; responding with 503 until the bus is reachable", error.message)
             yield
 

@@ -37,10 +37,12 @@ from unibus.errors import (
     HeadConflictError,
     LogForkedError,
     LogInvalidError,
+    LogRolledBackError,
     NotFoundError,
     RoomMissingError,
     UnibusError,
     VerificationError,
+    is_rollback,
 )
 from unibus.model.api.schemas import RecordsPage
 from unibus.model.directory import Directory
@@ -52,6 +54,10 @@ MIN_SYNC_INTERVAL = 0.1
 """Seconds between a sync that found nothing and the next one that a frame triggers. Syncs that find records are not
 throttled, because a member has to append a record to cause each one.
 """
+_ROLLBACK_ADVICE = (
+    "the server is hiding records or was restored to an earlier state; "
+    "if its operator confirms a restore, run `unibus rollback accept`"
+)
 
 
 class _Checkpoint(NamedTuple):
@@ -157,8 +163,7 @@ class LogReplica:
             if name is None:
                 raise
             raise RoomMissingError(
-                f"room {name!r} ({room}) is missing on the server, and there is no record that you left it; "
-                "the server is hiding it or was restored from an older backup, so check with other members"
+                f"room {name!r} ({room}) is missing on the server, and there is no record that you left it"
             ) from error
         if state.head.sequence == 0:
             raise NotFoundError(f"room {room} does not exist, or you are not a member")
@@ -204,8 +209,10 @@ class LogReplica:
     def _track_verification(self, log: str) -> Iterator[None]:
         try:
             yield
-        except VerificationError:
+        except VerificationError as error:
             self._suspect_logs.add(log)
+            if isinstance(error, LogRolledBackError | LogForkedError | RoomMissingError) and not is_rollback(error):
+                raise type(error)(f"{error.message}; {_ROLLBACK_ADVICE}", rollback=True) from error
             raise
         self._suspect_logs.discard(log)
 
@@ -371,10 +378,7 @@ def check_chain(log: str, head: Head, records: Sequence[Record | UnibusError], t
 
 def _forked_error(log: str, trusted_head: Head) -> LogForkedError:
     """Return the error for a log that does not contain a verified head."""
-    return LogForkedError(
-        f"the server's {log} log differs from the verified log at record {trusted_head.sequence}; "
-        "tell the operator and the other members"
-    )
+    return LogForkedError(f"the server's {log} log differs from the verified log at record {trusted_head.sequence}")
 
 
 def _invalid_record_error(log: str, sequence: int, error: UnibusError) -> LogInvalidError:

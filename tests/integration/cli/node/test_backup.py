@@ -227,6 +227,6 @@ async def test_rollback_error_explains_recovery(tmp_path: Path) -> None:
         await asyncio.to_thread(bob.run_ok, "user", "list")
         server.world.logs[DIRECTORY].pop()
         output = await asyncio.to_thread(bob.run_error, "user", "list")
-        assert f"move {bob.identity}.state aside and retry" in output
+        assert "run `unibus rollback accept`" in output
         bob.identity.with_name("identity.nk.state").unlink()
         await asyncio.to_thread(bob.run_ok, "user", "list")

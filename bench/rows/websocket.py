@@ -48,5 +48,5 @@ async def _connect(testbed: Testbed, stack: AsyncExitStack, transport: str) -> C
     state = TrustStore(path)
     state.pin_bus(testbed.sender.id)
     state.record_fallback(time.time(), websocket=transport == "websocket")
-    state.save()
+    await state.save()
     return await stack.enter_async_context(connect(testbed.url, identity, state=path))

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
         save_profile,
         use_profile,
     )
+    from unibus.client.rollback import RolledBackLog, UndoneChange, accept_rollback
     from unibus.client.room import Room, StartPosition
     from unibus.crypto.fingerprint import fingerprint
     from unibus.crypto.identity import Identity
@@ -68,14 +69,17 @@ __all__ = [
     "RejectedFrame",
     "Request",
     "Role",
+    "RolledBackLog",
     "Room",
     "RoomChange",
     "RoomRole",
     "RoomState",
     "StartPosition",
+    "UndoneChange",
     "UnibusError",
     "User",
     "__version__",
+    "accept_rollback",
     "check_handle",
     "connect",
     "create_bus",
@@ -119,6 +123,9 @@ _EXPORT_MODULES = {
     "Request": "unibus.client._signals.requests",
     "RejectedFrame": "unibus.client.messages",
     "Role": "unibus.model.bodies",
+    "RolledBackLog": "unibus.client.rollback",
+    "UndoneChange": "unibus.client.rollback",
+    "accept_rollback": "unibus.client.rollback",
     "Room": "unibus.client.room",
     "RoomChange": "unibus.client._logs.history",
     "NodeHealth": "unibus.client._http.health",

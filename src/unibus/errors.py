@@ -371,7 +371,10 @@ class FrameReorderedError(VerificationError):
 
 
 class FrameMissingError(VerificationError):
-    """Stored frames were deleted or withheld. Later frames are still delivered."""
+    """Stored frames were deleted or withheld. Later frames are still delivered.
+
+    `extra` has `restored` if the whole bus lost data or went back in time.
+    """
 
     code, status, title = "frame-missing", 500, "Frames Missing"
 

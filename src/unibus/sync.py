@@ -10,7 +10,6 @@ import os
 import threading
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
-from datetime import datetime
 from functools import wraps
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -164,12 +163,12 @@ class Room:
     delete_blob = _blocking(unibus.Room.delete_blob)
 
     def messages(
-        self, since: unibus.Position | datetime | str = "now", *, timeout: float | None = None, **options: Any
+        self, since: unibus.StartPosition = "now", *, timeout: float | None = None, **options: Any
     ) -> Generator[unibus.Message, None, None]:
         """Read messages in order.
 
         Args:
-            since: "start", "now", a time, or the position to read after.
+            since: "start", "now", a time, or the message or position to read after.
             timeout: Seconds to wait for each message. By default there is no limit.
             **options: See `unibus.Room.messages`.
 

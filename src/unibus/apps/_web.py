@@ -94,10 +94,11 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
                 request.transport.abort()
             return web.Response(status=500)
         if isinstance(error, UnibusError):
-            if is_rollback(error):  # callers should retry, because the request succeeds once it is accepted
+            status = error.status
+            if is_rollback(error):
                 _log.warning("%s", error.message)
-                return error_response(503, error.code, error.message)
-            return error_response(error.status, error.code, error.message)
+                status = 503  # callers should retry, because the request succeeds once the rollback is accepted
+            return error_response(status, error.code, error.message)
         if isinstance(error, ValidationError):
             return error_response(400, InvalidInputError.code, describe_validation_error(error))
         if isinstance(error, web.RequestPayloadError):

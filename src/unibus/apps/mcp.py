@@ -15,7 +15,7 @@ from mcp.server.mcpserver.exceptions import ToolError
 from mcp.types import ToolAnnotations
 from pydantic import BaseModel, Field
 
-from unibus import START, Client, Message, Position, RejectedFrame, Room, __version__, parse_position
+from unibus import START, Client, Message, RejectedFrame, Room, __version__, parse_position
 from unibus.errors import ForbiddenError, UnibusError
 
 MAX_TEXT_LENGTH = 16_000  # characters, so that one message cannot fill the model's context
@@ -98,7 +98,7 @@ class Receipt(BaseModel):
 
 
 class _Tools:
-    def __init__(self, client: Client, rooms: Mapping[str, Room], cursors: dict[str, Position]) -> None:
+    def __init__(self, client: Client, rooms: Mapping[str, Room], cursors: dict[str, Message]) -> None:
         self._client = client
         self._rooms = rooms
         self._cursors = cursors  # by room id: the last message that the agent has seen
@@ -126,11 +126,14 @@ class _Tools:
         Continues after the newest message you have read, or the position `after`, so nothing is missed between calls.
         """
         target, result = self._find(room), MessageList()
-        start = parse_position(after) if after else self._cursors[target.id]
+        start = parse_position(after) if after else self._cursors.get(target.id, START)
         with suppress(TimeoutError):
             async with aclosing(target.messages(start, on_rejected=result.warn)) as messages, asyncio.timeout(timeout):
                 async for message in messages:
-                    self._advance(message)
+                    if after:
+                        self._advance(message)
+                    else:
+                        self._cursors[target.id] = message  # its position is lower if the bus went back in time
                     if message.sender != self._client.user:
                         result.add(message)
                         return result
@@ -160,7 +163,8 @@ class _Tools:
         raise ForbiddenError(f"room {name!r} is not available: use one of {', '.join(self._rooms)}")
 
     def _advance(self, message: Message) -> None:
-        self._cursors[message.room] = max(self._cursors[message.room], message.position)
+        if message.room not in self._cursors or message.position > self._cursors[message.room].position:
+            self._cursors[message.room] = message
 
 
 def _report_errors(tool: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
@@ -181,10 +185,7 @@ async def create_server(client: Client, room_names: Sequence[str], *, read_only:
         NotFoundError: The identity is not in one of the rooms.
     """
     rooms = {name: await client.room(name) for name in room_names}
-    cursors = {}
-    for room in rooms.values():
-        latest = await room.history(limit=1)
-        cursors[room.id] = latest[-1].position if latest else START
+    cursors = {room.id: message for room in rooms.values() for message in await room.history(limit=1)}
     tools = _Tools(client, rooms, cursors)
     instructions = INSTRUCTIONS.format(handle=client.find_user(client.user).handle)
     server = MCPServer("unibus", instructions=instructions, version=__version__, log_level=None)

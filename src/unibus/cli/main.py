@@ -56,6 +56,7 @@ _SECTIONS = {
         "audit": ("unibus.cli.node.audit", "Show the audit log."),
         "backup": ("unibus.cli.node.backup", "Back up a running bus to a file."),
         "restore": ("unibus.cli.node.restore", "Restore a bus from a backup."),
+        "rollback": ("unibus.cli.node.rollback", "Continue after the bus was restored to an earlier state."),
         "verify": ("unibus.cli.node.verify", "Check a running node or a backup for damage."),
         "nats-config": ("unibus.cli.node.nats_config", "Print the configuration for an external nats-server."),
     },

@@ -1,6 +1,5 @@
 """The components that all rooms of one client share: identity, verified logs, keys and connections."""
 
-import contextlib
 import time
 from collections import deque
 from collections.abc import Mapping
@@ -19,7 +18,6 @@ from unibus.client._nats.manager import ConnectionManager
 from unibus.client._state.flusher import StateFlusher
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.identity import Identity
-from unibus.errors import UnibusError
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY
 
@@ -63,7 +61,8 @@ class ClientContext:
             may_write=self._may_write,
             on_event=self.follower.on_announcement,
             on_connect=self.follower.catch_up,
-            fail_over=self._fail_over,
+            demote_node=lambda: api.nodes.demote(self._nats_node),
+            count_nodes=lambda: len(api.nodes),
             on_fallback=self._on_fallback,
         )
 
@@ -98,16 +97,11 @@ class ClientContext:
 
     def _on_fallback(self, address: NatsAddress) -> None:
         self._trust_store.record_fallback(time.time(), websocket=address.is_websocket)
-        with contextlib.suppress(UnibusError):  # losing this hint is harmless, and the next save reports the error
-            self.flusher.mark_dirty()
+        self.flusher.mark_dirty()
 
     def _on_node_demoted(self, node: URL) -> None:
         if node == self._nats_node:
             self.connections.mark_stale()  # if the node's HTTP API failed, its broker may have failed too
-
-    def _fail_over(self) -> int:
-        self.api.nodes.demote(self._nats_node)
-        return len(self.api.nodes)
 
     def may_subscribe(self, room: str) -> bool:
         """Return whether the local logs have this identity in `room`, and the room is not archived."""

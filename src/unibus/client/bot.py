@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from unibus._util.files import replace
-from unibus._util.tasks import cancel_tasks, resolve_future
+from unibus._util.tasks import cancel_tasks
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
@@ -37,11 +37,12 @@ from unibus.errors import (
     UnreachableError,
     VerificationError,
     describe_os_error,
+    is_rollback,
 )
 from unibus.model.names import HANDLE
 
 SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
-_FATAL_ERRORS = (UnknownUserError, KeyStoreError, CursorInUseError)
+_FATAL_ERRORS = (UnknownUserError, KeyStoreError, CursorInUseError, VerificationError)
 _OUTAGE_ERRORS = (UnreachableError, BrokerUnavailableError, NoQuorumError)
 
 _Handler = Callable[..., Coroutine[Any, Any, Any]]
@@ -58,7 +59,8 @@ class Bot:
 
     Each room's messages are handled in order and at least once, starting from the bot's first run or from when it was
     added to the room, whichever is later. A failing handler is logged and skipped, unless it failed because the bus
-    was down: then the message is handled again.
+    was down: then the message is handled again. If the server's logs were rolled back, the bot logs an error every few
+    seconds until `unibus rollback accept` is run for its identity.
 
     Args:
         name: Names the saved cursors. Bots that share an identity need different names.
@@ -91,6 +93,8 @@ class Bot:
         self._commands: dict[str, _Handler] = {}
         self._request_handler: _Handler | None = None
         self._client: Client | None = None
+        self._first_run = datetime.now(UTC)  # replaced by the saved time when the bot connects
+        self._workers = _Workers()
 
     @property
     def client(self) -> Client:
@@ -159,7 +163,7 @@ class Bot:
             UnknownUserError: The identity was revoked.
             CursorInUseError: A bot with the same name and identity is already running.
             KeyStoreError: The identity or state file is unusable.
-            VerificationError: The node's certificate or logs are invalid.
+            VerificationError: The node's certificate or logs are invalid, or it does not deliver a room's messages.
         """
         if self._client is not None:
             raise InvalidInputError("this bot is already running")
@@ -167,15 +171,14 @@ class Bot:
         for delay in backoff_delays(1.0, 10.0):
             try:
                 async with connect(profile=profile) as self._client:
-                    self._first_run = _record_first_run(profile.state_path, self._name)
-                    self._workers = _Workers()
+                    self._first_run = await asyncio.to_thread(_record_first_run, profile.state_path, self._name)
                     await self._workers.run(self._follow_rooms(on_ready))
             except UnibusError as error:
-                if error.status not in TRANSIENT_STATUSES and type(error) is not UnibusError:  # a plain 500
+                if not _is_temporary(error):
                     raise
-                log.warning("%s; retrying", error.message)
+                log.log(logging.ERROR if is_rollback(error) else logging.WARNING, "%s; retrying", error.message)
             finally:
-                self._client = None
+                self._client, self._workers = None, _Workers()
             await asyncio.sleep(delay)
 
     async def _follow_rooms(self, on_ready: Callable[[], object]) -> None:
@@ -237,13 +240,19 @@ class Bot:
                     await self._call(label, handler, message)
 
     async def _read_requests(self, room: Room) -> None:
-        async with aclosing(room.requests()) as requests:
-            async for request in requests:
-                if self._workers.stopping:
-                    return
-                with self._workers.busy():
-                    if not await self._call(f"a request in {room.name}", self._respond, request):
-                        await request.decline("the handler failed")  # the exception may contain secrets
+        try:
+            async with aclosing(room.requests()) as requests:
+                async for request in requests:
+                    if self._workers.stopping:
+                        return
+                    with self._workers.busy():
+                        if not await self._call(f"a request in {room.name}", self._respond, request):
+                            await request.decline("the handler failed")  # the exception may contain secrets
+        except VerificationError as error:
+            if is_rollback(error):
+                raise
+            # Replies need a valid room key, which an owner can withhold. That must not end the bot.
+            raise UnreachableError(f"cannot reply to requests: {error.message}") from error
 
     async def _respond(self, request: Request) -> None:
         if self._request_handler is not None and (reply := await self._request_handler(request)) is not None:
@@ -256,8 +265,8 @@ class Bot:
                 await handler(*arguments)
         except _OUTAGE_ERRORS:
             raise
-        except (Exception, asyncio.CancelledError, SystemExit):  # argparse exits on a mistyped command
-            if (task := asyncio.current_task()) is not None and task.cancelling():
+        except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
+            if is_rollback(error) or ((task := asyncio.current_task()) is not None and task.cancelling()):
                 raise
             log.exception("the handler for %s failed", label)
             return False
@@ -272,13 +281,13 @@ class _Workers:
         self._tasks: dict[tuple[_RoomTask, Room], asyncio.Task[None]] = {}
         self._wanted: set[tuple[_RoomTask, Room]] = set()  # to run (again) once the current attempt ends
         self._busy: set[asyncio.Future[None]] = set()
-        self._failure: asyncio.Future[None] = asyncio.Future()
+        self._errors: asyncio.Queue[Exception] = asyncio.Queue()
 
     async def run(self, main: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(main, name="bot")
         task.add_done_callback(self._on_done)
         try:
-            await self._failure
+            raise await self._errors.get()
         finally:
             self.stopping = True
             try:
@@ -311,7 +320,7 @@ class _Workers:
                 await work(room)
             except _FATAL_ERRORS:
                 raise
-            except (NotFoundError, ForbiddenError, VerificationError) as error:
+            except (NotFoundError, ForbiddenError) as error:  # until `ensure` is called again, after a new role
                 log.warning("stopped serving %s: %s", room.name, error.message)
             except UnibusError as error:
                 log.warning("%s: %s; retrying", room.name, error.message)
@@ -321,7 +330,12 @@ class _Workers:
 
     def _on_done(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
-            resolve_future(self._failure, error)
+            self._errors.put_nowait(error)
+
+
+def _is_temporary(error: UnibusError) -> bool:
+    """Return whether connecting again may help: after an outage, an internal server error or a rollback."""
+    return error.status in TRANSIENT_STATUSES or error.code == UnibusError.code or is_rollback(error)
 
 
 def _check_async(handler: _Handler) -> _Handler:

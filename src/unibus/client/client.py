@@ -15,7 +15,7 @@ from unibus.client._admin.backup import fetch_backup, verify_node
 from unibus.client._context import ClientContext
 from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
-from unibus.client._http.bus_id import verify_bus_id
+from unibus.client._http.bus_id import uninitialized_node_error, verify_bus_id
 from unibus.client._http.health import NodeHealth, check_node
 from unibus.client._http.nodes import parse_urls, shareable_nodes
 from unibus.client._http.tls import read_certificates, resolve_tls_context
@@ -136,7 +136,7 @@ class Client:
             ForbiddenError: This identity may not revoke that user.
             ConstraintError: The user is the last admin.
         """
-        user = pin_user(self.directory, handle)
+        user = pin_user(self._context.replica, handle)
         await self._append(lambda: UserRevoke(user=user()))
 
     async def set_role(self, handle: str, role: Role) -> None:
@@ -151,7 +151,7 @@ class Client:
             ForbiddenError: This identity is not an admin.
             ConstraintError: The change is not allowed, such as demoting the last admin.
         """
-        user = pin_user(self.directory, handle)
+        user = pin_user(self._context.replica, handle)
         await self._append(lambda: UserRole(user=user(), role=role))
 
     async def rename_user(self, handle: str, new: str) -> None:
@@ -166,7 +166,7 @@ class Client:
             ForbiddenError: This identity may not rename that user.
             ConstraintError: The new handle is taken.
         """
-        user = pin_user(self.directory, handle)
+        user = pin_user(self._context.replica, handle)
         await self._append(lambda: UserRename(user=user(), handle=check_handle(new)))
 
     async def invite(
@@ -504,6 +504,8 @@ async def connect(
         if expected_id is not None and api.nodes.can_fail_over:
             api.bus = expected_id  # lets failover skip nodes of another bus
         view = await api.get_bus()
+        if view.bus is None and trust_store.bus is not None:
+            raise uninitialized_node_error(api.url)
         bus_id = verify_bus_id(view)
         first_contact = trust_store.pin_bus(bus_id)
         if bus is not None and bus != bus_id:
@@ -538,4 +540,4 @@ async def _close(context: ClientContext, sessions: dict[str, RoomSession]) -> No
     for session in sessions.values():
         await session.close()
     context.keyring.clear()
-    context.flusher.close()
+    await context.flusher.close()

@@ -1,5 +1,6 @@
 """What `unibus init` and `unibus join` do: create an identity, enroll it in a bus and save a profile."""
 
+import asyncio
 import logging
 import ssl
 from dataclasses import dataclass, replace
@@ -58,9 +59,9 @@ async def init_profile(
     """
     check_handle(handle)
     profile = draft_profile(name, **settings)
-    identity, tls = _ensure_identity(profile, None), profile.tls_context()
+    identity, tls = await asyncio.to_thread(_ensure_identity, profile, None), profile.tls_context()
     bus_id = await create_bus(profile.url, identity, token, handle, state=profile.state_path, timeout=timeout, tls=tls)
-    return _save(replace(profile, bus=bus_id), handle, identity)
+    return await asyncio.to_thread(_save, replace(profile, bus=bus_id), handle, identity)
 
 
 async def join_profile(
@@ -90,11 +91,11 @@ async def join_profile(
     profile = draft_profile(name, **settings | {"url": settings.get("url") or token.url})
     invite_ca = () if profile.ca else token.ca
     tls = create_tls_context(b"".join(invite_ca), profile.client_cert) if invite_ca else profile.tls_context()
-    identity = _ensure_identity(profile, token.bus)
+    identity = await asyncio.to_thread(_ensure_identity, profile, token.bus)
     handle = await join_bus(
         token, identity, handle, url=profile.url, state=profile.state_path, timeout=timeout, tls=tls
     )
-    return _save(replace(profile, bus=token.bus), handle, identity, invite_ca)
+    return await asyncio.to_thread(_save, replace(profile, bus=token.bus), handle, identity, invite_ca)
 
 
 def _ensure_identity(profile: Profile, bus_id: str | None) -> Identity:

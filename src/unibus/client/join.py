@@ -78,7 +78,7 @@ async def join_bus(
     finally:
         await api.close()
     if attempted_handles:
-        trust_store.save()
+        await trust_store.save()
     # Confirm the join and the invite's handle in the verified directory.
     try:
         async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=tls_context) as client:

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, Protocol, TypedDict, Unpack
 
 from pydantic import BaseModel
 
+from unibus.client._checkpoint import NO_CHECKPOINT, Checkpoint
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.frames import MessageWithHeaders
 from unibus.errors import FrameMissingError, HistoryUnreadableError, InvalidInputError, UnibusError
@@ -38,6 +39,13 @@ class Position(NamedTuple):
 
 START = Position(0, 0)
 _NUMBER = re.compile(r"[0-9]{1,16}")
+
+
+class Bookmark(NamedTuple):
+    """Where a reader resumes: after `position`, unless the server has lost the frame of `checkpoint`."""
+
+    position: Position
+    checkpoint: Checkpoint = NO_CHECKPOINT
 
 
 def parse_position(text: str) -> Position:
@@ -143,7 +151,7 @@ class Message:
         handle: The sender's handle.
         data: The payload.
         sent_at: When it was sent, by the sender's clock.
-        position: Pass this to `Room.messages` to resume after this message.
+        position: Its place in the room. To resume after it, pass this or the message itself to `Room.messages`.
     """
 
     room: str
@@ -154,6 +162,7 @@ class Message:
     position: Position
     _block: HeaderBlock | None = field(default=None, repr=False, hash=False)
     _send: SendFunction | None = field(default=None, repr=False, compare=False)
+    _checkpoint: Checkpoint = field(default=NO_CHECKPOINT, repr=False, compare=False)
 
     def __reduce__(self) -> tuple[object, ...]:
         """Pickle and copy a message without its connection."""
@@ -214,12 +223,17 @@ class Message:
         return await self._send(data, **options)
 
 
+def bookmark_after(message: Message) -> Bookmark:
+    """Return the bookmark that resumes after `message`."""
+    return Bookmark(message.position, message._checkpoint)  # noqa: SLF001 - same module
+
+
 def iter_frame_messages(
     room: str,
     sender: str,
     handle: str,
     sent_at: datetime,
-    sequence: int,
+    checkpoint: Checkpoint,
     data: Sequence[bytes],
     first_offset: int,
     send: SendFunction | None = None,
@@ -229,13 +243,14 @@ def iter_frame_messages(
     Raises:
         FrameInvalidError: A message has malformed headers.
     """
+    sequence = checkpoint.sequence
     if MessageWithHeaders in map(type, data):
         return [
-            Message(room, sender, handle, payload, sent_at, Position(sequence, offset), block, send)
+            Message(room, sender, handle, payload, sent_at, Position(sequence, offset), block, send, checkpoint)
             for offset, (block, payload) in enumerate(map(split_headers, data))
         ][first_offset:]
     return (
-        Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset), None, send)
+        Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset), None, send, checkpoint)
         for offset in range(first_offset, len(data))
     )
 

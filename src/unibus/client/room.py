@@ -1,6 +1,6 @@
 """The public `Room` class: messages, signals, members and files."""
 
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import AbstractContextManager, aclosing, nullcontext, suppress
 from datetime import datetime
 from functools import partial
@@ -24,23 +24,25 @@ from unibus.client._signals.rules import EphemeralMessage
 from unibus.client._state.cursors import DurableCursor
 from unibus.client.messages import (
     START,
+    Bookmark,
     Message,
     Payload,
     Position,
     RejectedFrame,
     SendOptions,
+    bookmark_after,
     encode_message,
     log_rejection,
     to_bytes,
     to_position,
 )
-from unibus.errors import InvalidInputError, NotFoundError
+from unibus.errors import InvalidInputError, NotFoundError, VerificationError, is_rollback
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.names import check_room_name
 from unibus.model.room.state import RoomState
 
-StartPosition = Position | datetime | str
-"""Where reading begins: "start", "now", a position or a time."""
+StartPosition = Position | Message | datetime | str
+"""Where reading begins: "start", "now", a position, a message or a time."""
 
 
 class Room:
@@ -150,18 +152,22 @@ class Room:
         durable: str | None = None,
         limit: int | None = None,
         on_rejected: Callable[[RejectedFrame], None] | None = None,
+        on_rollback: Callable[[VerificationError], None] | None = None,
     ) -> AsyncGenerator[Message, None]:
         """Read messages in order, each exactly once, resuming automatically after reconnects.
 
         Args:
-            since: "start", "now", the position to read after (a `Position` or its string form), or a time, which is
-                compared with when the server stored each message.
+            since: "start", "now", the message or position (or its string form) to read after, or a time, which is
+                compared with when the server stored each message. A message, unlike a position, stays valid if the
+                server is restored from a disk snapshot.
             follow: Keep waiting for new messages. If false, stop at the current end, as reported by the server.
             durable: The name of a cursor that is saved beside the state file. Reading resumes there, and `since`
                 applies only to its first use. A message counts as processed when the next one is requested, so after
                 a crash, an exception or a `break`, the latest messages are delivered again.
             limit: Stop after this many messages. Unlike `break`, this counts the last one as processed.
             on_rejected: Called for each invalid frame and each gap. The default logs a warning.
+            on_rollback: Called with the error if the server's logs were rolled back. Reading then waits for
+                `unibus rollback accept`. By default the error is raised.
 
         Yields:
             Decrypted and verified messages.
@@ -179,18 +185,40 @@ class Room:
         cursor = None if durable is None else DurableCursor(state_path, self.id, durable)
         async with cursor or nullcontext():
             if cursor is not None:
-                start = cursor.position or start
-            with self._open_reader(on_rejected or log_rejection, start, follow=follow) as reader:
-                async with aclosing(reader.messages()) as frames:
-                    async for messages in frames:
+                start = cursor.bookmark or start
+            async with aclosing(self._read(start, cursor, on_rejected, on_rollback, follow=follow)) as frames:
+                async for messages in frames:
+                    for message in messages:
+                        yield message
                         if cursor is not None:
-                            cursor.initialize(reader.start_position)
-                        for message in messages:
-                            yield message
-                            if cursor is not None:
-                                cursor.advance(message.position)
-                            if limit is not None and (limit := limit - 1) == 0:
-                                return
+                            await cursor.advance(bookmark_after(message))
+                        if limit is not None and (limit := limit - 1) == 0:
+                            return
+
+    async def _read(
+        self,
+        start: Bookmark | datetime | None,
+        cursor: DurableCursor | None,
+        on_rejected: Callable[[RejectedFrame], None] | None,
+        on_rollback: Callable[[VerificationError], None] | None,
+        *,
+        follow: bool,
+    ) -> AsyncGenerator[Iterable[Message], None]:
+        """Yield each frame's messages, with a new reader after each rollback of the logs."""
+        while True:
+            with self._open_reader(on_rejected or log_rejection, start, follow=follow) as reader:
+                saved_start = None
+                try:
+                    async with aclosing(reader.messages()) as frames:
+                        async for messages in frames:
+                            if cursor is not None and reader.start is not None and reader.start is not saved_start:
+                                await cursor.reset(saved_start := reader.start)
+                            yield messages
+                except VerificationError as error:
+                    await self._wait_out_rollback(error, on_rollback)
+                else:
+                    return
+            start = reader.bookmark or start
 
     async def history(
         self,
@@ -215,7 +243,7 @@ class Room:
     def _open_reader(
         self,
         on_rejected: Callable[[RejectedFrame], None],
-        start: Position | datetime | RewindRange | None,
+        start: Bookmark | datetime | RewindRange | None,
         *,
         follow: bool = False,
     ) -> AbstractContextManager[RoomReader]:
@@ -236,12 +264,16 @@ class Room:
         await self._signals.signal(to_bytes(data))
 
     async def signals(
-        self, *, on_rejected: Callable[[RejectedFrame], None] | None = None
+        self,
+        *,
+        on_rejected: Callable[[RejectedFrame], None] | None = None,
+        on_rollback: Callable[[VerificationError], None] | None = None,
     ) -> AsyncGenerator[EphemeralMessage, None]:
         """Receive other members' signals. If the consumer falls behind, the oldest signals are dropped.
 
         Args:
             on_rejected: Called for each invalid signal. The default logs a warning.
+            on_rollback: As for `messages`.
 
         Yields:
             Decrypted and verified signals.
@@ -250,10 +282,22 @@ class Room:
             ForbiddenError: The room is archived.
             LimitReachedError: The client is listening in too many rooms.
         """
-        with self._signals.signal_queue(on_rejected or log_rejection) as queue:
-            await self._signals.listen(write=False)
-            while True:
-                yield await queue.get()
+        while True:
+            try:
+                with self._signals.signal_queue(on_rejected or log_rejection) as queue:
+                    await self._signals.listen(write=False)
+                    while True:
+                        yield await queue.get()
+            except VerificationError as error:
+                await self._wait_out_rollback(error, on_rollback)
+
+    async def _wait_out_rollback(
+        self, error: VerificationError, on_rollback: Callable[[VerificationError], None] | None
+    ) -> None:
+        if on_rollback is None or not is_rollback(error):
+            raise error
+        on_rollback(error)
+        await self._context.replica.wait_out_rollback(self.id)
 
     async def request(self, handle: str, data: str | bytes, *, timeout: float = 2.0) -> bytes:
         """Send a request to one member and wait for the reply. Other members cannot decrypt either.
@@ -342,7 +386,7 @@ class Room:
             ForbiddenError: This identity is not an owner.
             ConstraintError: The user is already a member, or the room is full.
         """
-        await self._log.add(pin_user(self._context.directory, handle), role)
+        await self._log.add(pin_user(self._context.replica, handle), role)
 
     async def remove(self, handle: str) -> None:
         """Remove a member, disconnect them from the room and rotate its key. Requires the owner role.
@@ -354,7 +398,7 @@ class Room:
             NotFoundError: The room has no such member.
             ForbiddenError: This identity is not an owner.
         """
-        await self._log.remove(pin_user(self._context.directory, handle, among=self.state.roles))
+        await self._log.remove(pin_user(self._context.replica, handle, self.id))
 
     async def rotate(self) -> None:
         """Start a new epoch, with a new key for the current members.
@@ -375,9 +419,7 @@ class Room:
             ConstraintError: The room would be left without an owner.
         """
         resolve_successor = (
-            pin_user(self._context.directory, successor, among=self.state.roles)
-            if successor is not None
-            else lambda: None
+            pin_user(self._context.replica, successor, self.id) if successor is not None else lambda: None
         )
         await self._log.append(lambda: RoomLeave(successor=resolve_successor()))
 
@@ -393,7 +435,7 @@ class Room:
             ForbiddenError: This identity is not an owner.
             ConstraintError: The change is not allowed, such as demoting the last owner.
         """
-        user = pin_user(self._context.directory, handle, among=self.state.roles)
+        user = pin_user(self._context.replica, handle, self.id)
         await self._log.append(lambda: RoomSetRole(user=user(), role=role))
 
     async def rename(self, name: str, *, unique: bool = False) -> None:
@@ -530,9 +572,9 @@ class Room:
         await self._blobs.delete(blob)
 
 
-def _parse_start(since: StartPosition) -> Position | datetime | None:
+def _parse_start(since: StartPosition) -> Bookmark | datetime | None:
     if since == "now":
         return None
-    if since == "start":
-        return START
-    return since if isinstance(since, datetime) else to_position(since)
+    if isinstance(since, Message):
+        return bookmark_after(since)
+    return since if isinstance(since, datetime) else Bookmark(START if since == "start" else to_position(since))

@@ -1,5 +1,6 @@
 """The trust store: persistence, merging between processes, and damaged files."""
 
+import asyncio
 import contextlib
 import fcntl
 import os
@@ -35,7 +36,7 @@ def create_store(path: Path, **heads: Head) -> TrustStore:
     trust_store.pin_bus(BUS)
     for log, log_head in heads.items():
         trust_store.record_head(log, log_head)
-    trust_store.save()
+    asyncio.run(trust_store.save())
     return trust_store
 
 
@@ -51,7 +52,7 @@ def test_head_never_decreases(path: Path) -> None:
     trust_store = create_store(path, directory=head(3))
     trust_store.record_head("directory", head(2, 9))
     trust_store.record_head("directory", head(3, 9))
-    trust_store.save()
+    asyncio.run(trust_store.save())
     assert TrustStore(path).heads == {"directory": head(3)}
 
 
@@ -64,7 +65,7 @@ def test_bus_is_pinned_on_first_use(path: Path) -> None:
     trust_store = TrustStore(path)
     assert trust_store.pin_bus(BUS) is True
     assert trust_store.pin_bus(BUS) is False
-    trust_store.save()
+    asyncio.run(trust_store.save())
     assert TrustStore(path).pin_bus(BUS) is False
     with pytest.raises(WrongBusError, match="check the address"):
         TrustStore(path).pin_bus(OTHER)
@@ -74,10 +75,10 @@ def test_save_merges_other_process(path: Path) -> None:
     first, second = create_store(path), TrustStore(path)
     first.record_head("directory", head(5))
     first.record_head("room/a", head(1))
-    first.save()
+    asyncio.run(first.save())
     second.record_head("directory", head(4))
     second.record_head("room/b", head(2))
-    second.save()
+    asyncio.run(second.save())
     assert TrustStore(path).heads == {"directory": head(5), "room/a": head(1), "room/b": head(2)}
 
 
@@ -85,9 +86,9 @@ def test_file_of_other_bus_is_not_overwritten(path: Path) -> None:
     mine, theirs = TrustStore(path), TrustStore(path)
     mine.pin_bus(BUS)
     theirs.pin_bus(OTHER)
-    theirs.save()
+    asyncio.run(theirs.save())
     with pytest.raises(WrongBusError, match="another bus"):
-        mine.save()
+        asyncio.run(mine.save())
     assert TrustStore(path).bus == OTHER
 
 
@@ -95,7 +96,7 @@ def test_in_memory_store_writes_nothing(tmp_path: Path) -> None:
     trust_store = TrustStore()
     trust_store.pin_bus(BUS)
     trust_store.record_head("directory", head(1))
-    trust_store.save()
+    asyncio.run(trust_store.save())
     assert trust_store.heads == {"directory": head(1)}
     assert list(tmp_path.iterdir()) == []
 
@@ -144,7 +145,7 @@ def test_failed_write_leaves_no_partial_file(tmp_path: Path) -> None:
     trust_store.pin_bus(BUS)
     path.parent.write_text("a file where a directory should be")
     with pytest.raises(KeyStoreError, match=r"cannot (read|write)"):
-        trust_store.save()
+        asyncio.run(trust_store.save())
     assert [entry.name for entry in tmp_path.iterdir()] == ["file"]
 
 
@@ -166,7 +167,7 @@ def test_full_disk_keeps_old_state(tmp_path: Path) -> None:
     before = path.read_bytes()
     trust_store.record_head("directory", head(2))
     with full_disk():
-        trust_store.save()
+        asyncio.run(trust_store.save())
     assert path.read_bytes() == before
     assert set(tmp_path.iterdir()) == {path, Path(f"{path}.lock")}
 
@@ -174,9 +175,9 @@ def test_full_disk_keeps_old_state(tmp_path: Path) -> None:
 def test_pinned_name_is_saved_after_disk_recovers(path: Path) -> None:
     trust_store, other = create_store(path), TrustStore(path)
     with full_disk():
-        trust_store.pin_name("ops", "a" * 26)
-    other.pin_name("ops", "b" * 26)
-    trust_store.save()
+        asyncio.run(trust_store.pin_name("ops", "a" * 26))
+    asyncio.run(other.pin_name("ops", "b" * 26))
+    asyncio.run(trust_store.save())
     assert trust_store.get_pinned_room("ops") == TrustStore(path).get_pinned_room("ops") == "a" * 26
 
 
@@ -190,7 +191,7 @@ def write_heads(path: str, name: str) -> None:
         trust_store.record_head(f"room/{name}{number}", Head(number, bytes(32)))
         trust_store.get_replay_state(name).last_sequence = number
         trust_store.mark_dirty()
-        trust_store.save()
+        asyncio.run(trust_store.save())
 
 
 @pytest.mark.system
@@ -225,16 +226,37 @@ def test_lock_times_out(path: Path) -> None:
     try:
         fcntl.flock(holder, fcntl.LOCK_EX)
         with pytest.raises(KeyStoreError, match="another process holds"):
-            trust_store.save()
+            asyncio.run(trust_store.save())
     finally:
         os.close(holder)
-    trust_store.save()
+    asyncio.run(trust_store.save())
     assert TrustStore(path).heads == {"directory": head(2)}
+
+
+async def test_event_loop_runs_while_another_process_holds_the_lock(path: Path) -> None:
+    trust_store = await asyncio.to_thread(create_store, path)
+    trust_store.record_head("directory", head(1))
+    holder = os.open(f"{path}.lock", os.O_RDONLY)
+    fcntl.flock(holder, fcntl.LOCK_EX)
+    asyncio.get_running_loop().call_later(0.1, os.close, holder)
+    await trust_store.save()
+    assert TrustStore(path).heads == {"directory": head(1)}
+
+
+async def test_running_process_does_not_undo_an_accepted_rollback(path: Path) -> None:
+    running = await asyncio.to_thread(create_store, path, directory=head(5))
+    accepting, server = TrustStore(path), TrustStore()
+    server.record_head("directory", head(3))
+    accepting.accept_rollback({"directory"}, server)
+    await accepting.save()
+    running.record_head("directory", head(6))
+    await running.save()
+    assert running.heads == TrustStore(path).heads == {"directory": head(3)}
 
 
 def test_replay_state_is_persisted(path: Path) -> None:
     trust_store = create_store(path)
     trust_store.get_replay_state("a" * 26).last_sequence = 7
     trust_store.mark_dirty()
-    trust_store.save()
+    asyncio.run(trust_store.save())
     assert TrustStore(path).get_replay_state("a" * 26).last_sequence == 7

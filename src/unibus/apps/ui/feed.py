@@ -1,6 +1,7 @@
 """Follows one room. Only its latest messages are kept, so memory depends on neither its size nor its rate."""
 
 import asyncio
+import secrets
 from collections import deque
 from collections.abc import Callable
 from contextlib import aclosing
@@ -32,6 +33,7 @@ class RoomFeed:
         self._sends: dict[str, asyncio.Task[Position]] = {}
         self._last_incoming: Message | None = None
         self._loaded = False
+        self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
         self._error: str | None = None
         self._task = asyncio.create_task(self._run(), name=f"feed {room.id}")
 
@@ -66,7 +68,8 @@ class RoomFeed:
             self._recent.extend(await self.history(RECENT_MESSAGES))
         self._loaded, self._error = True, None
         self._on_change()
-        async with aclosing(self.room.messages(self._last, on_rejected=self._on_rejected)) as messages:
+        start = self._recent[-1] if self._recent else START
+        async with aclosing(self.room.messages(start, on_rejected=self._on_rejected)) as messages:
             async for message in messages:
                 self._recent.append(message)
                 if message.sender != self._client.user:
@@ -75,7 +78,15 @@ class RoomFeed:
 
     def _on_rejected(self, rejection: RejectedFrame) -> None:
         self._warnings.report(rejection.error, self.room.name)
+        if rejection.error.extra.get("restored"):  # new messages may get the positions of the lost ones
+            while self._recent and self._last.sequence >= rejection.sequence:
+                self._recent.pop()
+                self._timeline = secrets.token_hex(8)
         self._on_change()
+
+    def clamp(self, position: Position) -> Position:
+        """Return `position`, or the room's last one if the bus has gone back to before it."""
+        return min(position, self._last) if self._loaded else position
 
     def view(self, read: Position) -> View:
         """Describe the room for a user who has read up to `read`."""
@@ -89,6 +100,7 @@ class RoomFeed:
             "members": len(state.members(self._client.directory)),
             "loaded": self._loaded or not self.role,
             "error": self._error,
+            "timeline": self._timeline,
             "last": str(self._last),
             "read": str(read),
             "unread": sum(message.position > read and message.sender != user for message in self._recent),
@@ -98,7 +110,7 @@ class RoomFeed:
 
     def newer(self, after: Position) -> tuple[list[Message], bool]:
         """Return the messages after `after` and True, or only the latest page and False if there would be a gap."""
-        if self._recent and after >= self._recent[0].position:
+        if self._recent and self._recent[0].position <= after <= self._last:
             return [message for message in self._recent if message.position > after], True
         return list(self._recent)[-PAGE_SIZE:], False
 

@@ -89,7 +89,7 @@ class Session:
                 await asyncio.sleep(RETRY_INTERVAL)
             finally:
                 if self.preferences != saved:
-                    self.preferences.save(path)
+                    await asyncio.to_thread(self.preferences.model_copy(deep=True).save, path)
 
     async def _follow_events(self) -> None:
         self.follow(*await self.client.rooms(on_missing=self.warnings.report))
@@ -109,8 +109,20 @@ class Session:
                 self._error = UnreachableError("the bus is not responding")
             await request
             self._error = None
+            if self.warnings.rolled_back:
+                await self._check_rollback()
         finally:
             await cancel_tasks(request)
+
+    async def _check_rollback(self) -> None:
+        """Start again with the server's current rooms once a rollback is accepted."""
+        missing: list[UnibusError] = []
+        rooms = await self.client.rooms(on_missing=missing.append)
+        if not missing:
+            feeds, self.feeds = self.feeds, {}
+            self.follow(*rooms)
+            await asyncio.gather(*(feed.close() for feed in feeds.values()))
+            self.warnings.end_rollback()
 
     def follow(self, *rooms: Room) -> None:
         """Start following the rooms that are new."""
@@ -178,7 +190,9 @@ class Session:
         }
 
     def _room_views(self) -> list[View]:
-        rooms = [feed.view(self.preferences.read.get(room_id, START)) for room_id, feed in self.feeds.items()]
+        read = self.preferences.read
+        read |= {room_id: feed.clamp(read[room_id]) for room_id, feed in self.feeds.items() if room_id in read}
+        rooms = [feed.view(read.get(room_id, START)) for room_id, feed in self.feeds.items()]
         names = Counter(room["name"] for room in rooms)
         for room in rooms:  # anyone can add this user to a room that imitates another's name
             room["label"] = room["name"] if names[room["name"]] == 1 else f"{room['name']} ({room['id'][:8]})"

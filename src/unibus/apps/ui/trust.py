@@ -2,21 +2,20 @@
 
 from unibus import errors
 
+_ROLLBACK_TITLE = "The server has rolled back"
+_ROLLBACK_ADVICE = (
+    "Changes that you already saw are gone, so removed people may have access again. Only if the operator confirms a "
+    "restore, run unibus rollback accept in a terminal. This page then continues by itself."
+)
 _ADVICE: list[tuple[tuple[type[errors.UnibusError], ...], str, str]] = [
     (
-        (errors.LogForkedError, errors.EpochHiddenError, errors.LogInvalidError),
+        (errors.LogForkedError, errors.LogRolledBackError, errors.EpochHiddenError, errors.LogInvalidError),
         "The server is showing a conflicting history",
         "It may be hiding a removal or showing members different rooms. Send nothing sensitive. "
         "Compare member lists with the others over another channel, and tell the operator.",
     ),
     (
-        (errors.LogRolledBackError, errors.RoomMissingError),
-        "The server has rolled back",
-        "Changes that you already saw are gone, so removed people may have access again. Only if someone you trust "
-        "confirms a restore from backup, stop unibus ui and move aside the state file next to your identity file.",
-    ),
-    (
-        (errors.FrameMissingError,),
+        (errors.FrameMissingError, errors.RoomMissingError),
         "Messages are missing",
         "The server lost or withheld them. Ask the senders to repeat them, and ask the operator to run unibus verify.",
     ),
@@ -38,14 +37,27 @@ class Warnings:
 
     def __init__(self) -> None:
         self.active: dict[str, dict[str, str]] = {}
+        self.rolled_back = False
 
     def report(self, error: errors.UnibusError, room: str = "") -> None:
         """Add a warning if `error` means that the server or a sender cannot be trusted."""
+        if errors.is_rollback(error):  # one cause, however many rooms it affects
+            self.rolled_back = True
+            self._add(_ROLLBACK_TITLE, _ROLLBACK_ADVICE, error)
+            return
         for kinds, title, advice in _ADVICE:
             if isinstance(error, kinds):
-                heading = f"{title} in {room}" if room else title
-                self.active[heading] = {"id": heading, "title": heading, "advice": advice, "detail": error.message}
+                whole_bus = not room or error.extra.get("restored")
+                self._add(title if whole_bus else f"{title} in {room}", advice, error)
                 return
+
+    def _add(self, title: str, advice: str, error: errors.UnibusError) -> None:
+        self.active[title] = {"id": title, "title": title, "advice": advice, "detail": error.message}
+
+    def end_rollback(self) -> None:
+        """Remove the warning about a rollback, which was accepted."""
+        self.rolled_back = False
+        self.dismiss(_ROLLBACK_TITLE)
 
     def dismiss(self, warning: str) -> None:
         """Hide a warning until its cause occurs again."""

@@ -9,13 +9,22 @@ from typing import TYPE_CHECKING
 import click
 
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
-from unibus.cli.output import examples, local_time, print_json, print_line, print_note, sanitize, text_or_base64
+from unibus.cli.output import (
+    examples,
+    local_time,
+    print_json,
+    print_line,
+    print_note,
+    sanitize,
+    text_or_base64,
+    with_global_options,
+)
 from unibus.cli.users.invite import parse_duration
 from unibus.errors import InvalidInputError
 from unibus.formats import format_size
 
 if TYPE_CHECKING:
-    from unibus import EphemeralMessage, Message, RejectedFrame, Room, StartPosition
+    from unibus import EphemeralMessage, Message, RejectedFrame, Room, StartPosition, UnibusError
 
 DEFAULT_LAST = 10
 
@@ -75,12 +84,17 @@ def command(
             target = await client.room(room)
             stream: AsyncGenerator[Message | EphemeralMessage, None]
             if signals:
-                stream = target.signals(on_rejected=_report_rejected)
+                stream = target.signals(on_rejected=_report_rejected, on_rollback=_report_rollback)
             elif last:
                 stream = _read_from_last(target, last, follow=not no_follow)
             else:
                 stream = target.messages(
-                    start, follow=not no_follow, durable=durable, limit=count, on_rejected=_report_rejected
+                    start,
+                    follow=not no_follow,
+                    durable=durable,
+                    limit=count,
+                    on_rejected=_report_rejected,
+                    on_rollback=None if no_follow else _report_rollback,
                 )
             async with aclosing(stream) as messages:
                 async for message in messages:
@@ -124,14 +138,15 @@ async def _read_from_last(room: "Room", last: int, *, follow: bool) -> "AsyncGen
         _report_rejected(rejection)
 
     def report_new(rejection: "RejectedFrame") -> None:
-        if rejection.sequence > reported_through:
+        if rejection.sequence > reported_through or rejection.error.extra.get("restored"):
             _report_rejected(rejection)
 
     page = await room.history(last, on_rejected=report)
     for message in page:
         yield message
     if follow:
-        async with aclosing(room.messages(page[-1].position if page else "start", on_rejected=report_new)) as messages:
+        start: StartPosition = page[-1] if page else "start"
+        async with aclosing(room.messages(start, on_rejected=report_new, on_rollback=_report_rollback)) as messages:
             async for message in messages:
                 yield message
 
@@ -166,6 +181,10 @@ def print_message(message: "Message | EphemeralMessage", *, as_json: bool) -> No
             **{name: value for name, value in optional.items() if value},
         }
     )
+
+
+def _report_rollback(error: "UnibusError") -> None:
+    print_note(with_global_options(f"{sanitize(error.message)}; waiting for that"))
 
 
 def _report_rejected(rejection: "RejectedFrame") -> None:

@@ -19,7 +19,7 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus.client._backoff import TRANSIENT_STATUSES, wait_log
-from unibus.client._http.bus_id import verify_bus_id
+from unibus.client._http.bus_id import uninitialized_node_error, verify_bus_id
 from unibus.client._http.failover import CONNECT_TIMEOUT, READ_TIMEOUT, FailureKind, RetryState, classify_failure
 from unibus.client._http.nodes import NodePool, parse_urls
 from unibus.client._http.session import PrehashedBody, SignedSession, describe_response, read_body
@@ -299,7 +299,7 @@ class ControlApi:
                         )
                     try:
                         await self._verify_node(node)
-                        return await attempt(node, timeout)
+                        return await self._attempt(attempt, node, timeout)
                     except UnibusError as error:
                         delay = retries.record_failure(node, error)
                         remaining = (deadline.when() or 0) - asyncio.get_running_loop().time()
@@ -316,6 +316,23 @@ class ControlApi:
                 "check the network connection and `unibus health`"
             ) from None
 
+    async def _attempt(
+        self,
+        attempt: Callable[[URL, aiohttp.ClientTimeout | None], Awaitable[T]],
+        node: URL,
+        timeout: aiohttp.ClientTimeout | None,
+    ) -> T:
+        """Make one attempt, and tell a node that is still being restored from one that serves another bus."""
+        try:
+            return await attempt(node, timeout)
+        except WrongBusError as error:
+            view = await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout, signed=False)
+            if view.bus is None:
+                raise uninitialized_node_error(node) from error
+            if view.bus != self.bus:
+                raise
+        return await attempt(node, timeout)  # the restore has just finished
+
     async def _verify_node(self, node: URL) -> None:
         """Check with an unsigned request that a failover candidate serves this bus, before anything is signed."""
         if self.bus is None or not self.nodes.can_fail_over or self._bus_by_node.get(node) == self.bus:
@@ -323,6 +340,8 @@ class ControlApi:
         timeout = aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT, sock_read=READ_TIMEOUT)
         try:
             view = await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout, signed=False)
+            if view.bus is None:
+                raise uninitialized_node_error(node)
             bus_id: str | None = verify_bus_id(view)
         except UnibusError as error:
             if classify_failure(error) is not FailureKind.FINAL:

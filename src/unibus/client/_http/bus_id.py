@@ -1,6 +1,8 @@
 """Derives the bus id from the genesis record, because a node could claim any id."""
 
-from unibus.errors import ConstraintError, NotFoundError, UnibusError, VerificationError
+from yarl import URL
+
+from unibus.errors import ConstraintError, NotFoundError, UnibusError, UnreachableError, VerificationError
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import reduce_directory
 from unibus.model.records import read_record
@@ -27,6 +29,11 @@ def verify_bus_id(view: BusView) -> str:
             "check the URL, and tell the operator"
         )
     return bus_id
+
+
+def uninitialized_node_error(node: URL) -> UnreachableError:
+    """Return the error for a node that has no bus, although one is known to exist. It is transient during a restore."""
+    return UnreachableError(f"{node} has no bus yet; wait if it is being restored, otherwise check the URL")
 
 
 def bus_id_from_genesis(record: bytes) -> str:

@@ -49,6 +49,7 @@ class LogFollower:
         self._rooms = rooms
         self.tasks: dict[str, asyncio.Task[None]] = {}
         self.accepts_records = False
+        self._has_connected = False
         self.watchers: set[Callable[[str | None], None]] = set()
         """Called with the id of an announced room that was never synced, or None if any log may be outdated."""
         self._pending: dict[str, list[bytes] | None] = {}
@@ -76,6 +77,9 @@ class LogFollower:
 
     def catch_up(self) -> None:
         """Fetch all logs in use, because announcements are lost while disconnected."""
+        if self._has_connected:
+            self._replica.record_outage()
+        self._has_connected = True
         for name in (DIRECTORY, *(room_log(room_id) for room_id, room in self._rooms.items() if room.in_use)):
             self._schedule(name)
         self._notify_watchers(None)

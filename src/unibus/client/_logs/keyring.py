@@ -43,6 +43,7 @@ class Keyring:
         """
         self._fetch_cursors: dict[str, int] = {}
         self._announced_keys: dict[str, str] = {}
+        replica.on_room_replaced = self._forget_room
 
     def get_cached(self, room: str, epoch: int) -> bytes | None:
         """Return a cached key, or None."""
@@ -57,6 +58,13 @@ class Keyring:
         self._keys.clear()
         self._invalid_keys.clear()
         self._fetch_cursors.clear()
+
+    def _forget_room(self, room: str) -> None:
+        """Forget a room's keys after a rollback, because the numbers of the lost epochs are given to new keys."""
+        for cache in (self._keys, self._invalid_keys, self._unreadable):
+            for entry in [entry for entry in cache if entry[0] == room]:
+                del cache[entry]
+        self._fetch_cursors.pop(room, None)
 
     def offer(self, room: str, sealed: str) -> None:
         """Store an untrusted sealed key from an announcement, to try before fetching one."""

@@ -48,13 +48,13 @@ def find_user(directory: DirectoryState, handle: str, among: Collection[str] | N
     return min(matches, key=lambda user: user.revoked is not None)
 
 
-def pin_user(directory: DirectoryState, handle: str, among: Collection[str] | None = None) -> Callable[[], str]:
+def pin_user(replica: LogReplica, handle: str, room: str | None = None) -> Callable[[], str]:
     """Return a function that resolves `handle` to a public nkey on its first call, and caches the result.
 
     Call it only after syncing the logs. A change may be signed several times, and must keep its target even if the
-    handle is reassigned in between.
+    handle is reassigned in between. `room` restricts the search to that room's members.
     """
-    return cache(lambda: find_user(directory, handle, among).user)
+    return cache(lambda: find_user(replica.directory, handle, replica.rooms[room].roles if room else None).user)
 
 
 class RoomResolver:
@@ -88,7 +88,7 @@ class RoomResolver:
                 await self.pin(room.name, room.id)
         else:
             room = await resolve_room_name(name, self._trust_store.get_pinned_room(name), self.fetch, self.fetch_all)
-            self._trust_store.pin_name(name, room.id)
+            await self._trust_store.pin_name(name, room.id)
         return room
 
     async def pin(self, name: str, room_id: str) -> None:
@@ -97,7 +97,7 @@ class RoomResolver:
         with suppress(NotFoundError, RoomMissingError):
             if pinned_id is not None and is_active_with_name(await self.fetch(pinned_id), name):
                 return
-        self._trust_store.pin_name(name, room_id)
+        await self._trust_store.pin_name(name, room_id)
 
     async def check_unused(self, name: str) -> None:
         """Raise InvalidInputError if this identity is in a room called `name` that is not archived.

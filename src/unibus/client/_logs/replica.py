@@ -15,6 +15,8 @@ Trust rules:
    records are applied only once they are known to lead to that head. After a verification failure, nothing is encrypted
    until a sync succeeds (`is_suspect`).
 7. Announced records follow the same rules. If one cannot be applied, the log is fetched instead.
+8. Only the user can accept a rollback (see `rollback`). Each log is then verified again from its first record, and its
+   state object is replaced.
 
 A writer can send any number of frames that refer to nonexistent records. Syncs triggered by frames therefore go through
 `sync_until` and `sync_since`, where one request covers all frames that arrived before it started.
@@ -29,6 +31,7 @@ from typing import NamedTuple
 
 from yarl import URL
 
+from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._http.api import ControlApi
 from unibus.client._http.pages import read_pages
 from unibus.client._state.trust_store import TrustStore
@@ -54,6 +57,7 @@ MIN_SYNC_INTERVAL = 0.1
 """Seconds between a sync that found nothing and the next one that a frame triggers. Syncs that find records are not
 throttled, because a member has to append a record to cause each one.
 """
+ROLLBACK_POLL_INTERVAL = 2.0  # seconds
 _ROLLBACK_ADVICE = (
     "the server is hiding records or was restored to an earlier state; "
     "if its operator confirms a restore, run `unibus rollback accept`"
@@ -61,10 +65,11 @@ _ROLLBACK_ADVICE = (
 
 
 class _Checkpoint(NamedTuple):
-    """A log's stored head and settled revocation at the start of a sync."""
+    """A log's stored head and settled revocation, and the trust store's generation, at the start of a sync."""
 
     head: Head
     settled_revocation: int
+    generation: int
 
 
 class LogReplica:
@@ -87,6 +92,11 @@ class LogReplica:
         self._last_empty_sync: dict[tuple[str, URL], float] = {}
         """Start time of the latest sync that found nothing, by log and node."""
         self._suspect_logs: set[str] = set()
+        self._generations: dict[str, int] = {}
+        """The trust store's generation in which each log's state was verified."""
+        self._syncs_before_outage = (0, 0)
+        self.on_room_replaced: Callable[[str], None] = lambda _: None
+        """Called with the id of a room whose state was replaced after a rollback."""
         self.observers: set[Callable[[Directory | VerifiedRoom, Sequence[Record]], None]] = set()
         """Called with newly verified records. A log's first sync reports all of them at once, if it succeeds."""
 
@@ -106,27 +116,62 @@ class LogReplica:
         return self._trust_store.fork_evidence.get_error(room, self.directory)
 
     def is_suspect(self, room: str) -> bool:
-        """Return whether the last sync of the room or the directory failed verification."""
-        return not self._suspect_logs.isdisjoint((DIRECTORY, room_log(room)))
+        """Return whether the last sync of the room or the directory failed verification, or preceded a rollback."""
+        return any(log in self._suspect_logs or self._is_superseded(log) for log in (DIRECTORY, room_log(room)))
+
+    def _is_superseded(self, log: str) -> bool:
+        return self._generations.get(log, self._trust_store.generation) != self._trust_store.generation
+
+    def record_outage(self) -> None:
+        """Record that the connection was lost, so the server may have been restored."""
+        self._syncs_before_outage = self._syncs_started, self._room_syncs_started
+
+    async def wait_out_rollback(self, room: str) -> None:
+        """Wait until the user accepts a rollback or the server has the records again."""
+        while True:
+            await asyncio.sleep(ROLLBACK_POLL_INTERVAL)
+            self._api.check_open()
+            try:
+                await self.catch_up(room)
+            except UnibusError as error:
+                if not is_rollback(error) and error.status not in TRANSIENT_STATUSES:
+                    raise
+            else:
+                return
+
+    async def check_current(self, room: str) -> None:
+        """Sync the directory and a room, unless both have been verified since the last outage."""
+        directory_syncs, room_syncs = self._syncs_before_outage
+        if self.is_suspect(room):
+            await self.catch_up(room)
+        elif directory_syncs:
+            await self.sync_directory(share_from=directory_syncs + 1)
+            await self.sync_room(room, share_from=room_syncs + 1)
 
     async def sync(self, log: str) -> Directory | VerifiedRoom:
         """Fetch and verify the new records of the directory or a room."""
         return await (self.sync_directory() if log == DIRECTORY else self.sync_room(log.removeprefix(ROOM_PREFIX)))
 
-    async def sync_directory(self) -> Directory:
-        """Fetch and verify the directory's new records.
+    async def sync_directory(self, *, share_from: int | None = None) -> Directory:
+        """Fetch and verify the directory's new records, unless sync number `share_from` or a later one has done so.
 
         Raises:
             VerificationError: The server violated a trust rule.
         """
-        next_sync = self._syncs_started + 1
+        next_sync = share_from or self._syncs_started + 1
         async with self._locks[DIRECTORY]:
             if self._last_successful_sync < next_sync:  # waiters share any sync that started after their call
                 self._syncs_started += 1
                 with self._track_verification(DIRECTORY):
-                    await self._sync(DIRECTORY, self.directory)
+                    await self._sync_directory()
                 self._last_successful_sync = self._syncs_started
         return self.directory
+
+    async def _sync_directory(self) -> None:
+        checkpoint = self._load_checkpoint(DIRECTORY)
+        state = Directory() if self._is_superseded(DIRECTORY) else self.directory
+        await self._sync(DIRECTORY, state, checkpoint)
+        self.directory, self._generations[DIRECTORY] = state, checkpoint.generation
 
     async def catch_up(self, room: str) -> None:
         """Sync the directory and a room, sharing any sync that starts after this call."""
@@ -155,9 +200,14 @@ class LogReplica:
         return state
 
     async def _sync_room(self, room: str) -> None:
-        state = self.rooms.get(room) or VerifiedRoom(self.bus, room)
+        log = room_log(room)
+        checkpoint = self._load_checkpoint(log)
+        if self._is_superseded(DIRECTORY):
+            await self.sync_directory()
+        superseded = self._is_superseded(log)
+        state = self.rooms[room] if room in self.rooms and not superseded else VerifiedRoom(self.bus, room)
         try:
-            await self._sync(room_log(room), state)
+            await self._sync(log, state, checkpoint)
         except NotFoundError as error:
             name = self._trust_store.get_room_name(room)
             if name is None:
@@ -167,7 +217,9 @@ class LogReplica:
             ) from error
         if state.head.sequence == 0:
             raise NotFoundError(f"room {room} does not exist, or you are not a member")
-        self.rooms[room] = state
+        self.rooms[room], self._generations[log] = state, checkpoint.generation
+        if superseded:
+            self.on_room_replaced(room)
 
     async def apply_announced(self, log: str, raw_records: Sequence[bytes]) -> bool:
         """Apply announced records. Return False if the log must still be fetched.
@@ -189,6 +241,8 @@ class LogReplica:
         if not new_records:
             return
         checkpoint = self._load_checkpoint(log)
+        if self._is_superseded(log) or self._is_superseded(DIRECTORY):
+            raise HeadConflictError("the log must be verified again after a rollback")
         settled_revocation = self._trust_store.revocation.settled_at(time.time())
         # Rule 5 needs to know where the log ended when the revocation settled, and only a fetch shows that. A record
         # that names the revocation needs no fetch: `VerifiedRoom.check` then rejects a revoked signer by itself.
@@ -199,11 +253,13 @@ class LogReplica:
         check_chain(log, state.head, new_records, checkpoint.head)
         for record in new_records:
             await self._apply(log, state, record, checkpoint)
-        self._save_checkpoint(log, state, settled_revocation)
+        await self._save_checkpoint(log, state, settled_revocation, checkpoint)
 
     def _load_checkpoint(self, log: str) -> _Checkpoint:
-        self._trust_store.reload()
-        return _Checkpoint(self._trust_store.heads.get(log, EMPTY_HEAD), self._trust_store.get_settled_revocation(log))
+        """Call this before fetching: afterwards, another process may have stored a head newer than our response."""
+        store = self._trust_store
+        store.reload()
+        return _Checkpoint(store.heads.get(log, EMPTY_HEAD), store.get_settled_revocation(log), store.generation)
 
     @contextmanager
     def _track_verification(self, log: str) -> Iterator[None]:
@@ -264,10 +320,9 @@ class LogReplica:
         state = self.get_state(log)
         return 0 if state is None else state.head.sequence
 
-    async def _sync(self, log: str, state: Directory | VerifiedRoom) -> None:
+    async def _sync(self, log: str, state: Directory | VerifiedRoom, checkpoint: _Checkpoint) -> None:
         in_use = state.head != EMPTY_HEAD  # other tasks may read the state during this sync
-        # Load this before fetching: afterwards, another process may have stored a head newer than our response.
-        checkpoint = self._load_checkpoint(log)
+        self._generations.setdefault(log, checkpoint.generation)
         trusted_head, server_head = checkpoint.head, state.head
         min_sequence = max(state.head.sequence, trusted_head.sequence)
         settled_revocation = self._trust_store.revocation.settled_at(time.time())
@@ -276,7 +331,7 @@ class LogReplica:
             return self._api.get_records(log, after, min_sequence)
 
         pending: list[Record | UnibusError] = []
-        first_records: list[Record] | None = [] if self.observers and not in_use else None
+        first_records: list[Record] | None = [] if self.observers and self.get_state(log) is None else None
         async with aclosing(read_pages(fetch, state.head.sequence)) as pages:
             async for page in pages:
                 pending += page.records
@@ -298,7 +353,7 @@ class LogReplica:
             raise LogForkedError(f"the head that the server reports for the {log} log does not match its records")
         if trusted_head != EMPTY_HEAD and state.head_at(trusted_head.sequence) != trusted_head:
             raise _forked_error(log, trusted_head)
-        self._save_checkpoint(log, state, settled_revocation)
+        await self._save_checkpoint(log, state, settled_revocation, checkpoint)
         self._notify(state, first_records or ())
 
     def _notify(self, state: Directory | VerifiedRoom, records: Sequence[Record]) -> None:
@@ -345,8 +400,12 @@ class LogReplica:
             handle = self.directory.handle_of(record.signer)
             raise LogInvalidError(f"record {record.sequence} of {log} is signed by {handle}, who was already revoked")
 
-    def _save_checkpoint(self, log: str, state: Directory | VerifiedRoom, settled_revocation: int) -> None:
-        self._trust_store.record_head(log, state.head)
+    async def _save_checkpoint(
+        self, log: str, state: Directory | VerifiedRoom, settled_revocation: int, previous: _Checkpoint
+    ) -> None:
+        if previous.generation != self._trust_store.generation:
+            return  # a rollback was accepted during this sync
+        self._trust_store.record_head(log, state.head, dict(state.changed_roles))
         if isinstance(state, Directory):
             self._trust_store.record_revocation(state.last_revocation, time.time())
         else:
@@ -354,7 +413,7 @@ class LogReplica:
             if is_member:  # a former member sees only part of the log, so their sync does not show where it ends
                 self._trust_store.record_settled_revocation(log, settled_revocation)
             self._trust_store.record_room(state.id, state.head.sequence, state.name if is_member else None)
-        self._trust_store.save()
+        await self._trust_store.save()
 
 
 def check_chain(log: str, head: Head, records: Sequence[Record | UnibusError], trusted_head: Head) -> None:

@@ -65,7 +65,8 @@ class ConnectionManager:
         may_write: Returns whether the local logs allow publishing to a room.
         on_event: Called with each announcement.
         on_connect: Called after connecting if announcements may have been missed.
-        fail_over: Makes `locate` prefer another node, and returns the number of nodes.
+        demote_node: Makes `locate` prefer another node, if there is one.
+        count_nodes: Returns the number of known nodes.
         on_fallback: Called with the address that worked, if it was not the preferred one.
         warn_after: Seconds without a connection before a warning is logged.
 
@@ -83,7 +84,8 @@ class ConnectionManager:
         may_write: Callable[[str], bool],
         on_event: Callable[[object], None],
         on_connect: Callable[[], None],
-        fail_over: Callable[[], int] = lambda: 1,
+        demote_node: Callable[[], None] = lambda: None,
+        count_nodes: Callable[[], int] = lambda: 1,
         on_fallback: Callable[[NatsAddress], None] = lambda _: None,
         warn_after: float = OFFLINE_WARNING_DELAY,
     ) -> None:
@@ -94,7 +96,8 @@ class ConnectionManager:
         self._may_write = may_write
         self._on_event = on_event
         self._on_connect = on_connect
-        self._fail_over = fail_over
+        self._demote_node = demote_node
+        self._count_nodes = count_nodes
         self._on_fallback = on_fallback
         self.last_error: str | None = None
         self._warn_after = warn_after
@@ -216,8 +219,9 @@ class ConnectionManager:
 
     async def fail_over(self, connection: BrokerConnection) -> bool:
         """Close `connection` and switch nodes. Return False, and do nothing, if there is only one node."""
-        if self._fail_over() == 1:
+        if self._count_nodes() == 1:
             return False
+        self._demote_node()
         await connection.close()
         return True
 
@@ -226,7 +230,7 @@ class ConnectionManager:
         try:
             await connection.flush(PROBE_TIMEOUT)
         except (NatsError, OSError, TimeoutError):
-            self._fail_over()
+            self._demote_node()
             await connection.close()
         else:
             if unresponsive_for >= FAILOVER_TIMEOUT:
@@ -257,10 +261,12 @@ class ConnectionManager:
             except (NatsError, OSError, TimeoutError, UnibusError) as error:
                 log.debug("cannot connect to NATS: %s", error)
                 # Skip a node that fails TLS checks, and report the error only if all nodes do.
-                tls_failures = (
-                    tls_failures + 1 if isinstance(error, CertificateRejectedError | TlsDowngradedError) else 0
-                )
-                fatal_error = None if 0 < tls_failures < self._fail_over() else await self._fatal_error(error)
+                if isinstance(error, CertificateRejectedError | TlsDowngradedError):
+                    tls_failures += 1
+                    self._demote_node()
+                else:
+                    tls_failures = 0
+                fatal_error = None if 0 < tls_failures < self._count_nodes() else await self._fatal_error(error)
                 if fatal_error is not None:
                     await self._fail(fatal_error)
                     return
@@ -314,7 +320,8 @@ class ConnectionManager:
                     if remaining <= 0:
                         return False
                     await asyncio.wait([closed], timeout=remaining)
-            elif not closed.done() and self._fail_over() > 1:
+            elif not closed.done() and self._count_nodes() > 1:
+                self._demote_node()
                 await asyncio.wait([closed], timeout=random.uniform(0, LAME_DUCK_JITTER))  # noqa: S311 - jitter
             else:
                 await closed

@@ -54,6 +54,7 @@ class FrameDecryptor:
         self._flusher = context.flusher
         self._room = room
         self._validator = FrameValidator() if validator is None else validator
+        self._generation = context.flusher.trust_store.generation
 
     async def decrypt(
         self,
@@ -114,6 +115,9 @@ class FrameDecryptor:
     def accept(self, envelope: Envelope, content: FrameContent, sequence: int = 0) -> None:
         """Validate a frame with `FrameValidator.accept`, and update the fork evidence."""
         room, directory = self._replica.rooms[self._room], self._replica.directory
+        if self._generation != self._flusher.trust_store.generation:
+            self._generation = self._flusher.trust_store.generation
+            self._validator.forget_heads()
         position = envelope.epoch, content.room_head.sequence, content.directory_head.sequence
         try:
             self._validator.accept(envelope, content, room, directory, sequence)

@@ -9,22 +9,28 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from unibus.model.numbering import CONTINUOUS, Numbering
+from unibus.model.numbering import CONTINUOUS, MAX_NUMBER, Numbering
 
 HEARTBEAT_INTERVAL = 2.0  # seconds; must match the daemon's consumer configuration
 IDLE_TIMEOUT = 2.5 * HEARTBEAT_INTERVAL
-_ACK_SUBJECT = re.compile(r"\$JS\.ACK\.[^.]+\.[^.]+\.[0-9]+\.([0-9]{1,20})\.([0-9]{1,20})\.[0-9]+\.([0-9]{1,20})")
+_ACK_SUBJECT = re.compile(
+    r"\$JS\.ACK\.[^.]+\.[^.]+\.[0-9]+\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20})"
+)
 _NUMBER = re.compile(r"[0-9]{1,20}")
 
 
 @dataclass(frozen=True, slots=True)
 class DeliveredFrame:
-    """A frame to process. `pending` is the number of later frames that were stored when it was sent."""
+    """A frame to process.
+
+    `pending` is the number of later frames that were stored when it was sent. `stored_at` is in Unix microseconds.
+    """
 
     sequence: int
     subject: str
     data: bytes
     pending: int
+    stored_at: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +76,7 @@ class DeliveryState:
         if sequence <= self.last_sequence:
             return None
         self.last_sequence = sequence
-        return DeliveredFrame(sequence, subject, data, int(metadata[3]))
+        return DeliveredFrame(sequence, subject, data, int(metadata[4]), min(int(metadata[3]) // 1000, MAX_NUMBER))
 
     def _handle_status(self, reply: str, headers: Mapping[str, str]) -> DeliveryAction:
         if headers["Status"] != "100":

@@ -23,10 +23,7 @@ YIELD_INTERVAL = 0.01
 
 
 class Inbox:
-    """Buffers one delivery's messages. Requires a running event loop.
-
-    `partial_bytes` returns how much of an incomplete message has arrived. While that grows, the delivery is not idle.
-    """
+    """Buffers one delivery's messages. Requires a running event loop."""
 
     def __init__(self, idle_timeout: float, max_bytes: int = MAX_INBOX_BYTES) -> None:
         self._idle_timeout = idle_timeout
@@ -37,7 +34,11 @@ class Inbox:
         self._next_yield_at = 0.0
         self._put_count = 0
         self._last_activity = (0, 0)
-        self.partial_bytes: Callable[[], int] = int
+        self._get_partial_bytes: Callable[[], int] | None = None
+
+    def watch_transfer(self, get_partial_bytes: Callable[[], int]) -> None:
+        """Count it as activity when the received part of an incomplete message grows."""
+        self._get_partial_bytes = get_partial_bytes
 
     def put(self, msg: Msg | None) -> None:
         """Queue a message, or drop it if the inbox is full. None marks the end."""
@@ -97,5 +98,6 @@ class Inbox:
 
     def _poll_activity(self) -> bool:
         """Return whether any data arrived since the previous call."""
-        previous, self._last_activity = self._last_activity, (self._put_count, self.partial_bytes())
+        partial_bytes = 0 if self._get_partial_bytes is None else self._get_partial_bytes()
+        previous, self._last_activity = self._last_activity, (self._put_count, partial_bytes)
         return self._last_activity != previous

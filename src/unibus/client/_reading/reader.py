@@ -1,7 +1,7 @@
 """Reads one room: keeps a delivery open and turns its frames into verified messages.
 
-Each message is returned once and in stream order, across reconnects and restarts. An invalid frame is reported and
-skipped, so one sender cannot block a room. An invalid log stops the reader with an error.
+Each message is returned once and in stream order, across reconnects, restarts and restores. An invalid frame is
+reported and skipped, so one sender cannot block a room. An invalid log stops the reader with an error.
 """
 
 import asyncio
@@ -19,6 +19,7 @@ from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
 
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._checkpoint import NO_CHECKPOINT
 from unibus.client._context import ClientContext
 from unibus.client._nats.connection import BrokerConnection, arrival_time, parse_reply
 from unibus.client._reading.decryptor import FRAME_ERRORS, FrameDecryptor, check_publisher
@@ -28,6 +29,7 @@ from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.frame_order import Gap, is_explained_by_retention
 from unibus.client.messages import (
     START,
+    Bookmark,
     Message,
     Position,
     RejectedFrame,
@@ -51,7 +53,7 @@ from unibus.errors import (
     VerificationError,
 )
 from unibus.model.api.problem import from_error_reply
-from unibus.model.numbering import Numbering
+from unibus.model.numbering import MAX_NUMBER, Numbering
 from unibus.model.records import room_log
 from unibus.model.subjects import control, delivery, room_messages
 
@@ -68,6 +70,18 @@ class RewindRange(NamedTuple):
     through: int | None
 
 
+class DeliveryReply(NamedTuple):
+    """A delivery's start, the stream's numbering and the room's last frame.
+
+    `stored_at` is when frame `start` was stored. It is set only if the request's checkpoint was missing or lost.
+    """
+
+    start: int
+    numbering: Numbering
+    last: int | None
+    stored_at: int | None
+
+
 class RoomReader:
     """Reads one room for one identity.
 
@@ -75,7 +89,7 @@ class RoomReader:
         context: The client's shared components.
         room: The room id.
         on_rejected: Called for rejected and missing frames.
-        since: Read after this position, from this time or distance, or only new messages if None.
+        since: Read after this position or bookmark, from this time or distance, or only new messages if None.
         follow: Keep waiting for messages after those that are already stored.
         send: Sends replies to the room.
         clock: Returns Unix seconds.
@@ -86,13 +100,18 @@ class RoomReader:
         context: ClientContext,
         room: str,
         on_rejected: Callable[[RejectedFrame], None],
-        since: Position | datetime | RewindRange | None,
+        since: Position | Bookmark | datetime | RewindRange | None,
         *,
         follow: bool,
         send: SendFunction | None = None,
         clock: Callable[[], float] = time.time,
     ) -> None:
         self.started_after: int | None = None  # set when the first delivery opens
+        self.start: Bookmark | None = None
+        """Where reading began, once it has. It is replaced when the server goes back in time."""
+        self._checkpoint = NO_CHECKPOINT
+        if isinstance(since, Bookmark):
+            since, self._checkpoint = since
         self._send = send
         self._clock = clock
         self._context = context
@@ -114,12 +133,15 @@ class RoomReader:
         self._reported_links: set[object] = set()
         self._denied_at: Head | None = None
         self._failure: UnibusError | None = None
+        self._logs_checked = False
         self._end_sequence: int | None = None  # the room's last frame when reading began, if not following
 
     @property
-    def start_position(self) -> Position:
-        """The position after which this reader began, once `started_after` is set."""
-        return self._since if isinstance(self._since, Position) else Position((self.started_after or 0) + 1, -1)
+    def bookmark(self) -> Bookmark | None:
+        """Where to resume after the frames that were returned so far, or None if reading has not begun."""
+        if self.start is None or self.start.checkpoint is self._checkpoint:
+            return self.start
+        return Bookmark(Position(self._checkpoint.sequence + 1, -1), self._checkpoint)
 
     def fail(self, error: UnibusError) -> None:
         """Make `messages` raise `error` after the frames that are already buffered."""
@@ -127,7 +149,7 @@ class RoomReader:
         self._inbox.put(None)
 
     async def messages(self) -> AsyncGenerator[Iterable[Message], None]:
-        """Yield an empty batch once reading has begun, then each frame's messages. `Room.messages` lists the errors."""
+        """Yield an empty batch when `start` is set, and each frame's messages. `Room.messages` lists the errors."""
         since = self._since if isinstance(self._since, Position) else None
         through = self._since.through if isinstance(self._since, RewindRange) else None
         remaining: int | None = None
@@ -135,6 +157,7 @@ class RoomReader:
             async with aclosing(self._frames(None if since is None else max(0, since.sequence - 1))) as frames:
                 async for frame in frames:
                     if frame is None:
+                        since = self._since if isinstance(self._since, Position) else None
                         yield ()
                         continue
                     if through is not None and frame.sequence > through:
@@ -153,7 +176,7 @@ class RoomReader:
                 self._context.finished_deliveries.append(self._token)
 
     async def _frames(self, after: int | None) -> AsyncGenerator[DeliveredFrame | Idle | None, None]:
-        """Yield None when the first delivery opens, then frames and idle notices, reopening it as needed."""
+        """Yield None when `start` is set, and frames and idle notices, reopening it as needed."""
         backoff, lagging_nodes = backoff_delays(cap=MAX_REOPEN_DELAY), 0
         while True:
             connection = await self._connections.acquire()
@@ -162,14 +185,13 @@ class RoomReader:
                 raise copy(self._failure)
             try:
                 async with AsyncExitStack() as stack:
+                    previous_start = self.start
                     state = await self._open_delivery(connection, after, self._inbox, stack)
                     after, lagging_nodes, self._denials = state.last_sequence, 0, 0
-                    self._report_discontinuities(state)
                     backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
                     connection.record_reply()
-                    if self.started_after is None:
-                        self.started_after = after
-                        self._validator.start(after)
+                    self._logs_checked = False
+                    if self.start is not previous_start:
                         yield None
                     async with aclosing(self._receive(connection, state)) as frames:
                         async for frame in frames:
@@ -194,11 +216,7 @@ class RoomReader:
         resumed = self.started_after is not None or (isinstance(self._since, Position) and self._since != START)
         for _, number in state.numbering.discontinuities:
             if resumed and number > max(state.last_sequence, self._last_discontinuity):
-                error = FrameMissingError(
-                    "the bus was restored from a backup or lost data, so some messages may be gone; "
-                    "all messages sent since then are delivered"
-                )
-                self._on_rejected(RejectedFrame(self._room, number + 1, None, error))
+                self._report_loss(number + 1, "the bus was restored from a backup or lost data")
             self._last_discontinuity = max(self._last_discontinuity, number)
 
     async def _handle_denial(self, connection: BrokerConnection) -> None:
@@ -237,12 +255,14 @@ class RoomReader:
         token = b64u(secrets.token_bytes(16))
         subscription = await connection.nats.listen(delivery(self._context.user, token), inbox.put)
         stack.push_async_callback(_unsubscribe, subscription)
-        inbox.partial_bytes = partial(connection.nats.partial_bytes, subscription)
+        inbox.watch_transfer(partial(connection.nats.partial_bytes, subscription))
         request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._range(after)})
         self._token = token
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
-        start, numbering, last = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
-        if after is not None and start != after:
+        start, numbering, last, stored_at = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
+        if stored_at is not None and self._checkpoint.sequence:
+            self._roll_back(start)
+        elif after is not None and start != after:
             raise FrameMissingError(
                 f"the stream ends at frame {start}, before {after}: "
                 "frames are missing, or the position is from another bus"
@@ -253,11 +273,35 @@ class RoomReader:
             )
         if self._end_sequence is None:
             self._end_sequence = last
-        return DeliveryState(start, numbering)
+        if stored_at is not None:
+            self._checkpoint = self._checkpoint.advance(start, stored_at)
+        if self.start is None:
+            position = self._since if isinstance(self._since, Position) else Position(start + 1, -1)
+            self.start = Bookmark(position, self._checkpoint)
+            self._validator.reject_repeats(self._checkpoint.before_rollback)
+        state = DeliveryState(start, numbering)
+        self._report_discontinuities(state)
+        if self.started_after is None:
+            self.started_after = start
+            self._validator.start(start)
+        return state
+
+    def _roll_back(self, start: int) -> None:
+        """Continue after frame `start`, because the server has lost the checkpoint's frame."""
+        self._checkpoint = self._checkpoint.roll_back()
+        self._since, self.start, self._end_sequence = Position(start + 1, -1), None, None
+        self._last_discontinuity = 0
+        self._report_loss(start + 1, "the bus went back in time, as when a disk snapshot is restored")
+
+    def _report_loss(self, sequence: int, cause: str) -> None:
+        message = f"{cause}, so some messages may be gone; all messages sent since then are delivered"
+        self._on_rejected(RejectedFrame(self._room, sequence, None, FrameMissingError(message, restored=True)))
 
     def _range(self, after: int | None) -> dict[str, object]:
         """Return the fields of a delivery request that select its frames."""
         fields: dict[str, object] = {"after": after} if self._follow else {"after": after, "last": True}
+        if not isinstance(self._since, RewindRange):
+            fields["checkpoint"] = {"frame": self._checkpoint.sequence, "stored_at": self._checkpoint.stored_at}
         if after is None and isinstance(self._since, RewindRange):
             fields |= {"after": self._since.after, "rewind": {"frames": self._since.frames, "bytes": self._since.size}}
         elif after is None and isinstance(self._since, datetime):
@@ -303,16 +347,23 @@ class RoomReader:
         backoff = backoff_delays()
         while True:
             try:
-                return await self._process(frame, first_offset)
+                messages = await self._process(frame, first_offset)
             except UnibusError as error:
                 if error.status not in TRANSIENT_STATUSES:
                     raise
                 if self._failure is not None:
                     raise copy(self._failure) from error
+            else:
+                if self._checkpoint.sequence != frame.sequence:  # the frame had nothing for us
+                    self._checkpoint = self._checkpoint.advance(frame.sequence, frame.stored_at)
+                return messages
             # The control plane is temporarily unavailable. Retry instead of skipping the frame.
             await asyncio.sleep(next(backoff))
 
     async def _process(self, frame: DeliveredFrame, first_offset: int) -> Iterable[Message]:
+        if not self._logs_checked:  # logs that the server has lost would make valid frames look forged
+            await self._replica.check_current(self._room)
+            self._logs_checked = True
         sender = None
         try:
             envelope = read_envelope(frame.data)
@@ -330,19 +381,20 @@ class RoomReader:
         if gap is not None:
             # A new retention limit may explain the gap.
             await self._replica.sync_since(room_log(self._room), self._received_at)
-        # No await from here on, so that a retry cannot record the frame twice.
+        # Nothing can fail transiently from here on, so that a retry cannot record the frame twice.
         if gap is not None:
             self._report_missing(frame, envelope, gap)
         try:
             self._decryptor.accept(envelope, content, frame.sequence)
             handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
+            self._checkpoint = self._checkpoint.advance(frame.sequence, frame.stored_at, content.sent_at)
             messages = iter_frame_messages(
-                self._room, sender, handle, sent_at, frame.sequence, content.messages, first_offset, self._send
+                self._room, sender, handle, sent_at, self._checkpoint, content.messages, first_offset, self._send
             )
         except VerificationError as error:
             return self._reject(frame, sender, error)
         self._validator.advance(frame.sequence, rejected=False)
-        self._context.flusher.mark_dirty()
+        await self._context.flusher.save_if_due()
         return () if expired else messages
 
     def _reject(self, frame: DeliveredFrame, sender: str | None, error: UnibusError) -> Iterable[Message]:
@@ -374,8 +426,8 @@ async def _end_on_disconnect(connection: BrokerConnection, inbox: Inbox) -> None
     inbox.put(None)
 
 
-def parse_delivery_reply(data: bytes) -> tuple[int, Numbering, int | None]:
-    """Parse the reply to a delivery request into its start, the stream's numbering and the room's last frame.
+def parse_delivery_reply(data: bytes) -> DeliveryReply:
+    """Parse the reply to a delivery request.
 
     Raises:
         VerificationError: The reply is malformed.
@@ -387,11 +439,12 @@ def parse_delivery_reply(data: bytes) -> tuple[int, Numbering, int | None]:
         reply = None
     match reply:
         case {"after": int(start), **rest} if type(start) is int and 0 <= start < 2**64:  # excludes bool
-            last = rest.get("last")
+            last, stored_at = rest.get("last"), rest.get("stored_at")
             with contextlib.suppress(ValueError):
-                return (
+                return DeliveryReply(
                     start,
                     Numbering.from_json(rest.get("discontinuities", [])),
                     last if isinstance(last, int) else None,
+                    stored_at if isinstance(stored_at, int) and 0 <= stored_at <= MAX_NUMBER else None,
                 )
     raise from_error_reply(reply) or VerificationError("the server sent an invalid reply to a delivery request")

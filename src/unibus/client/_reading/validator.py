@@ -15,6 +15,7 @@ A frame is accepted only if:
 from bisect import bisect_right
 from operator import itemgetter
 
+from unibus.client._checkpoint import Watermark
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW, SESSION_START, Gap, OrderTracker, SessionCursor, detect_gap
 from unibus.client._state.replay_state import ReplayState
 from unibus.client._state.sender_lru import PerSenderLRU
@@ -80,7 +81,10 @@ class FrameValidator:
         self, replay_state: ReplayState | None = None, live_after: int | None = None, now: float = 0.0
     ) -> None:
         self._replay_state = ReplayState() if replay_state is None else replay_state
-        self._live_after = live_after
+        self._before_start = (
+            Watermark() if live_after is None else Watermark(live_after, self._replay_state.latest_sent_at)
+        )
+        self._before_rollback = Watermark()
         self._min_sent_at = 0.0 if live_after is None else now - MAX_LIVE_FRAME_AGE
         self._order: OrderTracker | None = None
         self._from_start = False
@@ -101,6 +105,20 @@ class FrameValidator:
         self._from_start = after == 0
         self._contiguous_after = self._last_sequence = after
         self._replay_state.mark_contiguous(after, after)
+
+    def reject_repeats(self, before_rollback: Watermark) -> None:
+        """Reject the frames that were delivered before the server went back in time, even at their old sequences."""
+        self._before_rollback = before_rollback
+
+    def _live_after(self, sent_at: int) -> int | None:
+        """Return the sequence up to which a frame must be new. A later timestamp proves that, as sequences cannot."""
+        marks = (self._before_start, self._before_rollback)
+        return max((mark.sequence for mark in marks if sent_at <= mark.sent_at), default=None)
+
+    def forget_heads(self) -> None:
+        """Forget what earlier frames said about the logs, because those were rolled back."""
+        self._room_floor = self._directory_floor = 0
+        self._pending_heads, self._revocations_key = None, (0, 0)
 
     def advance(self, sequence: int, *, rejected: bool) -> None:
         """Record that all frames from `start` up to `sequence` were delivered."""
@@ -173,7 +191,7 @@ class FrameValidator:
                 f"a frame from {handle} was delivered as new but sent long ago: it is a replay, or a clock is wrong"
             )
         if sequence:
-            self._replay_state.check(envelope, content.sent_at, sequence, self._live_after)
+            self._replay_state.check(envelope, content.sent_at, sequence, self._live_after(content.sent_at))
         self._replay_window.record(envelope)
         if out_of_order:
             handle = directory.handle_of(envelope.sender)

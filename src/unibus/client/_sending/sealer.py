@@ -97,12 +97,14 @@ class FrameSealer:
             UnknownUserError: This identity was revoked.
         """
         context, room = self._context, self._room
-        directory, fork_error = context.directory, context.replica.fork_error
+        fork_error = context.replica.fork_error
         force_sync = force_sync or context.replica.is_suspect(room.id)
         # The local logs may be outdated, so sync before rejecting the send.
-        refresh = force_sync or bool(fork_error(room.state)) or not room.state.may_write(context.user, directory)
+        refresh = (
+            force_sync or bool(fork_error(room.state)) or not room.state.may_write(context.user, context.directory)
+        )
         while True:
-            generation = self._stale_generation
+            generation, directory = self._stale_generation, context.directory
             if refresh or generation > self._synced_generation:
                 await room.catch_up()
                 refresh = False
@@ -120,7 +122,7 @@ class FrameSealer:
                 continue
             key = await room.get_current_key()
             # Membership may have changed while the key was being fetched.
-            if (room.state.head, directory.head) == heads and generation == self._stale_generation:
+            if (room.state.head, context.directory.head) == heads and generation == self._stale_generation:
                 return self._build_seal(key, heads)
 
     def reset_session(self) -> None:

@@ -3,13 +3,16 @@
 import asyncio
 import logging
 import re
+import threading
 from pathlib import Path
 from typing import Self
 
 from filelock import AsyncFileLock
 
 from unibus._util.files import replace
-from unibus.client.messages import Position
+from unibus._util.tasks import cancel_tasks
+from unibus.client._checkpoint import Checkpoint, Watermark
+from unibus.client.messages import Bookmark, Position
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, describe_os_error
 from unibus.model.numbering import MAX_NUMBER
@@ -22,21 +25,22 @@ log = logging.getLogger("unibus.client")
 
 
 class DurableCursor:
-    """An async context manager that locks a cursor. `position` is that of the last processed message, if any."""
+    """An async context manager that locks a cursor. `bookmark` is after the last processed message, if any."""
 
     def __init__(self, state_path: Path | None, room: str, name: str) -> None:
-
         if not _NAME.fullmatch(name):
             raise InvalidInputError(f"invalid durable name {name!r}: use up to 64 letters, digits, '.', '_' and '-'")
         if state_path is None:
             raise InvalidInputError("a durable cursor is kept beside the state file: pass state= to connect()")
-        self.position: Position | None = None
+        self.bookmark: Bookmark | None = None
         self._name = name
         self._path = state_path.with_name(f"{state_path.name}.cursors") / f"{room}.{name}.json"
         self._lock = AsyncFileLock(self._path.with_suffix(".lock"), mode=0o600, run_in_executor=False)
-        self._saved: Position | None = None
+        self._saved: Bookmark | None = None
         self._loop = asyncio.get_running_loop()
-        self._timer: asyncio.TimerHandle | None = None
+        self._write_lock = threading.Lock()  # a write continues in its thread after a cancellation
+        self._due_at: float | None = None
+        self._task: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
         try:
@@ -49,7 +53,7 @@ class DurableCursor:
         except OSError as error:
             raise KeyStoreError(f"cannot lock {self._path}: {describe_os_error(error)}") from error
         try:
-            self.position = self._saved = _load(self._path)
+            self.bookmark = self._saved = _load(self._path)
         except KeyStoreError:
             await self._lock.release()
             raise
@@ -57,42 +61,51 @@ class DurableCursor:
 
     async def __aexit__(self, *_: object) -> None:
         try:
-            self._save()
+            await cancel_tasks(self._task)
+            await self._save()
         finally:
             await self._lock.release()
 
-    def initialize(self, position: Position) -> None:
-        """Save where a new cursor starts, so that nothing is skipped if the process dies before its first message."""
-        if self.position is None:
-            self.position = position
-            self._save()
+    async def reset(self, bookmark: Bookmark) -> None:
+        """Save where reading starts, so that nothing is skipped if the process dies before its first message."""
+        self.bookmark = bookmark
+        await self._save()
 
-    def advance(self, position: Position) -> None:
-        """Record that the message at `position` was processed."""
-        self.position = position
-        if self._timer is None:
-            self._timer = self._loop.call_later(SAVE_DELAY, self._save_in_background)
-        elif self._loop.time() >= self._timer.when():  # overdue: the caller blocks the event loop, or a save failed
-            self._save()
+    async def advance(self, bookmark: Bookmark) -> None:
+        """Record that the messages up to `bookmark` were processed."""
+        self.bookmark = bookmark
+        if self._due_at is not None and self._loop.time() >= self._due_at:
+            await self._save()  # overdue: the caller blocks the event loop, or a save failed
+        elif self._due_at is None:
+            self._due_at = self._loop.time() + SAVE_DELAY
+            if self._task is None or self._task.done():
+                self._task = self._loop.create_task(self._save_when_due(), name="save cursor")
 
-    def _save_in_background(self) -> None:
+    async def _save_when_due(self) -> None:
         try:
-            self._save()
+            while self._due_at is not None:
+                await asyncio.sleep(self._due_at - self._loop.time())
+                await self._save()
         except KeyStoreError as error:
             log.warning("%s", error.message)
 
-    def _save(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        if self.position != self._saved:
+    async def _save(self) -> None:
+        self._due_at = None
+        if self.bookmark != self._saved:
             try:
-                replace(self._path, dump_json(self.position))
+                await asyncio.to_thread(self._write)
             except OSError as error:
+                self._due_at = self._loop.time()
                 raise KeyStoreError(f"cannot save the cursor {self._path}: {describe_os_error(error)}") from error
-        self._saved, self._timer = self.position, None
+
+    def _write(self) -> None:
+        with self._write_lock:
+            if (bookmark := self.bookmark) != self._saved:
+                replace(self._path, dump_json(bookmark))
+                self._saved = bookmark
 
 
-def _load(path: Path) -> Position | None:
+def _load(path: Path) -> Bookmark | None:
     try:
         value = load_json(path.read_bytes())
     except FileNotFoundError:
@@ -102,6 +115,8 @@ def _load(path: Path) -> Position | None:
     except InvalidInputError:
         value = None
     match value:
-        case [int(sequence), int(offset)] if 0 <= sequence <= MAX_NUMBER and offset >= -1:
-            return Position(sequence, offset)
-    raise KeyStoreError(f"the cursor {path} is damaged: delete it to start again")
+        case [[int(sequence), int(offset)], [int(frame), int(stored_at), int(sent_at), [int(highest), int(latest)]]]:
+            if offset >= -1 and all(0 <= number <= MAX_NUMBER for number in (sequence, frame, stored_at)):
+                checkpoint = Checkpoint(frame, stored_at, sent_at, Watermark(highest, latest))
+                return Bookmark(Position(sequence, offset), checkpoint)
+    raise KeyStoreError(f"the cursor {path} is damaged or has an unsupported format: delete it to start again")

@@ -5,7 +5,9 @@ Each write syncs the disk. A killed process loses at most `FLUSH_INTERVAL` secon
 
 import asyncio
 import logging
+from math import inf
 
+from unibus._util.tasks import cancel_tasks
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import UnibusError
 
@@ -21,35 +23,47 @@ class StateFlusher:
         self.trust_store = trust_store
         self._interval = interval
         self._loop = asyncio.get_running_loop()
-        self._saved_at = self._loop.time() - interval
-        self._timer: asyncio.TimerHandle | None = None
+        self._due_at = -inf
+        self._task: asyncio.Task[None] | None = None
 
-    def mark_dirty(self) -> None:
-        """Save now, or schedule a save if the last one was recent.
+    async def save_if_due(self) -> None:
+        """Save now, or in the background if the last save was recent.
 
         Raises:
             KeyStoreError: The state file cannot be written.
         """
+        if self._loop.time() < self._due_at:
+            self.mark_dirty()
+        else:
+            self.trust_store.mark_dirty()
+            await self._save()
+
+    def mark_dirty(self) -> None:
+        """Save in the background."""
         self.trust_store.mark_dirty()
-        if self._timer is not None:
-            return
-        delay = self._saved_at + self._interval - self._loop.time()
-        if delay > 0:
-            self._timer = self._loop.call_later(delay, self._flush)
-            return
-        self.trust_store.save()
-        self._saved_at = self._loop.time()
+        if self._task is None:
+            self._task = self._loop.create_task(self._save_when_due(), name="save state")
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Save any pending changes. Idempotent."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._flush()
+        await cancel_tasks(self._task)
+        await self._save_or_log()
 
-    def _flush(self) -> None:
-        self._timer = None
-        self._saved_at = self._loop.time()
+    async def _save_when_due(self) -> None:
+        await asyncio.sleep(max(0, self._due_at - self._loop.time()))
+        self._task = None
+        await self._save_or_log()
+
+    async def _save_or_log(self) -> None:
         try:
-            self.trust_store.save()
-        except UnibusError as error:  # the state stays dirty, so a later `mark_dirty` raises this to its reader
+            await self._save()
+        except UnibusError as error:
             log.warning("cannot save the client state: %s", error.message)
+
+    async def _save(self) -> None:
+        self._due_at = self._loop.time() + self._interval
+        try:
+            await self.trust_store.save()
+        except UnibusError:
+            self._due_at = -inf  # so that the next `save_if_due` raises the error to its reader
+            raise

@@ -95,6 +95,10 @@ class ForkEvidence:
                 return _ERRORS_BY_CODE[entry.code](f"{entry.message}; {advice}")
         return None
 
+    def discard(self, room: str) -> None:
+        """Forget all claims about `room`, because its logs were rolled back."""
+        self._entries = {key: entry for key, entry in self._entries.items() if key[0] != room}
+
     def merge(self, other: "ForkEvidence") -> None:
         """Merge the evidence of another process with the same identity."""
         for key, entry in other._entries.items():  # noqa: SLF001 - same class

@@ -111,7 +111,8 @@ class ReplayState:
     def check(self, envelope: Envelope, sent_at: int, sequence: int, live_after: int | None) -> None:
         """Check a frame against those delivered earlier.
 
-        `live_after` is the highest sequence received before a live reader started, or None when reading history.
+        `live_after` is the highest sequence received before a live reader started or the server went back in time. It
+        is None when reading history.
 
         Raises:
             FrameReplayedError: The frame is a replay.
@@ -157,6 +158,16 @@ class ReplayState:
         sequences, rooms, directories = zip(*sorted([*self._heads, (sequence, room, directory)]), strict=True)
         entries = zip(sequences, accumulate(rooms, max), accumulate(directories, max), strict=True)
         self._heads = list({entry[0]: entry for entry in entries}.values())[-MAX_HEAD_ENTRIES:]
+
+    @property
+    def latest_sent_at(self) -> int:
+        """The latest timestamp among the delivered frames, in Unix milliseconds."""
+        timestamps = [window.sent_at for window in self._sessions.values()]
+        return max([0, *timestamps, *(sent_at for sent_at, _ in self._floors.values())])
+
+    def clear_heads(self) -> None:
+        """Forget the recorded heads, because the logs were rolled back."""
+        self._heads = []
 
     def mark_contiguous(self, after: int, through: int) -> None:
         """Record that all frames in the range (`after`, `through`] were delivered."""

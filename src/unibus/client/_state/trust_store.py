@@ -1,14 +1,17 @@
 """The client's state file: the pinned bus, verified log heads, replay state, fork evidence and room names.
 
 It lets a client detect rollbacks, forks and replays across runs, and contains no secrets. The file is replaced
-atomically under a lock, so processes with the same identity can share it.
+atomically under a lock, so processes with the same identity can share it. Their changes are merged by keeping the
+newer value. Only an accepted rollback goes back: it starts a new *generation*, whose view of the logs replaces that of
+all older ones.
 """
 
+import asyncio
 import contextlib
 import json
 import os
 import secrets
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -22,6 +25,7 @@ from unibus.crypto.encoding import load_json, unb64u
 from unibus.crypto.heads import Head
 from unibus.errors import InvalidInputError, KeyStoreError, WrongBusError, describe_os_error, is_disk_full
 from unibus.model.names import check_room_id
+from unibus.model.records import DIRECTORY, room_log
 
 LOCK_TIMEOUT = 5.0
 REVOCATION_GRACE_PERIOD = 10.0
@@ -56,6 +60,8 @@ class _State:
     rooms: dict[str, tuple[int, str | None]] = field(default_factory=dict)
     fork_evidence: ForkEvidence = field(default_factory=ForkEvidence)
     fallback: tuple[int, bool] = (0, False)
+    generation: int = 0
+    changed_roles: dict[str, Mapping[str, str | None]] = field(default_factory=dict)
 
 
 class TrustStore:
@@ -70,6 +76,7 @@ class TrustStore:
         self._path = None if path is None else Path(path)
         self._lock_timeout = lock_timeout
         self._dirty = False
+        self._saving = asyncio.Lock()
         self._content = None if self._path is None else _read(self._path)  # as last read or written
         state = _State() if self._path is None else _parse(self._path, self._content)
         self.bus = state.bus
@@ -82,6 +89,9 @@ class TrustStore:
         self._rooms = state.rooms
         self.fork_evidence = state.fork_evidence
         self._fallback = state.fallback
+        self.generation = state.generation
+        self.changed_roles = state.changed_roles
+        """By log, as of its head: the users whose role has changed, with None for a revocation or removal."""
 
     @property
     def path(self) -> Path | None:
@@ -109,12 +119,36 @@ class TrustStore:
         self._dirty = True
         return True
 
-    def record_head(self, log: str, head: Head) -> None:
-        """Record a verified head, if it is newer than the stored one."""
+    def record_head(self, log: str, head: Head, changed_roles: Mapping[str, str | None] | None = None) -> None:
+        """Record a verified head and its `changed_roles`, if it is newer than the stored one."""
         stored_head = self.heads.get(log)
         if head.sequence > (stored_head.sequence if stored_head else 0):
-            self.heads[log] = head
+            self.heads[log], self.changed_roles[log] = head, changed_roles or {}
             self._dirty = True
+
+    def accept_rollback(self, logs: Collection[str], server: "TrustStore") -> None:
+        """Start a new generation, in which `logs` are as `server` has verified them.
+
+        Name pins and the delivered frames are kept, so a rollback can neither redirect a name nor replay a message.
+        """
+        self.generation += 1
+        self._dirty = True
+        if DIRECTORY in logs:
+            self.revocation = server.revocation
+            self._settled_revocations.clear()
+        for room in self._rooms.keys() | self._replay_states.keys():
+            if DIRECTORY in logs or room_log(room) in logs:
+                self.get_replay_state(room).clear_heads()
+                self.fork_evidence.discard(room)
+            if room_log(room) in logs:
+                self._rooms.pop(room, None)
+                if room in server.joined_rooms():
+                    self.record_room(room, server.heads[room_log(room)].sequence, server.get_room_name(room))
+        for log in logs:
+            self.heads.pop(log, None)
+            self.changed_roles.pop(log, None)
+            if log in server.heads:
+                self.record_head(log, server.heads[log], server.changed_roles[log])
 
     def record_revocation(self, revocation: int, now: float) -> None:
         """Record the directory's latest revocation, first seen at `now` (Unix seconds)."""
@@ -168,38 +202,67 @@ class TrustStore:
         """Return the id of the room that `name` is pinned to, if any."""
         return self._names.get(name)
 
-    def pin_name(self, name: str, room: str) -> None:
+    async def pin_name(self, name: str, room: str) -> None:
         """Pin `name` to a room, and save immediately if that is a change."""
         if self._names.get(name) != room:
             self._names[name] = self._unsaved_names[name] = room
             self._dirty = True
-            self.save()
+            await self.save()
 
-    def save(self) -> None:
-        """Write any changes, merged with those of other processes.
+    async def save(self) -> None:
+        """Write any changes, merged with those of other processes. Locking and syncing happen in a thread.
 
         Raises:
             KeyStoreError: The file cannot be read or written.
             WrongBusError: The file now belongs to another bus.
         """
-        if self._path is None or not self._dirty or self.bus is None:
-            return
-        with _locked(self._path, self._lock_timeout):
-            self.reload()
-            state = _State(
-                self.bus,
-                self.heads,
-                self._replay_states,
-                self._names,
-                self.revocation,
-                self._settled_revocations,
-                self._rooms,
-                self.fork_evidence,
-                fallback=self._fallback,
-            )
-            self._content = _write(self._path, state)
-            self._unsaved_names.clear()
-        self._dirty = False
+        async with self._saving:
+            if self._path is None or not self._dirty or self.bus is None:
+                return
+            content, names = self._serialize(), dict(self._unsaved_names)
+            self._dirty = False
+            try:
+                written = await asyncio.to_thread(self._write, self._path, content, self._content, names)
+            except BaseException:
+                self._dirty = True
+                raise
+            self._unsaved_names = dict(self._unsaved_names.items() - names.items())
+            if written == content:
+                self._content = content
+            else:
+                self.reload()
+
+    def _write(self, path: Path, content: bytes, expected: bytes | None, names: dict[str, str]) -> bytes:
+        """Write `content`, merged with the file if that is not as `expected`. It must not touch the live state."""
+        with _locked(path, self._lock_timeout):
+            if (current := _read(path)) != expected:
+                merged = TrustStore()
+                merged.bus, merged._unsaved_names = self.bus, names
+                merged._merge(_parse(path, content))
+                merged._merge(_parse(path, current))
+                content = merged._serialize()
+            try:
+                replace(path, content)
+            except OSError as error:
+                raise _access_error("write", path, error) from error
+        return content
+
+    def _serialize(self) -> bytes:
+        document = {
+            "version": 3,
+            "bus": self.bus,
+            "generation": self.generation,
+            "heads": {log: [head.sequence, head.hash] for log, head in self.heads.items()},
+            "changed_roles": {log: roles for log, roles in self.changed_roles.items() if roles},
+            "replay_states": {room: replay_state.dump() for room, replay_state in self._replay_states.items()},
+            "names": self._names,
+            "revocation": self.revocation,
+            "settled_revocations": self._settled_revocations,
+            "rooms": self._rooms,
+            "fallback": self._fallback,
+            "fork_evidence": self.fork_evidence.dump(),
+        }
+        return json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
 
     def reload(self) -> None:
         """Merge what other processes have written since the last access. See `save` for the errors."""
@@ -212,20 +275,33 @@ class TrustStore:
     def _merge(self, other: _State) -> None:
         if other.bus is not None and other.bus != self.bus:
             raise WrongBusError(f"{self._path} now belongs to another bus; use a separate state file for each bus")
+        if other.generation > self.generation:
+            self._forget_logs()
+            self.generation = other.generation
+        for room, replay_state in other.replay_states.items():
+            if other.generation < self.generation:
+                replay_state.clear_heads()
+            self.get_replay_state(room).merge(replay_state)
+        self._names |= other.names | self._unsaved_names
+        self._fallback = max(self._fallback, other.fallback)
+        if other.generation < self.generation:
+            return
         for log, head in other.heads.items():
             # On equal sequences keep the other process's head, so that the next sync detects a fork.
             if log not in self.heads or head.sequence >= self.heads[log].sequence:
-                self.heads[log] = head
-        for room, replay_state in other.replay_states.items():
-            self.get_replay_state(room).merge(replay_state)
-        self._names |= other.names | self._unsaved_names
+                self.heads[log], self.changed_roles[log] = head, other.changed_roles.get(log, {})
         self.revocation = max(self.revocation, other.revocation)
         for log, revocation in other.settled_revocations.items():
             self.record_settled_revocation(log, revocation)
         for room, entry in other.rooms.items():
             self.record_room(room, *entry)
-        self._fallback = max(self._fallback, other.fallback)
         self.fork_evidence.merge(other.fork_evidence)
+
+    def _forget_logs(self) -> None:
+        self.heads, self.changed_roles, self._settled_revocations, self._rooms = {}, {}, {}, {}
+        self.revocation, self.fork_evidence = NO_REVOCATION, ForkEvidence()
+        for replay_state in self._replay_states.values():
+            replay_state.clear_heads()
 
 
 def check_writable(path: Path) -> None:
@@ -305,6 +381,11 @@ def _parse(path: Path, content: bytes | None) -> _State:
                     },
                     load_fork_evidence(more.get("fork_evidence", [])),
                     fallback=_parse_fallback(more.get("fallback", (0, False))),
+                    generation=int(str(more.get("generation", 0))),
+                    changed_roles={
+                        log: {user: None if role is None else str(role) for user, role in _parse_object(roles).items()}
+                        for log, roles in _parse_object(more.get("changed_roles", {})).items()
+                    },
                 )
             except (InvalidInputError, ValueError, TypeError, AttributeError) as error:
                 raise KeyStoreError(f"{path} is damaged; move it away to reset the client state") from error
@@ -340,27 +421,6 @@ def _parse_room(data: object) -> tuple[int, str | None]:
             return sequence, name
         case _:
             raise InvalidInputError("malformed room entry")
-
-
-def _write(path: Path, state: _State) -> bytes:
-    document = {
-        "version": 3,
-        "bus": state.bus,
-        "heads": {log: [head.sequence, head.hash] for log, head in state.heads.items()},
-        "replay_states": {room: replay_state.dump() for room, replay_state in state.replay_states.items()},
-        "names": state.names,
-        "revocation": state.revocation,
-        "settled_revocations": state.settled_revocations,
-        "rooms": state.rooms,
-        "fallback": state.fallback,
-        "fork_evidence": state.fork_evidence.dump(),
-    }
-    content = json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
-    try:
-        replace(path, content)
-    except OSError as error:
-        raise _access_error("write", path, error) from error
-    return content
 
 
 def _access_error(action: str, path: Path, error: OSError) -> KeyStoreError:

@@ -63,5 +63,5 @@ async def create_bus(
             raise
     finally:
         await api.close()
-    trust_store.save()
+    await trust_store.save()
     return bus_id

@@ -64,9 +64,11 @@ class Directory(DirectoryState):
             case UserRevoke(user=user):
                 self.users[user] = replace(self.users[user], revoked=record.sequence)
                 self.last_revocation, self.revoked[user] = record.sequence, record.at
+                self.changed_roles[user] = None
                 self._withdraw_invites_by(user)
             case UserRole(user=user, role=role):
                 self.users[user] = replace(self.users[user], role=role)
+                self.changed_roles[user] = role
                 self._withdraw_invites_by(user)
             case UserRename(user=user, handle=handle):
                 self._handles[handle] = user

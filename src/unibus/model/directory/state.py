@@ -64,6 +64,8 @@ class DirectoryState:
         self.invites: dict[str, Invite] = {}
         self.revoked: dict[str, int] = {}
         """Revocation time of each revoked user, in Unix seconds by the revoker's clock."""
+        self.changed_roles: dict[str, Role | None] = {}
+        """The current role of each user whose role has changed, or None after a revocation."""
         self.last_revocation = 0
         self.latest_admin_time = 0
         """The latest timestamp in an admin's record, in Unix seconds. Other users' clocks are not trusted."""

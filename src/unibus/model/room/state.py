@@ -69,6 +69,11 @@ class RoomState:
         index = bisect_right(changes, sequence, key=lambda change: change[0])
         return changes[index - 1][1] if index else None
 
+    @property
+    def changed_roles(self) -> dict[str, RoomRole | None]:
+        """The current role of each user whose role has changed, or None for a former member."""
+        return {user: changes[-1][1] for user, changes in self._role_changes.items() if len(changes) > 1}
+
     def departure_sequence(self, user: str) -> int:
         """Return the sequence at which `user` left or was removed, or 0 if they are not a former member."""
         sequence, role = self._role_changes.get(user, [(0, None)])[-1]

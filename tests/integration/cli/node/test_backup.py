@@ -228,5 +228,5 @@ async def test_rollback_error_explains_recovery(tmp_path: Path) -> None:
         server.world.logs[DIRECTORY].pop()
         output = await asyncio.to_thread(bob.run_error, "user", "list")
         assert "run `unibus rollback accept`" in output
-        bob.identity.with_name("identity.nk.state").unlink()
+        assert (await asyncio.to_thread(bob.run, "rollback", "accept", "--yes")).status == 0
         await asyncio.to_thread(bob.run_ok, "user", "list")

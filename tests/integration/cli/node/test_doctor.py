@@ -1,5 +1,6 @@
 """`unibus doctor` fails where the state file would make other commands fail."""
 
+import asyncio
 import json
 import os
 import subprocess
@@ -60,7 +61,7 @@ def test_rollback_is_detected(add_user: UserFactory, tmp_path: Path) -> None:
         trust_store = TrustStore(path)
         head = trust_store.heads[log]
         trust_store.record_head(log, Head(head.sequence + 1, head.digest))
-        trust_store.save()
+        asyncio.run(trust_store.save())
         message = user.run_error("send", room, "hello", "--state", str(path))
         assert f"{log} log ends at {head.sequence}" in message
         result = user.run("--json", "doctor", "--state", str(path))

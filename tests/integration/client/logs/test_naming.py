@@ -75,9 +75,9 @@ async def test_pins_are_shared_between_processes(tmp_path: Path) -> None:
     first, second = (TrustStore(tmp_path / "state") for _ in range(2))
     first.pin_bus("A" * 43)
     second.pin_bus("A" * 43)
-    first.pin_name('{"…', "a" * 26)
-    second.pin_name("plans", "b" * 26)
-    first.pin_name("more", "c" * 26)
+    await first.pin_name('{"…', "a" * 26)
+    await second.pin_name("plans", "b" * 26)
+    await first.pin_name("more", "c" * 26)
     reloaded = TrustStore(tmp_path / "state")
     assert [reloaded.get_pinned_room(name) for name in ('{"…', "plans", "more", "none")] == [
         "a" * 26,
@@ -92,11 +92,11 @@ async def test_handle_is_resolved_once_after_sync(server: FakeControlPlane) -> N
     async with connect(server.url, identity("ada")) as client:
         world.rename("bob", "old-bob")
         world.rename("mallory", "bob")
-        resolve = pin_user(client.directory, "bob")
+        resolve = pin_user(context_of(client).replica, "bob")
         await context_of(client).replica.sync_directory()
         assert resolve() == user("mallory")
         world.rename("mallory", "mal")
         world.rename("bob", "bob")
         await context_of(client).replica.sync_directory()
         assert resolve() == user("mallory")  # a retry keeps its target
-        assert pin_user(client.directory, "bob")() == user("bob")
+        assert pin_user(context_of(client).replica, "bob")() == user("bob")

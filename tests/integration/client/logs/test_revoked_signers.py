@@ -139,7 +139,7 @@ async def test_records_from_time_of_absence_are_accepted(server: FakeControlPlan
         assert (await client.room(room_id)).members == {"ada": "owner", "bob": "member"}
 
 
-def test_revocation_settles_after_grace_period(state: Path) -> None:
+async def test_revocation_settles_after_grace_period(state: Path) -> None:
     trust_store, now = TrustStore(state), time.time()
     trust_store.pin_bus("A" * 43)
     assert trust_store.revocation.settled_at(now) == 0
@@ -153,7 +153,7 @@ def test_revocation_settles_after_grace_period(state: Path) -> None:
     trust_store.record_revocation(11, now + REVOCATION_GRACE_PERIOD + 6)
     assert trust_store.revocation.settled_at(now + REVOCATION_GRACE_PERIOD + 7) == 7
     trust_store.record_settled_revocation("room/x", 7)
-    trust_store.save()
+    await trust_store.save()
     stored = TrustStore(state)
     assert (stored.revocation, stored.get_settled_revocation("room/x"), stored.get_settled_revocation("room/y")) == (
         trust_store.revocation,

@@ -68,7 +68,8 @@ class FailoverHarness:
             may_write=lambda _: True,
             on_event=lambda _: None,
             on_connect=self.on_connect,
-            fail_over=self.fail_over,
+            demote_node=self.demote_node,
+            count_nodes=lambda: len(servers),
         )
 
     async def locate(self) -> list[NatsAddress]:
@@ -83,9 +84,8 @@ class FailoverHarness:
     def on_connect(self) -> None:
         self.connect_callbacks += 1
 
-    def fail_over(self) -> int:
+    def demote_node(self) -> None:
         self.index = (self.index + 1) % len(self.servers)
-        return len(self.servers)
 
 
 @pytest.fixture

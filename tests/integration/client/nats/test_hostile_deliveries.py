@@ -14,10 +14,11 @@ from tests.integration.client.fake_data_plane import DeliveryRequest, FakeDataPl
 from tests.support.builders import SIGNED_AT, identity, user
 from tests.support.internals import context_of, new_sealer, session_of
 from tests.support.world import World
-from unibus import START, Client, RejectedFrame, connect
+from unibus import START, Bot, Client, Message, Profile, RejectedFrame, connect
 from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.client._reading.reader import RoomReader
 from unibus.client._reading.validator import IDLE_GRACE_PERIOD
+from unibus.client.identities.identity_file import save_identity
 from unibus.errors import (
     EpochHiddenError,
     FrameInvalidError,
@@ -327,6 +328,41 @@ async def test_history_reports_gap_between_pages_and_replay(
     room, rejections = await bob.room("plans"), list[RejectedFrame]()
     assert [message.text for message in await room.history(2, "11.0", on_rejected=rejections.append)] == ["m0", "m1"]
     assert [type(rejection.error) for rejection in rejections] == [FrameReplayedError, FrameMissingError]
+
+
+async def test_faked_rollback_does_not_repeat_messages(
+    server: FakeControlPlane, broker: FakeDataPlane, state: Path, world: World, room_id: str
+) -> None:
+    """A bot would run its old commands again. The server also gets a second try after the cursor has moved back."""
+
+    async def read() -> tuple[list[str], list[type[UnibusError]]]:
+        rejections: list[RejectedFrame] = []
+        async with connect(server.url, identity("bob"), state=state) as bob:
+            room = await bob.room(room_id)
+            messages = room.messages("start", follow=False, durable="bot", on_rejected=rejections.append)
+            return [message.text async for message in messages], [type(item.error) for item in rejections]
+
+    assert await read() == (["m0", "m1"], [])
+    old_frames, broker.frames = broker.frames, [(3, *build_frame(world, room_id, "mallory", "new", delay=1))]
+    broker.build_reply = lambda _: {"after": 2, "stored_at": 1}
+    assert await read() == (["new"], [FrameMissingError])
+    broker.frames, broker.build_reply = old_frames, lambda request: {"after": request["after"]}
+    assert await read() == ([], [FrameReplayedError] * 2)
+
+
+async def test_bot_exits_if_a_room_is_not_delivered(
+    server: FakeControlPlane, broker: FakeDataPlane, tmp_path: Path
+) -> None:
+    broker.build_reply = lambda _: {"after": "never"}
+    save_identity(identity("bob"), tmp_path / "bob.nk")
+    bot = Bot()
+
+    @bot.on_message
+    async def ignore(_: Message) -> None:
+        pass
+
+    with pytest.raises(VerificationError, match="invalid reply"):
+        await asyncio.wait_for(bot.serve(Profile("bob", server.url, tmp_path / "bob.nk")), 20)
 
 
 async def test_history_fails_if_server_does_not_rewind(broker: FakeDataPlane, bob: Client) -> None:

@@ -5,6 +5,7 @@ import pytest
 from unibus.client._reading.delivery import DeliveredFrame, DeliveryState, FlowControlReply, Idle, Reopen
 
 SUBJECT = "room.plans.msg.UABC"
+STORED_AT = 1700000000000000
 
 
 def ack(sequence: int | str, consumer_sequence: int | str, pending: int | str = 0) -> str:
@@ -14,14 +15,14 @@ def ack(sequence: int | str, consumer_sequence: int | str, pending: int | str = 
 
 def test_frames_carry_stream_sequence() -> None:
     state = DeliveryState(4)
-    assert state.step(SUBJECT, ack(5, 1), None, b"one") == DeliveredFrame(5, SUBJECT, b"one", 0)
-    assert state.step(SUBJECT, ack(9, 2, 17), {}, b"two") == DeliveredFrame(9, SUBJECT, b"two", 17)
+    assert state.step(SUBJECT, ack(5, 1), None, b"one") == DeliveredFrame(5, SUBJECT, b"one", 0, STORED_AT)
+    assert state.step(SUBJECT, ack(9, 2, 17), {}, b"two") == DeliveredFrame(9, SUBJECT, b"two", 17, STORED_AT)
     assert state.last_sequence == 9
 
 
 def test_consumer_sequence_gap_reopens() -> None:
     state = DeliveryState(0)
-    assert state.step(SUBJECT, ack(1, 1), None, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0)
+    assert state.step(SUBJECT, ack(1, 1), None, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0, STORED_AT)
     assert state.step(SUBJECT, ack(3, 3), None, b"three") == Reopen()
     assert state.last_sequence == 1
 
@@ -35,7 +36,7 @@ def test_consumer_restart_reopens() -> None:
 def test_processed_frame_is_skipped() -> None:
     state = DeliveryState(7)
     assert state.step(SUBJECT, ack(7, 1), None, b"old") is None
-    assert state.step(SUBJECT, ack(8, 2), None, b"new") == DeliveredFrame(8, SUBJECT, b"new", 0)
+    assert state.step(SUBJECT, ack(8, 2), None, b"new") == DeliveredFrame(8, SUBJECT, b"new", 0, STORED_AT)
 
 
 @pytest.mark.parametrize(
@@ -58,7 +59,7 @@ def test_processed_frame_is_skipped() -> None:
 def test_malformed_reply_subject_is_ignored(reply: str) -> None:
     state = DeliveryState(0)
     assert state.step(SUBJECT, reply, None, b"what?") is None
-    assert state.step(SUBJECT, ack(1, 1), None, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0)
+    assert state.step(SUBJECT, ack(1, 1), None, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0, STORED_AT)
 
 
 HEARTBEAT = {"Status": "100", "Description": "Idle Heartbeat"}
@@ -103,4 +104,4 @@ def test_status_message_actions(headers: dict[str, str], reply: str, action: obj
 @pytest.mark.parametrize("headers", [{"Status": "503"}, HEARTBEAT | {"Nats-Last-Consumer": "9"}], ids=str)
 def test_status_headers_on_stored_frame_are_ignored(headers: dict[str, str]) -> None:
     state = DeliveryState(0)
-    assert state.step(SUBJECT, ack(1, 1), headers, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0)
+    assert state.step(SUBJECT, ack(1, 1), headers, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0, STORED_AT)

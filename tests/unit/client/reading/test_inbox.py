@@ -39,7 +39,7 @@ async def test_idle_timeout_starts_at_get() -> None:
 async def test_partial_message_counts_as_activity() -> None:
     inbox, loop = Inbox(IDLE_TIMEOUT), asyncio.get_running_loop()
     started_at, transfer_seconds = loop.time(), 3 * IDLE_TIMEOUT
-    inbox.partial_bytes = lambda: int(min(loop.time() - started_at, transfer_seconds) * 1000)
+    inbox.watch_transfer(lambda: int(min(loop.time() - started_at, transfer_seconds) * 1000))
     with pytest.raises(TimeoutError):
         await inbox.get()
     assert loop.time() - started_at >= transfer_seconds

@@ -19,9 +19,9 @@ def create_flusher(path: Path, interval: float) -> StateFlusher:
     return StateFlusher(trust_store, interval)
 
 
-def record_frame(flusher: StateFlusher, sequence: int) -> None:
+async def record_frame(flusher: StateFlusher, sequence: int) -> None:
     flusher.trust_store.get_replay_state(ROOM).last_sequence = sequence
-    flusher.mark_dirty()
+    await flusher.save_if_due()
 
 
 def saved_sequence(path: Path) -> int:
@@ -30,35 +30,35 @@ def saved_sequence(path: Path) -> int:
 
 async def test_first_change_is_immediate_and_close_flushes(tmp_path: Path) -> None:
     flusher = create_flusher(path := tmp_path / "state.json", 60)
-    record_frame(flusher, 1)
+    await record_frame(flusher, 1)
     assert saved_sequence(path) == 1
-    record_frame(flusher, 2)
-    record_frame(flusher, 3)
+    await record_frame(flusher, 2)
+    await record_frame(flusher, 3)
     assert saved_sequence(path) == 1
-    flusher.close()
+    await flusher.close()
     assert saved_sequence(path) == 3
-    flusher.close()
+    await flusher.close()
 
 
 async def test_pending_change_is_flushed_by_timer(tmp_path: Path) -> None:
     flusher = create_flusher(path := tmp_path / "state.json", 0.05)
-    record_frame(flusher, 1)
-    record_frame(flusher, 2)
+    await record_frame(flusher, 1)
+    await record_frame(flusher, 2)
     async with asyncio.timeout(10):
         while saved_sequence(path) != 2:  # noqa: ASYNC110 - polls a file
             await asyncio.sleep(0.01)
     await asyncio.sleep(0.06)  # longer than the flush interval
-    record_frame(flusher, 3)
+    await record_frame(flusher, 3)
     assert saved_sequence(path) == 3
 
 
 async def test_write_failure_is_logged_then_raised(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     flusher = create_flusher(tmp_path / "home" / "state.json", 60)
-    record_frame(flusher, 1)
+    await record_frame(flusher, 1)
     (tmp_path / "home").rename(tmp_path / "moved")
     (tmp_path / "home").write_text("a file where a directory was")
-    record_frame(flusher, 2)
-    flusher.close()
+    await record_frame(flusher, 2)
+    await flusher.close()
     assert "cannot save the client state" in caplog.text
     with pytest.raises(KeyStoreError, match="cannot write"):
-        record_frame(StateFlusher(flusher.trust_store, 0), 3)
+        await record_frame(StateFlusher(flusher.trust_store, 0), 3)

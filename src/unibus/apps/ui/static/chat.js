@@ -124,7 +124,8 @@ export function Chat({ state, room }) {
             <${IconButton} icon="users" label="Room details" ...${toggle("Room details")} />`
           }
         <//>
-        <${Timeline} state=${state} room=${room} changes=${changes.data ?? []} onReply=${!readOnly && setReply}
+        <${Timeline} key=${room.timeline} state=${state} room=${room} changes=${changes.data ?? []}
+          onReply=${!readOnly && setReply}
           following=${following} setFollowing=${setFollowing} />
         ${
           readOnly

@@ -7,6 +7,7 @@ delivering, so its reader cannot log in until a retry succeeds.
 
 import asyncio
 import contextlib
+import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -191,11 +192,16 @@ class ConsumerManager:
         # Starting beyond the end would skip the next frames to arrive.
         after = last if request.after is None else min(request.after, last)
         response: dict[str, object] = {"discontinuities": numbering.to_json()} if numbering.discontinuities else {}
-        if request.wants_last or request.rewind or request.time is not None:
+        wants_seek = request.wants_last or request.rewind or request.time is not None
+        if wants_seek or request.checkpoint:
             async with self._seek_locks.setdefault(delivery.user, asyncio.Lock()), self._seek_slots:
                 self._check_open(delivery)
-                await self._check_replica(None)  # a damaged leader would report that the room ends early
-                after, response["last"] = await self._seek(request, after, numbering)
+                if wants_seek:
+                    await self._check_replica(None)  # a damaged leader would report that the room ends early
+                    after, response["last"] = await self._seek(request, after, numbering)
+                if request.checkpoint:
+                    after, fields = await self._resume(request.checkpoint, after, numbering, state.last)
+                    response |= fields
         self._check_open(delivery)  # a consumer starts delivering at once
         # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
         info = await self._conns.js.request_or_none(
@@ -228,6 +234,22 @@ class ConsumerManager:
             start = await seek.rewind_from(conns, room, numbering.sequence(after), last, request.rewind)
             after = numbering.number(start)
         return after, numbering.number(last)
+
+    async def _resume(
+        self, checkpoint: registry.Checkpoint, after: int, numbering: Numbering, last_sequence: int
+    ) -> tuple[int, dict[str, object]]:
+        """Return the frame number to start after, and the response fields that replace a missing or lost checkpoint."""
+        if checkpoint.frame:
+            sequence = numbering.sequence(checkpoint.frame)
+            if numbering.number(sequence) != checkpoint.frame:
+                return after, {}  # lost in a discontinuity, so its number was not used again
+            start = await seek.find_rollback(self._conns, sequence, checkpoint.stored_at, last_sequence)
+            if start is None:
+                return after, {}
+            await self._check_replica(None)
+            after = min(after, numbering.number(start))
+        stored_at = await seek.find_stored_at(self._conns, numbering.sequence(after))
+        return after, {"stored_at": stored_at or int(time.time() * seek.MICROSECONDS)}
 
     async def _authorize(self, delivery: registry.Delivery) -> None:
         if self._mode is BusAuth.ENFORCE:

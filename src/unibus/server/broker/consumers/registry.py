@@ -29,6 +29,15 @@ class Rewind(BaseModel):
     bytes: int = Field(ge=1, lt=2**53)
 
 
+class Checkpoint(BaseModel):
+    """The number of a frame that the reader has passed, or 0, and when it was stored (Unix microseconds)."""
+
+    model_config = ConfigDict(extra="forbid", strict=True)
+
+    frame: int = Field(ge=0, lt=2**53)
+    stored_at: int = Field(ge=0, lt=2**53)
+
+
 class _RequestBody(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True)
 
@@ -39,6 +48,7 @@ class _RequestBody(BaseModel):
     time: int | None = Field(default=None, ge=0, lt=2**53)
     rewind: Rewind | None = None
     last: bool = False
+    checkpoint: Checkpoint | None = None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -55,7 +65,7 @@ class DeliveryRequest:
     """A delivery that starts after the sequence `after` (None for now) and optionally `replaces` another token.
 
     `time` (Unix milliseconds) overrides `after`, `rewind` moves the start back, and `wants_last` asks for the number of
-    the room's last frame.
+    the room's last frame. If the frame of `checkpoint` was lost, the start moves back to its time.
     """
 
     delivery: Delivery
@@ -64,6 +74,7 @@ class DeliveryRequest:
     time: int | None
     rewind: Rewind | None
     wants_last: bool
+    checkpoint: Checkpoint | None = None
 
 
 def parse_request(user: str, data: bytes) -> DeliveryRequest:
@@ -79,7 +90,9 @@ def parse_request(user: str, data: bytes) -> DeliveryRequest:
     except ValidationError as error:
         raise InvalidInputError('invalid delivery request: expected {"room": …, "token": …, "after": …}') from error
     delivery = Delivery(user, check_room_id(request.room), check_delivery_token(request.token))
-    return DeliveryRequest(delivery, request.after, request.replaces, request.time, request.rewind, request.last)
+    return DeliveryRequest(
+        delivery, request.after, request.replaces, request.time, request.rewind, request.last, request.checkpoint
+    )
 
 
 def build_consumer_request(delivery: Delivery, after: int, server_id: str | None = None) -> dict[str, object]:

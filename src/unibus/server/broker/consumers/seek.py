@@ -16,12 +16,31 @@ from unibus.server.broker.system_connections import SystemConnections
 
 MAX_MEASURED_FRAMES = 1_000
 """Longer ranges are not trimmed, because nats-server reads each frame from disk to report its size."""
+MICROSECONDS = 1_000_000
 
 
 async def find_last(conns: SystemConnections, room: str) -> int:
     """Ask the stream's leader for the sequence of the room's last frame, which is 0 if there is none."""
     message = await conns.js.get_message(STREAM, subject=room_messages(room))
     return 0 if message is None else message.sequence
+
+
+async def find_stored_at(conns: SystemConnections, sequence: int) -> int | None:
+    """Ask the stream's leader when a frame was stored, in Unix microseconds. Return None if it does not have it."""
+    message = await conns.js.get_message(STREAM, sequence=sequence) if sequence else None
+    return None if message is None else round(message.timestamp * MICROSECONDS)
+
+
+async def find_rollback(conns: SystemConnections, sequence: int, stored_at: int, last: int) -> int | None:
+    """Return the sequence to resume after if the stream, which ends at `last`, has gone back to before a frame."""
+    actual = await find_stored_at(conns, sequence)
+    if actual == stored_at:
+        return None
+    first_newer = await conns.js.find_sequence_at(STREAM, room_messages("*"), (stored_at + 1) / MICROSECONDS)
+    start = last if first_newer is None else first_newer - 1
+    if actual is None and start >= sequence:
+        return None  # deleted by retention
+    return min(start, sequence - 1)
 
 
 async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, rewind: Rewind) -> int:

@@ -1,0 +1,83 @@
+"""`unibus rollback`: continue after the bus was restored to an earlier state."""
+
+import sys
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+import click
+
+import unibus
+from unibus.cli.context import CliContext, pass_cli, run
+from unibus.cli.output import examples, format_table, print_line, print_note, with_global_options
+from unibus.cli.start import exit_on_interrupt
+from unibus.errors import InvalidInputError
+
+if TYPE_CHECKING:
+    from unibus import RolledBackLog, UndoneChange
+
+
+@click.group("rollback")
+def command() -> None:
+    """Continue after the bus was restored to an earlier state."""
+
+
+@command.command("accept", epilog=examples("unibus rollback accept", "unibus --identity bot.nk rollback accept --yes"))
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@pass_cli
+def accept(cli: CliContext, *, yes: bool) -> None:
+    """Show which verified records the server has lost, and trust its current state after confirmation.
+
+    A malicious server can fake a restore to undo a removal, so first ask the operator over another channel. Run this
+    once for each identity. Its running programs continue without a restart.
+    """
+    found: list[RolledBackLog] = []
+
+    async def confirm(logs: "Sequence[RolledBackLog]") -> bool:
+        found.extend(logs)
+        if not cli.json:
+            _print_logs(logs)
+        if yes or cli.json or not sys.stdin.isatty():
+            return yes
+        with exit_on_interrupt():  # nothing else runs on the event loop, and nothing has changed yet
+            return click.confirm("Has the operator confirmed a restore, and do you accept it?", err=True)
+
+    accepted = run(unibus.accept_rollback(confirm, cli.profile, timeout=cli.timeout))
+    result = {"accepted": bool(accepted), "logs": [asdict(log) for log in found]}
+    if not found:
+        cli.print_result(result, "nothing was rolled back")
+    elif accepted:
+        cli.print_result(result, "accepted the rollback")
+    else:
+        cli.print_result(result)
+        raise InvalidInputError("the rollback was not accepted; confirm it on a terminal, or pass --yes")
+
+
+def _print_logs(logs: "Sequence[RolledBackLog]") -> None:
+    rows = [(_label(log), str(log.verified_records), str(log.server_records or "gone")) for log in logs]
+    for line in format_table(("ROLLED BACK", "RECORDS BEFORE", "RECORDS NOW"), rows):
+        print_line(line)
+    undone = [
+        (change.handle, _label(log), change.role, with_global_options(_repeat_command(log, change)))
+        for log in logs
+        for change in log.undone
+    ]
+    if undone:
+        print_line("")
+        for line in format_table(("REGAINED ACCESS", "TO", "AS", "REPEAT WITH"), undone):
+            print_line(line)
+        print_note("until an admin or the room's owner repeats these changes, those users can read and send again")
+
+
+def _label(log: "RolledBackLog") -> str:
+    return "the bus" if log.room is None else f"room {log.name or log.room}"
+
+
+def _repeat_command(log: "RolledBackLog", change: "UndoneChange") -> str:
+    if log.room is None:
+        if change.previous_role is None:
+            return f"unibus user revoke {change.handle}"
+        return f"unibus user role {change.handle} {change.previous_role}"
+    if change.previous_role is None:
+        return f"unibus room remove {log.room} {change.handle}"
+    return f"unibus room role {log.room} {change.handle} {change.previous_role}"

@@ -1,0 +1,133 @@
+"""Compares the server's logs with those that this identity has verified, and accepts a rollback.
+
+A client cannot tell a restore from a server that hides a removal, so only a person can decide to continue.
+"""
+
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from unibus._util.tasks import for_each
+from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
+from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
+from unibus.client._logs.replica import LogReplica
+from unibus.client._state.trust_store import TrustStore
+from unibus.client.identities.identity_file import load_identity
+from unibus.client.profiles import Profile, resolve_profile
+from unibus.errors import NotFoundError
+from unibus.model.directory import Directory
+from unibus.model.records import DIRECTORY, ROOM_PREFIX
+from unibus.model.room import VerifiedRoom
+
+_RANKS = {None: 0, "reader": 1, "member": 2, "owner": 3, "admin": 3}
+
+
+@dataclass(frozen=True, slots=True)
+class UndoneChange:
+    """A user who has regained access through a rollback. The change should be repeated.
+
+    Attributes:
+        user: The user's public nkey.
+        handle: The user's handle.
+        role: The role that the user has now.
+        previous_role: The role before the rollback, or None if the user had been revoked or had left the room.
+    """
+
+    user: str
+    handle: str
+    role: str
+    previous_role: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class RolledBackLog:
+    """A log that no longer contains all records that this identity has verified.
+
+    Attributes:
+        room: The room's id, or None for the directory of users.
+        name: The room's name, if it is known.
+        verified_records: The number of records that were verified.
+        server_records: The number that the server has now, including any that were added since the rollback. It is 0
+            if the room, or this identity's membership, is gone.
+        undone: The revocations, removals and demotions that were lost and have not been repeated.
+    """
+
+    room: str | None
+    name: str | None
+    verified_records: int
+    server_records: int
+    undone: tuple[UndoneChange, ...]
+
+
+async def accept_rollback(
+    confirm: Callable[[Sequence[RolledBackLog]], Awaitable[bool]],
+    profile: Profile | str | None = None,
+    *,
+    timeout: float = DEFAULT_TIMEOUT,
+) -> list[RolledBackLog]:
+    """Trust the server's current logs after a restore. All programs that share the state file then continue.
+
+    The bus id, pinned room names, durable cursors and replay protection are kept.
+
+    Args:
+        confirm: Called with the affected logs, if there are any. Nothing changes unless it returns True. It should ask
+            a person: a malicious server can fake a restore in order to undo a removal.
+        profile: A profile or its name. Defaults to the environment and the current profile.
+        timeout: Seconds per request, including retries.
+
+    Returns:
+        The logs whose rollback was accepted.
+
+    Raises:
+        UnreachableError: No node responded in time.
+        UnknownUserError: The identity is not a user of the restored bus.
+        VerificationError: The server's logs are invalid in themselves.
+        KeyStoreError: The identity or state file is unusable.
+    """
+    profile = resolve_profile(profile)
+    identity, trusted, current = load_identity(profile.identity), TrustStore(profile.state_path), TrustStore()
+    if trusted.bus is None:
+        return []
+    api = ControlApi(profile.url, identity.signing, time.time, timeout, profile.tls_context())
+    api.bus = trusted.bus
+    replica = LogReplica(api, current, trusted.bus, identity.user)
+
+    async def fetch(log: str) -> None:
+        with suppress(NotFoundError):
+            await replica.sync(log)
+
+    await api.open()
+    try:
+        await replica.sync_directory()
+        await for_each(fetch, trusted.heads.keys() - {DIRECTORY}, MAX_CONCURRENT_FETCHES)
+    finally:
+        await api.close()
+    logs = dict(_find_rolled_back(trusted, replica))
+    if not logs or not await confirm(list(logs.values())):
+        return []
+    trusted.reload()
+    trusted.accept_rollback(logs, current)
+    await trusted.save()
+    return list(logs.values())
+
+
+def _find_rolled_back(trusted: TrustStore, replica: LogReplica) -> Iterator[tuple[str, RolledBackLog]]:
+    for log, head in sorted(trusted.heads.items()):
+        state, room = replica.get_state(log), None if log == DIRECTORY else log.removeprefix(ROOM_PREFIX)
+        name = state.name if isinstance(state, VerifiedRoom) else room and trusted.get_room_name(room)
+        if state is None:
+            yield log, RolledBackLog(room, name, head.sequence, 0, ())
+        elif state.head_at(head.sequence) != head:
+            undone = tuple(_find_undone(trusted.changed_roles.get(log, {}), state, replica.directory))
+            yield log, RolledBackLog(room, name, head.sequence, state.head.sequence, undone)
+
+
+def _find_undone(
+    previous_roles: Mapping[str, str | None], state: Directory | VerifiedRoom, directory: Directory
+) -> Iterator[UndoneChange]:
+    for user, previous_role in previous_roles.items():
+        if directory.is_active(user):
+            role = state.roles.get(user) if isinstance(state, VerifiedRoom) else directory.users[user].role
+            if role is not None and _RANKS[role] > _RANKS.get(previous_role, 0):
+                yield UndoneChange(user, directory.handle_of(user), role, previous_role)

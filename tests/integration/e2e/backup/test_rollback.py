@@ -1,0 +1,298 @@
+"""The bus goes back in time, through a disk snapshot or an old backup, while programs are stopped or running."""
+
+import asyncio
+import json
+import os
+import pty
+import shutil
+import subprocess
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from tests.support.builders import identity
+from tests.support.cli import UNIBUS, CliUser
+from tests.support.clients import TIMEOUT, tail
+from tests.support.restore import restore_backdated
+from tests.support.ui import RestartableNode, run_node
+from unibus import Bot, Client, Message, Profile, RolledBackLog, Room, accept_rollback, connect
+from unibus._util.tasks import cancel_tasks
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.session import Session
+from unibus.client.identities.identity_file import save_identity
+from unibus.errors import FrameMissingError, LogForkedError, UnreachableError
+
+pytestmark = pytest.mark.system
+COMMAND = "unibus rollback accept"
+
+
+@dataclass
+class Scenario:
+    """ada owns the rooms "ops" and "dev", whose members are app and eve."""
+
+    node: RestartableNode
+    ada: Client
+    ops: Room
+    app: CliUser
+    directory: Path
+
+    def profile(self, name: str) -> Profile:
+        return Profile(name, self.node.bus.url, self.app.identity if name == "app" else self.directory / f"{name}.nk")
+
+    async def take_snapshot(self) -> None:
+        await self.node.kill()
+        shutil.copytree(self.node.bus.data_dir, self.directory / "snapshot")
+        await self.node.start()
+
+    async def restore_snapshot(self) -> None:
+        await self.node.kill()
+        shutil.rmtree(self.node.bus.data_dir)
+        shutil.copytree(self.directory / "snapshot", self.node.bus.data_dir)
+        await self.node.start()
+
+    async def restore_backup(self) -> None:
+        await self.node.kill()
+        shutil.rmtree(self.node.bus.data_dir)
+        await restore_backdated(self.directory / "backup", self.node.bus.data_dir)
+        await self.node.start()
+
+    async def send(self, numbers: range) -> list[str]:
+        for number in numbers:
+            await self.ops.send(str(number))
+        return list(map(str, numbers))
+
+    @asynccontextmanager
+    async def run_bot(self, name: str) -> AsyncIterator[list[str]]:
+        """Run a bot as app, and yield the texts that it handles."""
+        bot, texts = Bot(name), list[str]()
+
+        @bot.on_message
+        async def record(message: Message) -> None:
+            texts.append(message.text)
+
+        task = asyncio.create_task(bot.serve(self.profile("app")))
+        try:
+            await wait_until(lambda: len(list(self.app.home.rglob(f"*.{name}.json"))) >= 2)
+            yield texts
+            assert not task.done()
+        finally:
+            await cancel_tasks(task)
+
+    @asynccontextmanager
+    async def run_command(self, *arguments: str) -> AsyncIterator[Callable[[str], Awaitable[str]]]:
+        """Run a command as app, and yield a function that waits for the next line that contains a text."""
+        process = await asyncio.create_subprocess_exec(
+            UNIBUS, *arguments, env=self.app.environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+        )
+
+        async def expect(text: str) -> str:
+            assert process.stdout is not None
+            async with asyncio.timeout(TIMEOUT):
+                while text not in (line := (await process.stdout.readline()).decode()):
+                    assert line, "the command exited"
+            return line
+
+        try:
+            yield expect
+        finally:
+            if process.returncode is None:
+                process.kill()
+            await process.communicate()
+
+
+@pytest.fixture
+async def bus(data_dir: Path, tmp_path: Path) -> AsyncIterator[Scenario]:
+    async with run_node(data_dir) as node:
+        await node.bus.bootstrap("app", "eve")
+        app = CliUser(tmp_path / "app", node.bus.url)
+        save_identity(identity("app"), app.identity)
+        save_identity(identity("ada"), tmp_path / "ada.nk")
+        async with connect(node.bus.url, tmp_path / "ada.nk") as ada:
+            rooms = [await ada.create_room(name) for name in ("ops", "dev")]
+            for room in rooms:
+                await room.add("app")
+                await room.add("eve")
+            yield Scenario(node, ada, rooms[0], app, tmp_path)
+
+
+async def wait_until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(TIMEOUT):
+        while not condition():  # noqa: ASYNC110 - polls other programs
+            await asyncio.sleep(0.02)
+
+
+async def agree(_: Sequence[RolledBackLog]) -> bool:
+    return True
+
+
+async def test_all_readers_get_all_messages_after_a_snapshot(bus: Scenario, caplog: pytest.LogCaptureFixture) -> None:
+    async def read_durable() -> tuple[list[str], str]:
+        arguments = ("--json", "tail", "ops", "--durable", "log", "--since", "start", "--no-follow")
+        result = await asyncio.to_thread(bus.app.run, *arguments)
+        return [line["text"] for line in result.json], result.err
+
+    async with bus.run_bot("running") as running, tail(bus.ops) as reader:
+        async with bus.run_bot("stopped") as stopped:
+            old = await bus.send(range(3))
+            await bus.take_snapshot()
+            old += await bus.send(range(3, 8))
+            await wait_until(lambda: running == stopped == reader.texts == old)
+        assert (await read_durable())[0] == old
+        async with bus.run_bot("idle"):  # its cursor has no message yet
+            pass
+        await bus.restore_snapshot()
+        new = await bus.send(range(8, 23))
+        await wait_until(lambda: running == reader.texts == old + new)
+        assert [type(report.error) for report in reader.rejected] == [FrameMissingError]
+    for name in ("stopped", "idle"):
+        caplog.clear()
+        async with bus.run_bot(name) as texts:
+            await wait_until(lambda: texts == new)
+        assert "went back in time" in caplog.text
+    texts, notes = await read_durable()
+    assert (texts, notes.count("went back in time")) == (new, 1)
+    assert await read_durable() == ([], "")
+    assert [message.text async for message in bus.ops.messages(reader.messages[7], follow=False)] == new
+
+
+async def test_reused_positions_are_not_mistaken_for_replays(bus: Scenario) -> None:
+    """Live readers of one identity share what they have seen, which includes the lost positions."""
+    await bus.take_snapshot()
+    await bus.send(range(20))
+    await bus.ops.history()
+    await bus.restore_snapshot()
+    async with tail(bus.ops, "now") as first, tail(bus.ops, "now") as second:
+        for _ in range(15):
+            await bus.ops.send("new")
+            await asyncio.sleep(0.05)
+        await first.wait_for(1)
+        await second.wait_for(1)
+        assert {type(report.error) for report in first.rejected + second.rejected} <= {FrameMissingError}
+
+
+async def test_running_programs_continue_after_acceptance(bus: Scenario, caplog: pytest.LogCaptureFixture) -> None:
+    from mcp import Client as Agent
+    from mcp import StdioServerParameters
+
+    token = (await asyncio.to_thread(bus.app.run_ok, "gateway", "token", "add", "ci", "--write", "ops")).strip()
+    await bus.ada.backup(bus.directory / "backup")
+    await bus.ops.remove("eve")
+    await (await bus.ada.room("dev")).set_role("eve", "reader")
+    await bus.ada.revoke_user("eve")
+    await (await bus.ada.create_room("new")).add("app")
+    ui = Session(Account(bus.profile("app")))
+    ui_task = asyncio.create_task(ui.run())
+    mcp = StdioServerParameters(command=str(UNIBUS), args=["mcp", "--room", "ops"], env=bus.app.environment)
+    async with (
+        bus.run_bot("running") as handled,
+        bus.run_command("tail", "ops", "--since", "start") as expect_tail,
+        bus.run_command("--json", "gateway", "--port", "0") as expect_gateway,
+        aiohttp.ClientSession(headers={"Authorization": f"Bearer {token}"}) as http,
+        Agent(mcp) as agent,
+    ):
+        url = json.loads(await expect_gateway('"url"'))["url"]
+
+        async def publish(text: str) -> tuple[int, str]:
+            async with http.post(f"{url}/ops", data=text) as response:
+                return response.status, await response.text()
+
+        assert (await publish("lost"))[0] == 200
+        await bus.ops.send("before")
+        await expect_tail("before")
+        await wait_until(lambda: handled == ["before"] and len(ui.feeds) == 3)
+        await bus.restore_backup()
+
+        await expect_tail(COMMAND)
+        await wait_until(lambda: COMMAND in caplog.text and ui.warnings.rolled_back)
+        status, body = await publish("refused")
+        assert (status, COMMAND in body) == (503, True)
+        await expect_gateway(COMMAND)
+        assert COMMAND in str((await agent.call_tool("send_message", {"room": "ops", "text": "refused"})).content)
+        assert [title for title in ui.warnings.active if "missing" not in title] == ["The server has rolled back"]
+        assert len(ui.warnings.active) <= 2
+
+        refused = await asyncio.to_thread(bus.app.run, "rollback", "accept")
+        assert (refused.status, "--yes" in refused.err) == (1, True)
+        assert "unibus user revoke eve" in refused.out
+        assert f"unibus room remove {bus.ops.id} eve" in refused.out
+        assert (await publish("refused"))[0] == 503
+
+        # The new epoch has the number of the lost one, whose key all programs still have.
+        await accept_rollback(agree, bus.profile("ada"))
+        await bus.ops.remove("eve")
+        await bus.ops.send("meanwhile")
+        (result,) = await asyncio.to_thread(bus.app.run_json, "rollback", "accept", "--yes")
+        assert result["accepted"]
+        assert {
+            log["name"]: [(item["handle"], item["role"], item["previous_role"]) for item in log["undone"]]
+            for log in result["logs"]
+        } == {None: [("eve", "member", None)], "ops": [], "dev": [("eve", "member", "reader")], "new": []}
+
+        assert (await publish("from the gateway"))[0] == 200
+        assert not (await agent.call_tool("send_message", {"room": "ops", "text": "from the agent"})).is_error
+        last = await bus.ops.send("after")
+        texts = ["meanwhile", "from the gateway", "from the agent", "after"]
+        assert [message.text for message in await bus.ops.history()] == texts
+        for text in texts:
+            await expect_tail(text)
+        await wait_until(lambda: handled == ["before", "meanwhile", "after"])
+        await wait_until(lambda: not ui.warnings.rolled_back and ui.feeds[bus.ops.id].view(last)["last"] == str(last))
+        assert sorted(feed.room.name for feed in ui.feeds.values()) == ["dev", "ops"]
+    await cancel_tasks(ui_task)
+    assert await asyncio.to_thread(bus.app.run_ok, "rollback", "accept") == "nothing was rolled back\n"
+
+
+async def test_programs_that_start_after_a_rollback_wait_for_confirmation(
+    bus: Scenario, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The log has grown again, so it looks forked instead of shorter."""
+    await bus.take_snapshot()
+    await bus.ada.revoke_user("eve")
+    async with bus.run_bot("bot"):
+        pass
+    await bus.restore_snapshot()
+    await accept_rollback(agree, bus.profile("ada"))
+    await bus.ada.add_user("dan", identity("dan").card())
+    await bus.ops.send("hello")
+    with pytest.raises(LogForkedError, match=COMMAND):
+        async with connect(profile=bus.profile("app")):
+            pass
+
+    def answer(text: bytes) -> int:
+        terminal, stdin = pty.openpty()
+        with os.fdopen(terminal, "wb", buffering=0) as keyboard, os.fdopen(stdin) as file:
+            keyboard.write(text)
+            command = [str(UNIBUS), "rollback", "accept"]
+            return subprocess.run(command, env=bus.app.environment, stdin=file, timeout=TIMEOUT, check=False).returncode
+
+    async with bus.run_bot("bot") as handled, bus.run_command("gateway", "--port", "0") as expect:
+        await expect(COMMAND)
+        await expect("listening")
+        await wait_until(lambda: COMMAND in caplog.text)
+        assert (await asyncio.to_thread(answer, b"\n"), handled) == (1, [])
+        assert await asyncio.to_thread(answer, b"y\n") == 0
+        await wait_until(lambda: handled == ["hello"])
+
+
+async def test_readers_wait_while_the_bus_is_empty(bus: Scenario, caplog: pytest.LogCaptureFixture) -> None:
+    await bus.ops.send("before")
+    await bus.ada.backup(bus.directory / "backup")
+    async with connect(profile=bus.profile("app"), timeout=1) as app, tail(await app.room("ops")) as reader:
+        await reader.wait_for(1)
+        await bus.node.kill()
+        shutil.rmtree(bus.node.bus.data_dir)
+        await bus.node.start()
+        caplog.set_level("DEBUG", "unibus.client")
+        await wait_until(lambda: caplog.text.count("cannot connect to NATS") >= 2)
+        with pytest.raises(UnreachableError, match="being restored"):
+            await app.users()
+        with pytest.raises(UnreachableError, match="being restored"):
+            async with connect(profile=bus.profile("app")):
+                pass
+        await bus.restore_backup()
+        await bus.ops.send("after")
+        assert await reader.wait_for(2) == ["before", "after"]

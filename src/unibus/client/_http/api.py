@@ -326,6 +326,9 @@ class ControlApi:
         try:
             return await attempt(node, timeout)
         except WrongBusError as error:
+            if self.nodes.can_fail_over:
+                self._bus_by_node.pop(node, None)  # `_verify_node` finds out which it is in the next round
+                raise UnreachableError(f"{node}: {error.message}") from error
             view = await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout, signed=False)
             if view.bus is None:
                 raise uninitialized_node_error(node) from error

@@ -7,6 +7,7 @@ import time
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import aiohttp
 import pytest
 from aiohttp import web
 
@@ -87,6 +88,25 @@ async def test_client_fails_over_and_stays(
     assert servers[0].requests == [f"GET {RECORDS}"]
     assert servers[1].requests == ["GET /v1/bus", *[f"GET {RECORDS}"] * 3]
     assert servers[2].requests == []
+
+
+async def test_emptied_cluster_is_an_outage(servers: list[FakeControlPlane], world: World) -> None:
+    """A cluster is empty for a while during a restore."""
+
+    async def reject(_request: web.Request) -> web.Response:
+        return web.Response(status=403, body=b'{"type":"urn:unibus:problem:wrong-bus"}')
+
+    async with connect(urls(*servers), identity("bob"), bus=world.bus, timeout=1) as client:
+        async with aiohttp.request("GET", f"{servers[0].url}/v1/bus") as response:
+            view = await response.json() | {"bus": None, "genesis": None}
+
+        async def describe(_request: web.Request) -> web.Response:
+            return web.json_response(view)
+
+        for server in servers:
+            server.handlers |= {RECORDS: reject, "/v1/bus": describe}
+        with pytest.raises(UnreachableError, match="being restored"):
+            await client.users()
 
 
 async def test_final_error_does_not_fail_over(servers: list[FakeControlPlane], client: Client) -> None:

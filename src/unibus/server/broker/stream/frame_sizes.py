@@ -6,7 +6,6 @@ and prove only that the frames they include were stored.
 
 import asyncio
 import math
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import NamedTuple
@@ -26,7 +25,6 @@ MAX_SCAN_FRAMES = 5_000
 MAX_OVERSHOOT = 4
 _SPAN_GROWTH = 16
 _IDLE_TIMEOUT = 10.0  # seconds after which an abandoned consumer expires
-_INITIAL_BATCH, _MAX_BATCH = 16, 512  # start small, because frames may be large
 _RETRY_INTERVAL = 0.02  # seconds
 
 
@@ -48,20 +46,12 @@ async def scan_frames_after(
         nats.errors.Error: The connection failed.
         TimeoutError: No frames arrived in time.
     """
-    frames: list[FrameSize] = []
-    deadline, batch = time.monotonic() + time_limit, _INITIAL_BATCH
     inbox = await conns.core.subscribe(conns.core.new_inbox())
     try:
         async with _header_consumer(conns, room, after) as (name, pending):
-            while remaining := min(limit or MAX_SCAN_FRAMES, pending) - len(frames):
-                async with asyncio.timeout(_IDLE_TIMEOUT):
-                    frames += await fetch_frames(conns, name, inbox, min(batch, remaining))
-                batch = min(2 * batch, _MAX_BATCH)
-                if time.monotonic() > deadline:
-                    break
+            return await fetch_frames(conns, name, inbox, min(limit or MAX_SCAN_FRAMES, pending), time_limit)
     finally:
         await inbox.unsubscribe()
-    return frames
 
 
 async def count_after(conns: SystemConnections, room: str, after: int) -> int:
@@ -102,20 +92,29 @@ async def find_last_before(conns: SystemConnections, room: str, timestamp: float
     raise BrokerUnavailableError("the message stream's leader is changing: try again")
 
 
-async def fetch_frames(conns: SystemConnections, consumer: str, inbox: Subscription, count: int) -> list[FrameSize]:
-    """Fetch the next `count` frames from a pull consumer."""
+async def fetch_frames(
+    conns: SystemConnections, consumer: str, inbox: Subscription, count: int, time_limit: float = math.inf
+) -> list[FrameSize]:
+    """Fetch the next `count` frames from a pull consumer, or those that arrive within `time_limit` seconds.
+
+    One request asks for all of them, because on a busy server each round trip waits behind the pending writes.
+    """
     frames: list[FrameSize] = []
-    while True:
-        request = {"batch": count - len(frames), "no_wait": True}
-        subject = f"$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{consumer}"
-        await conns.core.publish(subject, dump_json(request), reply=inbox.subject)
-        # Only frames have a reply subject. Headers cannot identify a status, because the publisher controls them.
-        while (message := await inbox.next_msg(timeout=None)).reply:
-            frames.append(_frame_size(message))
-            if len(frames) == count:
-                return frames
-        # A status message. In a cluster, a consumer just created on another node may have no responder yet.
-        await asyncio.sleep(_RETRY_INTERVAL)
+    loop, subject = asyncio.get_running_loop(), f"$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{consumer}"
+    deadline = loop.time() + time_limit
+    async with asyncio.timeout(_IDLE_TIMEOUT) as idle:
+        while len(frames) < count:
+            request = {"batch": count - len(frames), "no_wait": True}
+            await conns.core.publish(subject, dump_json(request), reply=inbox.subject)
+            # Only frames have a reply subject. Headers cannot identify a status, because the publisher controls them.
+            while (message := await inbox.next_msg(timeout=None)).reply:
+                frames.append(_frame_size(message))
+                if len(frames) == count or (loop.time() > deadline and not inbox.pending_msgs):
+                    return frames
+                idle.reschedule(loop.time() + _IDLE_TIMEOUT)
+            # A status message. In a cluster, a consumer just created on another node may have no responder yet.
+            await asyncio.sleep(_RETRY_INTERVAL)
+    return frames
 
 
 def _frame_size(message: Msg) -> FrameSize:

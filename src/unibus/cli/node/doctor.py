@@ -25,7 +25,7 @@ def command(context: click.Context, cli: CliContext) -> None:
         for name, status, detail in run(diagnose(node, cli.tls, cli.load_identity, cli.state_path, cli.profile.bus)):
             failed |= status == "fail"
             cli.print_result(
-                {"url": str(node), "check": name, "status": status, "detail": detail},
+                {"url": str(node), "check": name, "status": status, "detail": with_global_options(detail)},
                 f"{status:6}{name:11}{sanitize(with_global_options(detail))}",
             )
     context.exit(1 if failed else 0)

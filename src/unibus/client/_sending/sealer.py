@@ -23,7 +23,7 @@ from unibus.crypto.frames import (
 )
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import derive_pairwise_key
-from unibus.errors import ForbiddenError, InvalidInputError
+from unibus.errors import ForbiddenError, InvalidInputError, SealedKeyInvalidError, SealedKeyMissingError
 
 
 def unix_ms() -> int:
@@ -103,11 +103,12 @@ class FrameSealer:
         refresh = (
             force_sync or bool(fork_error(room.state)) or not room.state.may_write(context.user, context.directory)
         )
+        has_synced = False
         while True:
             generation, directory = self._stale_generation, context.directory
             if refresh or generation > self._synced_generation:
                 await room.catch_up()
-                refresh = False
+                refresh, has_synced = False, True
                 self._synced_generation = max(self._synced_generation, generation)
                 continue
             if not room.state.may_write(context.user, directory):
@@ -120,7 +121,13 @@ class FrameSealer:
             if room.state.rotation_due(directory):
                 await room.rotate(only_if_due=True)
                 continue
-            key = await room.get_current_key()
+            try:
+                key = await room.get_current_key()
+            except (SealedKeyMissingError, SealedKeyInvalidError):
+                if has_synced:
+                    raise
+                refresh = True  # the server may have lost the epoch in a restore, which the log would show
+                continue
             # Membership may have changed while the key was being fetched.
             if (room.state.head, context.directory.head) == heads and generation == self._stale_generation:
                 return self._build_seal(key, heads)

@@ -350,6 +350,16 @@ async def test_faked_rollback_does_not_repeat_messages(
     assert await read() == ([], [FrameReplayedError] * 2)
 
 
+async def test_lost_epoch_is_reported_as_a_rollback(server: FakeControlPlane, bob: Client, room_id: str) -> None:
+    """The sender has not fetched the key yet, and has not noticed the restore."""
+    backup = server.world.fork()
+    server.world.rotate(room_id)
+    room = await bob.room(room_id)
+    server.world = backup
+    with pytest.raises(LogRolledBackError, match="unibus rollback accept"):
+        await new_sealer(bob, room).prepare(False)
+
+
 async def test_bot_exits_if_a_room_is_not_delivered(
     server: FakeControlPlane, broker: FakeDataPlane, tmp_path: Path
 ) -> None:

@@ -112,7 +112,8 @@ async def test_damage_is_reported_and_kept_while_a_peer_is_down(nodes: Cluster) 
     flip_bit(first_block(victim.data_dir, "blobs"), b"-blobs.C.", occurrence=1)
     await victim.start()
     reports = await nodes.wait_for(
-        lambda health: list(states(health).values()).count("damaged") == 3, nodes.others("n3")
+        lambda health: health["broker"]["ready"] and list(states(health).values()).count("damaged") == 3,
+        nodes.others("n3"),
     )
     for health in reports.values():
         assert "the messages replica on n2 is damaged: it has lost at least 1 of its entries" in health["reasons"]

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from unibus._util.files import replace
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
@@ -274,18 +274,18 @@ class Bot:
 
 
 class _Workers:
-    """The tasks of one connection: restarts them after failures, and lets handlers finish at shutdown."""
+    """The room readers of one connection: restarts them after failures, and lets handlers finish at shutdown."""
 
     def __init__(self) -> None:
         self.stopping = False
-        self._tasks: dict[tuple[_RoomTask, Room], asyncio.Task[None]] = {}
+        self._running: set[tuple[_RoomTask, Room]] = set()
         self._wanted: set[tuple[_RoomTask, Room]] = set()  # to run (again) once the current attempt ends
         self._busy: set[asyncio.Future[None]] = set()
         self._errors: asyncio.Queue[Exception] = asyncio.Queue()
+        self._tasks = BackgroundTasks(lambda _, error: self._errors.put_nowait(error))
 
     async def run(self, main: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(main, name="bot")
-        task.add_done_callback(self._on_done)
+        self._tasks.spawn(main, "bot")
         try:
             raise await self._errors.get()
         finally:
@@ -294,13 +294,13 @@ class _Workers:
                 if self._busy:
                     await asyncio.wait(self._busy, timeout=SHUTDOWN_TIMEOUT)
             finally:
-                await cancel_tasks(task, *self._tasks.values())
+                await self._tasks.close()
 
     def ensure(self, work: _RoomTask, room: Room) -> None:
         self._wanted.add((work, room))
-        if (work, room) not in self._tasks and not self.stopping:
-            task = self._tasks[work, room] = asyncio.create_task(self._supervise(work, room), name=f"bot {room.id}")
-            task.add_done_callback(self._on_done)
+        if (work, room) not in self._running and not self.stopping:
+            self._running.add((work, room))
+            self._tasks.spawn(self._supervise(work, room), f"bot {room.id}")
 
     @contextmanager
     def busy(self) -> Iterator[None]:
@@ -326,11 +326,7 @@ class _Workers:
                 log.warning("%s: %s; retrying", room.name, error.message)
                 self._wanted.add((work, room))
                 await asyncio.sleep(next(delays))
-        del self._tasks[work, room]
-
-    def _on_done(self, task: "asyncio.Task[None]") -> None:
-        if not task.cancelled() and isinstance(error := task.exception(), Exception):
-            self._errors.put_nowait(error)
+        self._running.remove((work, room))
 
 
 def _is_temporary(error: UnibusError) -> bool:

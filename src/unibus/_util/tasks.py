@@ -1,7 +1,8 @@
 """Helpers for owning and cancelling tasks, resolving futures and running work concurrently.
 
 One `task.cancel()` is not always enough. In Python 3.11, `asyncio.wait_for`, which nats-py uses, can swallow a
-cancellation (bpo-37658, fixed in 3.12), leaving a background loop running forever.
+cancellation (bpo-37658, fixed in 3.12), leaving a background loop running forever. `asyncio.TaskGroup` cancels its
+tasks only once, so it can hang on such a loop; use `BackgroundTasks` or `wait_first`.
 """
 
 import asyncio
@@ -36,8 +37,6 @@ async def cancel_tasks(*tasks: "asyncio.Future[Any] | None", retry_interval: flo
 
 class BackgroundTasks:
     """Owns tasks that outlive the call that starts them, until `close`.
-
-    `asyncio.TaskGroup` suits only work that ends with one block and should stop at its first error.
 
     Args:
         on_error: Called with the name and exception of a task that failed. The other tasks keep running.

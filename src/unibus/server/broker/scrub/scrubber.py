@@ -19,6 +19,7 @@ from nats.aio.msg import Msg
 from pydantic import BaseModel, ValidationError
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.tasks import wait_first
 from unibus.errors import BrokerUnavailableError
 from unibus.model.api.replicas import ReplicaState, ReplicaStatus
 from unibus.model.subjects import STREAM
@@ -115,13 +116,12 @@ class Scrubber:
 
     async def run(self) -> None:
         """Scrub and exchange status reports until cancelled."""
-        async with asyncio.TaskGroup() as tasks:
-            if self._cluster is not None:
-                await self._conns.core.subscribe(_STATUS_SUBJECT.format(self._server), cb=self._on_status_request)
-                await self._conns.core.subscribe(_SCRUB_SUBJECT.format(self._server), cb=self._on_scrub_request)
-                tasks.create_task(self._poll_peers(), name="replica status")
-                tasks.create_task(self._watch_membership(), name="replica membership")
-            tasks.create_task(self._scrub_periodically(), name="scrub")
+        if self._cluster is None:
+            await self._scrub_periodically()
+        else:
+            await self._conns.core.subscribe(_STATUS_SUBJECT.format(self._server), cb=self._on_status_request)
+            await self._conns.core.subscribe(_SCRUB_SUBJECT.format(self._server), cb=self._on_scrub_request)
+            await wait_first(self._poll_peers(), self._watch_membership(), self._scrub_periodically())
 
     async def check_readable(self, server: str | None = None) -> None:
         """Check that the messages replica on `server` can be trusted.

@@ -133,24 +133,27 @@ async def test_migration_reports_a_full_target_disk(data_dir: Path, nats_dir: Pa
 
 
 @pytest.mark.faults
-async def test_conversion_reports_a_too_small_disk(data_dir: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("disk", "fits"), [("100M", False), ("200M", True)])
+async def test_conversion_checks_the_disk(data_dir: Path, tmp_path: Path, disk: str, fits: bool) -> None:
+    """On the larger disk, the blob exceeds the default share for blobs, but messages leave enough room."""
     source = tmp_path / "source"
     async with open_node(node_options(source)) as node:
         endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", source)
         await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada:
-            await (await ada.create_room("ops")).put_blob(io.BytesIO(bytes(40 * 2**20)), "large")
+            await (await ada.create_room("ops")).put_blob(io.BytesIO(bytes(45 * 2**20)), "large")
     await asyncio.to_thread(data_dir.mkdir)
-    script = 'mount -t tmpfs -o size=100M tmpfs "$1" && cp -a "$2/." "$1" && exec "$3" migrate-to-kv --from "$1"'
+    script = f'mount -t tmpfs -o size={disk} tmpfs "$1" && cp -a "$2/." "$1" && exec "$3" migrate-to-kv --from "$1"'
     command = await asyncio.create_subprocess_exec(
         *("unshare", "--mount", "sh", "-c", script, "sh", data_dir, source, UNIBUS),
         stderr=asyncio.subprocess.PIPE,
         env={"HOME": str(tmp_path), "PATH": os.environ["PATH"]},
     )
     _, error = await command.communicate()
-    assert command.returncode == 1
-    assert f"the KV store in {data_dir} has room for" in error.decode()
-    assert "free up disk space; a tenth" in error.decode()
+    assert command.returncode == (0 if fits else 1), error
+    if not fits:
+        assert f"the KV store in {data_dir} has room for" in error.decode()
+        assert "free up disk space; a tenth" in error.decode()
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import BinaryIO
 
-from unibus._util.files import rename_durably
+from unibus._util.files import rename_durably, shell_quote
 from unibus._util.partial_files import open_partial
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import digest
@@ -129,7 +129,7 @@ async def export_bus(
 
 
 async def _export(contents: BusContents, data_dir: Path, path: Path, progress: ProgressHandler) -> str:
-    target = str(Path.cwd() / path)
+    target = shell_quote(Path.cwd() / path)
     if (marker := read_marker(data_dir)) is not None and marker.to == target:
         with contextlib.suppress(OSError):  # an earlier attempt may have been killed before it printed the SHA-256
             await asyncio.to_thread(path.unlink)

@@ -38,10 +38,11 @@ from unibus.server.backup.migration_source import (
 from unibus.server.backup.verify import AUDIT_PREFIX
 from unibus.server.broker.external.key_file import KEY_FILE_NAME
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE, read_checkpoint
-from unibus.server.daemon.config.broker import NatsUrl
+from unibus.server.daemon.config.broker import NatsLimits, NatsUrl
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.data_dir import (
+    BLOBS_DIR,
     CONVERSION_MARKER_FILE,
     CONVERTING_DIR,
     MESSAGES_DIR,
@@ -96,10 +97,11 @@ async def convert(
         staging = path / CONVERTING_DIR
         try:
             with translate_disk_errors(path):
+                limits = NatsLimits(blob_percent=_measure_blob_percent(path))
                 staging.mkdir(mode=0o700)
                 if nats_url is not None:
                     shutil.copy(path / KEY_FILE_NAME, staging)
-            async with _temporary_node(staging, nats_url, nats_server) as node:
+            async with _temporary_node(staging, nats_url, nats_server, limits) as node:
                 if node.state.initialized and attempt is None:  # even a copy of this bus may lack recent revocations
                     raise ConstraintError(f"{destination} already has a bus: use a server with an empty store_dir")
                 messages = await _get_external_messages(path, node) if nats_url is not None else None
@@ -122,6 +124,14 @@ async def convert(
         finally:
             shutil.rmtree(staging, ignore_errors=True)
         return Conversion(totals.bus, name, totals, resumed=stage != "empty")
+
+
+def _measure_blob_percent(path: Path) -> int:
+    """Return the blobs' share of the stored data, so that the conversion needs only their total to fit."""
+    blobs, messages = (
+        sum(file.stat().st_size for file in (path / name).rglob("*")) for name in (BLOBS_DIR, MESSAGES_DIR)
+    )
+    return min(max(round(100 * blobs / (blobs + messages + 1)), 1), 99)
 
 
 def _import_target(node: Node, name: str) -> ImportTarget:
@@ -171,7 +181,9 @@ async def _get_external_messages(path: Path, node: Node) -> MessageExporter | No
 
 
 @asynccontextmanager
-async def _temporary_node(staging: Path, nats_url: NatsUrl | None, nats_server: Path | None) -> AsyncIterator[Node]:
+async def _temporary_node(
+    staging: Path, nats_url: NatsUrl | None, nats_server: Path | None, limits: NatsLimits
+) -> AsyncIterator[Node]:
     options = Options(
         http_host=_LOOPBACK,
         http_port=0,
@@ -182,6 +194,7 @@ async def _temporary_node(staging: Path, nats_url: NatsUrl | None, nats_server: 
         nats_server=nats_server,
         node_name=NODE_NAME,
         nats_url=nats_url,
+        nats_limits=limits,
         store="kv",
         abandoned_seconds=math.inf,  # the real daemon's --abandoned-days is unknown here
     )

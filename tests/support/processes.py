@@ -11,7 +11,7 @@ TIMEOUT = 30.0  # seconds
 
 def nats_server_pids(data_dir: Path) -> list[int]:
     """Return the PIDs of the nats-servers that use `data_dir`."""
-    config_path = str(data_dir / "run" / "nats-server.conf").encode()
+    config_path = bytes(data_dir / "run" / "nats-server.conf")
     pids = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():

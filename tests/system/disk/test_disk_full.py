@@ -117,7 +117,7 @@ async def test_full_disk_is_reported_and_recovers(daemon: Daemon) -> None:
 
 
 @pytest.mark.faults
-async def test_migration_reports_a_full_target_disk(data_dir: Path, nats_dir: Path, tmp_path: Path) -> None:
+async def test_import_reports_a_too_small_disk(data_dir: Path, nats_dir: Path, tmp_path: Path) -> None:
     source = tmp_path / "source"
     async with open_node(node_options(source)) as node:
         endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", source)
@@ -127,9 +127,8 @@ async def test_migration_reports_a_full_target_disk(data_dir: Path, nats_dir: Pa
     path, sha256 = (await export_for_import(source)).values()
     flags = ("--store", "kv", "--import", path, "--import-sha256", sha256)
     async with on_small_disk(data_dir, nats_dir, DISK_SIZE, *flags) as daemon:
-        await daemon.wait_for_log("cannot import yet, retrying")
-        report = await wait_for_health(daemon, lambda status: "the disk for messages has" in str(status["reasons"]))
-        assert not report["initialized"]
+        assert await daemon.wait() == 1
+    assert "the blobs take 24 MiB, but this node has room for" in daemon.stderr
 
 
 @pytest.mark.faults

@@ -47,6 +47,7 @@ class ImportTarget:
         reserved_prefix: The target already writes audit logs with this prefix, so imported ones are renamed.
         name: The target's name in errors.
         space_hint: What to do if the target is too small.
+        batch_size: How many records of one log the store accepts in one write.
     """
 
     store: Store
@@ -56,6 +57,7 @@ class ImportTarget:
     reserved_prefix: str | None
     name: str
     space_hint: str
+    batch_size: int = 1
 
 
 async def fetch_stage(target: ImportTarget, manifest: Manifest) -> Stage:
@@ -214,7 +216,9 @@ async def _import_records(contents: BusContents, target: ImportTarget, progress:
             compare_snapshots(source, imported, rename)
 
     with read_snapshot(contents.records, checked=True) as snapshot:
-        await copy_records(snapshot, target.store, rename, lambda: progress("copying records", next(done), total))
+        await copy_records(
+            snapshot, target.store, rename, target.batch_size, lambda: progress("copying records", next(done), total)
+        )
     progress("comparing records", 0, None)
     await target.store.sync()
     copy.unlink(missing_ok=True)

@@ -33,8 +33,10 @@ def target_log_name(log: str, bus: str, reserved_prefix: str | None) -> str | No
     return f"{log}@{bus[:8]}" if reserved_prefix and log.startswith(reserved_prefix) else log
 
 
-async def copy_records(source: SnapshotReader, store: Store, rename: RenameLog, progress: Callable[[], object]) -> None:
-    """Append the entries of `source` that `store` lacks, calling `progress` for each entry.
+async def copy_records(
+    source: SnapshotReader, store: Store, rename: RenameLog, batch_size: int, progress: Callable[[], object]
+) -> None:
+    """Append the entries of `source` that `store` lacks, `batch_size` at a time, calling `progress` for each entry.
 
     Raises:
         StorageUnavailableError: The store cannot be written.
@@ -45,31 +47,23 @@ async def copy_records(source: SnapshotReader, store: Store, rename: RenameLog, 
         index_entries[room_log(name.rpartition("/")[2])][name] = value
 
     async def copy(log: str) -> None:
-        if (name := rename(log)) is not None:
-            await _copy_log(source, store, (log, name), lengths[log], index_entries.get(log, {}), progress)
+        if (name := rename(log)) is None:
+            return
+        last = await store.last(name)
+        batch = []
+        for position, value, attachments in source.entries(log):
+            is_last = position == lengths[log]
+            if last is None or position > last.position:
+                # Nothing reads the index during an import, so write its final state with the last entry.
+                batch.append(Append(name, position, value, attachments, index_entries[log] if is_last else {}))
+            if batch and (is_last or len(batch) == batch_size):
+                with contextlib.suppress(PositionConflictError):  # an earlier attempt's write; the comparison checks
+                    await store.append(*batch)
+                batch = []
+            progress()
 
     await for_each(copy, [log for log in lengths if log != DIRECTORY], MAX_CONCURRENT_LOGS)
     await copy(DIRECTORY)
-
-
-async def _copy_log(
-    source: SnapshotReader,
-    store: Store,
-    names: tuple[str, str],
-    length: int,
-    index_entries: dict[str, bytes],
-    progress: Callable[[], object],
-) -> None:
-    log, name = names
-    last = await store.last(name)
-    target_length = last.position if last is not None else 0
-    for position, value, attachments in source.entries(log):
-        if position > target_length:
-            # Nothing reads the index during an import, so write its final state with the last entry.
-            change = Append(name, position, value, attachments, index_entries if position == length else {})
-            with contextlib.suppress(PositionConflictError):  # probably a concurrent retry; the final comparison checks
-                await store.append(change)
-        progress()
 
 
 def compare_snapshots(source: SnapshotReader, target: SnapshotReader, rename: RenameLog) -> None:

@@ -122,6 +122,7 @@ async def _restore_into(
             reserved_prefix=None,
             name=f"the disk of {work_dir.parent}",
             space_hint="free up disk space",
+            batch_size=32,
         )
         await import_bus(contents, target, clock, progress)
     finally:

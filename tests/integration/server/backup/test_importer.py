@@ -150,7 +150,7 @@ async def open_target(path: Path) -> AsyncIterator[Target]:
     await asyncio.to_thread(path.mkdir)
     async with open_services(path / "unibus.db", now=NOW) as node:
         blobs, messages = await FileBlobStore.open(path / "blobs"), Messages()
-        yield Target(node, ImportTarget(node.store, blobs, messages, "test", "audit/", "the target", ""), messages)
+        yield Target(node, ImportTarget(node.store, blobs, messages, "test", "audit/", "the target", "", 2), messages)
 
 
 @pytest.fixture

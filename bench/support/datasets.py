@@ -13,7 +13,7 @@ from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head, digest
 from unibus.crypto.identity import Identity
 from unibus.crypto.roomkey import EpochRef, seal_to, sealed_digest
-from unibus.model.bodies import RoomAdd, RoomRename, UserAdmit
+from unibus.model.bodies import RoomAdd, RoomRetention, UserAdmit
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
 from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir
@@ -44,7 +44,7 @@ def build_bus(owner: Identity, users: Sequence[tuple[str, Identity]]) -> BusData
 def build_room(
     bus: BusData, signer: RecordSigner, name: str, records: int = 1, members: Sequence[Identity] = ()
 ) -> "RoomData":
-    """Build a room, padding its log with renames up to `records` records."""
+    """Build a room, padding its log with retention records up to `records` records."""
     room, change = signer.create_room(bus.directory, name, "shared")
     assert change.epoch is not None
     return RoomData(bus, signer, room, change, change.epoch[1], members, records)
@@ -73,11 +73,11 @@ class RoomData:
             head = Head(head.sequence + 1, digest(raw))
             yield Append(log, head.sequence, raw, sealed, {member_index_key(user, self.id): b"member"})
         while head.sequence < self.records:
-            raw = self._record(head, RoomRename(name=f"name {head.sequence}"))
+            raw = self._record(head, RoomRetention())
             head = Head(head.sequence + 1, digest(raw))
             yield Append(log, head.sequence, raw)
 
-    def _record(self, head: Head, body: RoomAdd | RoomRename) -> bytes:
+    def _record(self, head: Head, body: RoomAdd | RoomRetention) -> bytes:
         directory = self.bus.directory
         key = self.signer.identity.signing
         log, at = room_log(self.id), self.signer.timestamp

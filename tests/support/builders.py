@@ -27,7 +27,6 @@ from unibus.model.bodies import (
     RoomRotate,
     StrictModel,
     UserAdmit,
-    UserRename,
     UserRevoke,
 )
 from unibus.model.directory import Directory
@@ -91,9 +90,6 @@ class DirectoryBuilder:
 
     def sign_revoke(self, name: str, *, by: str = "ada") -> bytes:
         return self.sign(by, UserRevoke(user=user(name)))
-
-    def sign_rename(self, name: str, handle: str, *, by: str) -> bytes:
-        return self.sign(by, UserRename(user=user(name), handle=handle))
 
     def apply(self, raw: bytes) -> Record:
         record = read_record(raw)

@@ -7,7 +7,7 @@ from hashlib import shake_256
 from tests.support.builders import SIGNED_AT, identity, user
 from unibus.client._logs.changes import RecordSigner, SignedChange
 from unibus.crypto.identity import Identity
-from unibus.model.bodies import History, Role, RoomLeave, RoomRole, UserAdmit, UserRename, UserRevoke
+from unibus.model.bodies import History, Role, RoomLeave, RoomRole, UserAdmit, UserRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_record
 from unibus.model.room import VerifiedRoom, check_recipients
@@ -75,11 +75,6 @@ class World:
         """Sign a record that adds a user, without checking that `by` is allowed to."""
         return self.signer(by).sign_directory_record(
             self.directory, UserAdmit(handle=handle, role=role, card=new_identity.card())
-        )
-
-    def rename(self, name: str, handle: str) -> None:
-        self.append(
-            self.signer("ada").sign_directory_record(self.directory, UserRename(user=user(name), handle=handle))
         )
 
     def revoke(self, name: str) -> None:

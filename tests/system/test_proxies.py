@@ -173,8 +173,7 @@ def exchange_file(sender: CliUser, reader: CliUser, size: int) -> None:
 
 def run_user_commands(ada: CliUser, cyd: CliUser) -> None:
     cyd.run_ok("identity", "new")
-    ada.run_ok("user", "add", "cid", "-", stdin=cyd.run_ok("identity", "show", "--card").encode())
-    ada.run_ok("user", "rename", "cid", "cyd")
+    ada.run_ok("user", "add", "cyd", "-", stdin=cyd.run_ok("identity", "show", "--card").encode())
     ada.run_ok("user", "role", "cyd", "admin")
     assert "admin" in ada.run_ok("user", "show", "cyd")
     assert "cyd" in ada.run_ok("user", "list")
@@ -186,8 +185,7 @@ def run_user_commands(ada: CliUser, cyd: CliUser) -> None:
 
 
 def run_room_commands(ada: CliUser, cyd: CliUser) -> None:
-    room = cyd.run_json("room", "create", "old")[0]["room"]
-    cyd.run_ok("room", "rename", "old", "new")
+    room = cyd.run_json("room", "create", "new")[0]["room"]
     cyd.run_ok("room", "retain", "new", "--age", "30d")
     for name in ("ada", "bob"):
         cyd.run_ok("room", "add", "new", name)

@@ -1,4 +1,4 @@
-"""Vectors for invites, joining, role changes, renames, leaving, retention and archiving."""
+"""Vectors for invites, joining, role changes, leaving, retention and archiving."""
 
 from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, SignedChange, identity, user
 from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_cases
@@ -20,13 +20,11 @@ from unibus.model.bodies import (
     InviteWithdraw,
     RoomArchive,
     RoomLeave,
-    RoomRename,
     RoomRetention,
     RoomRotate,
     RoomSetRole,
     StrictModel,
     UserJoin,
-    UserRename,
     UserRole,
 )
 from unibus.model.records import DIRECTORY, room_log, write_record
@@ -48,13 +46,11 @@ def change_vectors() -> Json:
     dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("bob"), role="admin")))
     dir_builder.apply(dir_builder.sign("bob", _invitation("lost")))
     dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("bob"), role="member")))
-    dir_builder.apply(dir_builder.sign("bob", UserRename(user=user("bob"), handle="robert")))
     dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("bob"), role="admin")))
     live, archived = RoomBuilder(dir_builder), RoomBuilder(dir_builder, name="closed")
     live.add("bob", "cyd", "zoe")
     for body in (
         RoomSetRole(user=user("zoe"), role="reader"),
-        RoomRename(name="operations"),
         RoomRetention(seconds=86_400, bytes=2**20),
     ):
         live.apply(_sign(live, "ada", body))
@@ -84,10 +80,10 @@ def change_vectors() -> Json:
 def _later_changes(dir_builder: DirectoryBuilder) -> None:
     """Add records that exercise invite expiry and automatic withdrawal."""
     dir_builder.at = SIGNED_AT + 361  # late enough to expire the short invite, whatever time the invitee claims
-    dir_builder.apply(dir_builder.sign("bob", UserRename(user=user("bob"), handle="robbie")))
+    dir_builder.apply(dir_builder.sign("bob", _invitation("later")))
     dir_builder.apply(_join_record(dir_builder, "less short", "wim"))
     dir_builder.at = SIGNED_AT + 10_000  # a member's timestamp expires no invite
-    dir_builder.apply(dir_builder.sign("cyd", UserRename(user=user("cyd"), handle="cydney")))
+    dir_builder.revoke("wim", by="wim")
     dir_builder.at = SIGNED_AT  # an earlier timestamp does not revive one
     dir_builder.admit("gus")
     dir_builder.admit("dan", "fay", role="admin")
@@ -154,7 +150,7 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
         join("another handle than the invite's", ConstraintError, "named", handle="yanna"),
         join("the invite's handle, which another user has taken since", ConstraintError, "too late", handle="robert"),
         join("a handle that is taken", ConstraintError, "open", handle="zoe"),
-        join("a handle that was another user's, which the invite does not give", ConstraintError, "open", handle="bob"),
+        join("a handle that was another user's, which the invite does not give", ConstraintError, "open", handle="gus"),
         (
             "a user who is already on the bus",
             _join_record(dir_builder, "open", "bob", handle="bobby"),
@@ -168,17 +164,6 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
         by("ada", "an invite for a handle that is taken", _invitation("another", "zoe"), ConstraintError),
         by("cyd", "a member withdraws an invite", InviteWithdraw(invite=_key("open").public), ForbiddenError),
         by("ada", "a used invite is withdrawn", InviteWithdraw(invite=_key("used").public), InviteUsedError),
-        by("cyd", "a member renames another user", UserRename(user=user("zoe"), handle="zora"), ForbiddenError),
-        by(
-            "bob", "a handle that is taken by another user", UserRename(user=user("bob"), handle="ada"), ConstraintError
-        ),
-        by(
-            "cyd",
-            "a member takes a handle that was another user's",
-            UserRename(user=user("cyd"), handle="bob"),
-            ConstraintError,
-        ),
-        by("ada", "an unknown user is renamed", UserRename(user=user("eve"), handle="eva"), ConstraintError),
         by("ada", "an unknown user is made an admin", UserRole(user=user("eve"), role="admin"), ConstraintError),
         by("cyd", "a member makes an admin", UserRole(user=user("cyd"), role="admin"), ForbiddenError),
         by("ada", "the role that the user already has", UserRole(user=user("cyd"), role="member"), ConstraintError),
@@ -209,9 +194,6 @@ def _live_rejections(room: RoomBuilder) -> list[Rejection]:
         ("a reader names a successor", "zoe", RoomLeave(successor=user("bob")), ForbiddenError),
         ("a successor who is not in the room", "bob", RoomLeave(successor=user("cyd")), ConstraintError),
         ("the last owner becomes a member", "bob", RoomSetRole(user=user("bob"), role="member"), ConstraintError),
-        ("a reader renames", "zoe", RoomRename(name="mine"), ForbiddenError),
-        ("a name with a line break", "bob", RoomRename(name="a\nb"), ConstraintError),
-        ("a name that ends with a space", "bob", RoomRename(name="a "), ConstraintError),
         ("a reader sets retention", "zoe", RoomRetention(), ForbiddenError),
         ("a reader archives", "zoe", RoomArchive(), ForbiddenError),
     ]

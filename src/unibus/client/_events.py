@@ -17,7 +17,6 @@ from unibus.model.bodies import (
     RoomCreate,
     RoomLeave,
     RoomRemove,
-    RoomRename,
     RoomSetRole,
     UserRevoke,
 )
@@ -25,7 +24,7 @@ from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
 
-EventKind = Literal["added", "removed", "role_changed", "renamed", "archived"]
+EventKind = Literal["added", "removed", "role_changed", "archived"]
 MAX_ANNOUNCED_ROOMS = 64
 """New rooms to fetch one by one. Beyond that, all rooms are listed instead."""
 
@@ -35,7 +34,7 @@ class Event:
     """A verified change to one of this identity's rooms, as yielded by `Client.events`.
 
     Attributes:
-        kind: "added", "removed" or "role_changed" for a member; "renamed" or "archived" for the room. Creating a room
+        kind: "added", "removed" or "role_changed" for a member; "archived" for the room. Creating a room
             counts as being added. Leaving it or being revoked from the bus counts as being removed.
         room_id: The room's id, for `Client.room`.
         user: The affected member's public nkey, which equals `Client.user` if it is this identity. None if the change
@@ -65,8 +64,6 @@ def _changes(record: Record) -> Iterator[tuple[EventKind, str | None]]:
             yield "removed", record.signer
         case RoomSetRole(user=user):
             yield "role_changed", user
-        case RoomRename():
-            yield "renamed", None
         case RoomArchive():
             yield "archived", None
 

@@ -191,7 +191,7 @@ class Bot:
         on_ready()
         async with aclosing(self.client.events()) as events:
             async for event in events:
-                if event.user == self.client.user or event.kind == "renamed":
+                if event.user == self.client.user:
                     await self._start_workers()
 
     async def _start_workers(self) -> list[Room]:

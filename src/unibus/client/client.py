@@ -40,7 +40,6 @@ from unibus.model.bodies import (
     Role,
     StrictModel,
     UserAdmit,
-    UserRename,
     UserRevoke,
     UserRole,
 )
@@ -153,21 +152,6 @@ class Client:
         """
         user = pin_user(self._context.replica, handle)
         await self._append(lambda: UserRole(user=user(), role=role))
-
-    async def rename_user(self, handle: str, new: str) -> None:
-        """Change a user's handle. Renaming another user requires the admin role.
-
-        Args:
-            handle: The current handle.
-            new: The new handle.
-
-        Raises:
-            NotFoundError: There is no such active user.
-            ForbiddenError: This identity may not rename that user.
-            ConstraintError: The new handle is taken.
-        """
-        user = pin_user(self._context.replica, handle)
-        await self._append(lambda: UserRename(user=user(), handle=check_handle(new)))
 
     async def invite(
         self,

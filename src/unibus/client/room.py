@@ -37,8 +37,7 @@ from unibus.client.messages import (
     to_position,
 )
 from unibus.errors import InvalidInputError, NotFoundError, VerificationError, is_rollback
-from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole
-from unibus.model.names import check_room_name
+from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.room.state import RoomState
 
 StartPosition = Position | Message | datetime | str
@@ -74,7 +73,7 @@ class Room:
 
     @property
     def name(self) -> str:
-        """The room's current name."""
+        """The room's permanent name."""
         return self.state.name
 
     @property
@@ -322,7 +321,7 @@ class Room:
         return await self._signals.request(partial(self._resolve_member, handle), handle, to_bytes(data), timeout)
 
     async def _resolve_member(self, handle: str) -> str:
-        # While disconnected, a handle's rename may have been missed, so use the local logs only if connected.
+        # While disconnected, a change of members may have been missed, so use the local logs only if connected.
         if self._context.connections.acquire_nowait(self.id) is not None:
             with suppress(NotFoundError):
                 return find_user(self._context.directory, handle, among=self.state.roles).user
@@ -437,23 +436,6 @@ class Room:
         """
         user = pin_user(self._context.replica, handle, self.id)
         await self._log.append(lambda: RoomSetRole(user=user(), role=role))
-
-    async def rename(self, name: str, *, unique: bool = False) -> None:
-        """Rename the room. Requires the owner role.
-
-        Args:
-            name: The new name.
-            unique: Reject a name that another of this identity's active rooms has.
-
-        Raises:
-            ForbiddenError: This identity is not an owner.
-            InvalidInputError: The name is invalid, or `unique` is set and it is in use.
-        """
-        if unique and name != self.name:
-            await self._context.resolver.check_unused(name)
-        body = RoomRename(name=check_room_name(name))
-        await self._log.append(lambda: body)
-        await self._context.resolver.pin(body.name, self.id)
 
     async def set_retention(self, *, max_age: int | None, max_bytes: int | None) -> None:
         """Limit how much history the server keeps. Requires the owner role.

@@ -73,13 +73,6 @@ class UserRole(StrictModel):
     role: Role
 
 
-class UserRename(StrictModel):
-    """A user, or an admin, changes a user's handle."""
-
-    user: UserId
-    handle: Handle
-
-
 class InviteCreate(StrictModel):
     """An admin creates a single-use invite that is valid until `expires` (Unix seconds).
 
@@ -169,12 +162,6 @@ class RoomSetRole(StrictModel):
     role: RoomRole
 
 
-class RoomRename(StrictModel):
-    """An owner renames the room."""
-
-    name: Annotated[str, Field(max_length=64)]
-
-
 class RoomRetention(StrictModel):
     """An owner limits the age of messages and blobs (`seconds`) and the messages' size (`bytes`). Null is no limit."""
 
@@ -191,7 +178,6 @@ DIRECTORY_TYPES: dict[str, type[StrictModel]] = {
     "user.admit": UserAdmit,
     "user.revoke": UserRevoke,
     "user.role": UserRole,
-    "user.rename": UserRename,
     "invite.create": InviteCreate,
     "invite.withdraw": InviteWithdraw,
     "user.join": UserJoin,
@@ -203,7 +189,6 @@ ROOM_TYPES: dict[str, type[StrictModel]] = {
     "room.rotate": RoomRotate,
     "room.leave": RoomLeave,
     "room.role": RoomSetRole,
-    "room.rename": RoomRename,
     "room.retention": RoomRetention,
     "room.archive": RoomArchive,
 }

@@ -174,7 +174,6 @@ async def test_token_stays_with_its_room(http: aiohttp.ClientSession, app_bus: A
         original = await client.create_room("builds")
         await original.add("app")
         headers = bearer(app_bus.add_token("builds", "--write", "builds"))
-        await original.rename("old")
         impostor = await client.create_room("builds")
         await impostor.add("app")
         assert (await post(http, "/builds", data="first", headers=headers))[0] == 200

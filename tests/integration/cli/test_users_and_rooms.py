@@ -190,10 +190,7 @@ def test_duplicate_name_requires_flag(ada: CliUser, room: str) -> None:
         "and refer to the second room by its id"
     )
     assert ada.run_error("room", "create", room) == expected_error
-    other = ada.run_json("room", "create", f"not-{room}")[0]["room"]
-    assert ada.run_error("room", "rename", other, room) == expected_error
-    assert ada.run_ok("room", "rename", room, room) == f"renamed {room} to {room}\n"
-    ada.run_ok("room", "rename", other, room, "--same-name")
+    other = ada.run_json("room", "create", room, "--same-name")[0]["room"]
     assert ada.run_json("room", "show", room)[0]["room"] == room_id  # the name still resolves to the first room
     assert ada.run_json("room", "show", other)[0]["name"] == room
 
@@ -232,7 +229,6 @@ def test_json_output_is_structured(ada: CliUser, add_user: UserFactory, room: st
         ("rotate", room): {},
         ("role", room, "json-fay", "owner"): {"handle": "json-fay", "role": "owner"},
         ("retain", room, "--age", "1h"): {"retention": {"seconds": 3600, "bytes": None}},
-        ("rename", room, f"{room} anew"): {"name": f"{room} anew"},
     }
     for arguments, fields in changes.items():
         assert ada.run_json("room", *arguments) == [{"room": room, **fields}]

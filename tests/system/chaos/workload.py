@@ -30,7 +30,7 @@ from tests.system.chaos.history import (
 )
 from unibus import Client, Room
 from unibus.errors import NotFoundError, UnibusError
-from unibus.model.bodies import UserAdmit, UserRename
+from unibus.model.bodies import InviteCreate, UserAdmit
 from unibus.model.records import DIRECTORY, read_record
 
 WRITE_INTERVAL = 0.01
@@ -64,18 +64,19 @@ class Workload:
         self._tails = {name: Tail(self._rooms[name]) for name in (*READERS, "dave")}
         http = tls_session(self.cluster.tls)
         ada, bob = self._clients["ada"], self._clients["bob"]
+        await ada.set_role("bob", "admin")
 
         async def add_user(number: int) -> None:
             await ada.add_user(f"user-{number}", identity(f"user-{number}").card())
 
-        async def rename(number: int) -> None:
-            await bob.rename_user(bob.user, f"bob-{number}")
+        async def invite(number: int) -> None:
+            await bob.invite(handle=f"guest-{number}")
 
         loops: list[Awaitable[None]] = [
             self._send("ada"),
             self._send("carol"),
             self._append("ada", add_user, "admits user"),
-            self._append("bob", rename, "is bob"),
+            self._append("bob", invite, "invites guest"),
             self._poll_heads(),
             self._replay_requests(http),
         ]
@@ -132,8 +133,8 @@ class Workload:
                 body = read_record(text.encode()).body
                 if isinstance(body, UserAdmit) and body.handle.startswith("user-"):
                     records.append(f"ada admits user {body.handle.removeprefix('user-')}")
-                elif isinstance(body, UserRename):
-                    records.append(f"bob is bob {body.handle.removeprefix('bob-')}")
+                elif isinstance(body, InviteCreate) and body.handle:
+                    records.append(f"bob invites guest {body.handle.removeprefix('guest-')}")
                 else:
                     records.append(f"somebody wrote {after}")
         return records

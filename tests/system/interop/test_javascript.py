@@ -112,15 +112,13 @@ async def test_computes_the_same_state_from_all_record_types(
         withdrawn = await ada.invite("admin", handle="eve")
         await ada.withdraw_invite(withdrawn.key.public)
         await ada.set_role("bob", "admin")
-        await ada.rename_user("dan", "daniel")
-        await ada.revoke_user("daniel")
+        await ada.revoke_user("dan")
         await bob.users()
         await (await bob.room("orphan")).set_role("bob", "owner")
-        room = await ada.create_room("ops")
+        room = await ada.create_room("öps")
         for handle in ("jay", "bob", "cyd"):
             await room.add(handle, "reader")
         await room.set_role("cyd", "member")
-        await room.rename("öps")
         await room.set_retention(max_age=3600, max_bytes=None)
         await room.rotate()
         await room.leave("bob")
@@ -131,7 +129,7 @@ async def test_computes_the_same_state_from_all_record_types(
         await bob.users()
         users = bob.directory.users.values()
         assert result["users"] == {
-            item.user: {"handle": item.handle, "role": item.role, "active": item.handle != "daniel"} for item in users
+            item.user: {"handle": item.handle, "role": item.role, "active": item.handle != "dan"} for item in users
         }
         states = [(await bob.room(name)).state for name in ("öps", "plans", "orphan")]
         assert result["rooms"] == {

@@ -74,7 +74,6 @@ REJECTED: list[tuple[str, Callable[[DirectoryBuilder], bytes], type[UnibusError]
     ("an identity under two handles", lambda s: s.sign_admit("bob", handle="bobby"), ConstraintError),
     ("a member promotes themselves", lambda s: s.sign_admit("bob", by="bob", role="admin"), ForbiddenError),
     ("a handle that is taken", lambda s: s.sign_admit("eve", handle="bob"), ConstraintError),
-    ("a member takes the handle of a revoked user", lambda s: s.sign_rename("bob", "dan", by="bob"), ConstraintError),
     ("a member revokes another", lambda s: s.sign_revoke("cyd", by="bob"), ForbiddenError),
     ("a member revokes the admin", lambda s: s.sign_revoke("ada", by="bob"), ForbiddenError),
     ("an unknown user revokes", lambda s: s.sign_revoke("bob", by="eve"), UnknownUserError),
@@ -149,19 +148,6 @@ def test_handle_can_be_reassigned_after_self_revocation(dir_builder: DirectoryBu
     owner = dir_builder.directory.by_handle("bob")
     assert owner is not None
     assert owner.user == user("eve")
-
-
-def test_old_handle_needs_previous_owner_or_admin(dir_builder: DirectoryBuilder) -> None:
-    dir_builder.apply(dir_builder.sign_rename("bob", "robert", by="bob"))
-    with pytest.raises(ConstraintError, match="belonged to another user"):
-        dir_builder.apply(dir_builder.sign_rename("cyd", "bob", by="cyd"))
-    dir_builder.apply(dir_builder.sign_rename("bob", "bob", by="bob"))
-    dir_builder.apply(dir_builder.sign_rename("bob", "robert", by="bob"))
-    dir_builder.apply(dir_builder.sign_rename("cyd", "bob", by="ada"))
-    dir_builder.apply(dir_builder.sign_rename("cyd", "cyd", by="cyd"))
-    with pytest.raises(ConstraintError, match="belonged to another user"):
-        dir_builder.apply(dir_builder.sign_rename("bob", "bob", by="bob"))
-    assert [dir_builder.directory.handle_of(user(name)) for name in ("bob", "cyd")] == ["robert", "cyd"]
 
 
 def test_admin_can_leave_unless_last(dir_builder: DirectoryBuilder) -> None:

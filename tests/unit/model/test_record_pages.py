@@ -6,19 +6,19 @@ from tests.support.builders import SIGNED_AT, DirectoryBuilder, identity, user
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head, digest
 from unibus.errors import MalformedRecordError
-from unibus.model.bodies import StrictModel, UserJoin, UserRename
+from unibus.model.bodies import StrictModel, UserJoin, UserRevoke
 from unibus.model.records import DIRECTORY, Record, read_record, read_records, write_record
 
 DIR_BUILDER = DirectoryBuilder()
 DIR_BUILDER.admit("bob", "eve")
-DIR_BUILDER.apply(DIR_BUILDER.sign_rename("bob", "robert", by="bob"))
+DIR_BUILDER.apply(DIR_BUILDER.sign_revoke("bob", by="bob"))
 DIR_BUILDER.admit("joe")
 HEAD = DIR_BUILDER.directory.head
 
 
 def forged(by: str) -> bytes:
     """Build the log's next record with an invalid signature."""
-    signed, _, _ = DIR_BUILDER.sign_rename("eve", "mallory", by=by).rpartition(b".")
+    signed, _, _ = DIR_BUILDER.sign_revoke("eve", by=by).rpartition(b".")
     return signed + b"." + b64u(bytes(64)).encode()
 
 
@@ -29,7 +29,7 @@ def sign_after(record: bytes, by: str, body: StrictModel) -> bytes:
     )
 
 
-RENAMING = UserRename(user=user("eve"), handle="eva")
+REVOKING = UserRevoke(user=user("eve"))
 JOINING = UserJoin(invite=user("an invite"), handle="eva", card=identity("eve").card(), proof="A" * 86)
 
 
@@ -42,11 +42,11 @@ def test_valid_page_matches_single_reads() -> None:
     ("by", "following"),
     [
         ("ada", []),
-        ("ada", [sign_after(forged("ada"), "ada", RENAMING)]),
-        ("ada", [sign_after(forged("ada"), "bob", RENAMING)]),
-        ("ada", [DIR_BUILDER.sign("ada", RENAMING)]),
-        ("ada", [sign_after(forged("ada"), "ada", RENAMING)[:-86] + b"A" * 86]),
-        ("ada", [sign_after(forged("ada"), "ada", RENAMING), b"no record"]),
+        ("ada", [sign_after(forged("ada"), "ada", REVOKING)]),
+        ("ada", [sign_after(forged("ada"), "bob", REVOKING)]),
+        ("ada", [DIR_BUILDER.sign("ada", REVOKING)]),
+        ("ada", [sign_after(forged("ada"), "ada", REVOKING)[:-86] + b"A" * 86]),
+        ("ada", [sign_after(forged("ada"), "ada", REVOKING), b"no record"]),
         ("eve", [sign_after(forged("eve"), "eve", JOINING)]),
     ],
     ids=[

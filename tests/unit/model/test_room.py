@@ -34,7 +34,6 @@ from unibus.model.bodies import (
     RoomCreate,
     RoomLeave,
     RoomRemove,
-    RoomRename,
     RoomRetention,
     RoomRole,
     RoomRotate,
@@ -119,12 +118,12 @@ def test_key_holders_per_epoch(room: RoomBuilder) -> None:
     assert list(room.state.epochs) == [1, 2, 3]
 
 
-def test_latest_name_and_retention_apply(room: RoomBuilder) -> None:
+def test_latest_retention_applies(room: RoomBuilder) -> None:
     policies = [RoomRetention(seconds=3600), RoomRetention(bytes=2**20)]
-    for body in (RoomRename(name="first"), policies[0], RoomRename(name="last"), policies[1]):
+    for body in policies:
         room.apply(room.sign("ada", body))
     state = room.state
-    assert (state.name, state.retention, state.retentions) == ("last", policies[1], policies)
+    assert (state.retention, state.retentions) == (policies[1], policies)
 
 
 def test_archived_room_is_read_only(room: RoomBuilder) -> None:

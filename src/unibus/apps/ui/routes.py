@@ -109,7 +109,7 @@ async def _create_room(request: web.Request) -> web.Response:
     return web.json_response(room.id)
 
 
-@routes.post("/api/rooms/{room}/{method:add|remove|set_role|rename|set_retention|rotate|archive|leave}")
+@routes.post("/api/rooms/{room}/{method:add|remove|set_role|set_retention|rotate|archive|leave}")
 async def _change_room(request: web.Request) -> web.Response:
     return await _call_method(request, _feed(request).room)
 

@@ -26,7 +26,6 @@ _CHANGES = {
     "remove": "{0.actor} removed {0.handle} and rotated the key",
     "leave": "{0.actor} left",
     "role": "{0.actor} changed the role of {0.handle} to {0.role}",
-    "rename": "{0.actor} renamed the room to “{0.name}”",
     "rotate": "{0.actor} rotated the key",
     "retention": "{0.actor} changed the retention",
     "archive": "{0.actor} archived the room",

@@ -11,7 +11,6 @@ from unibus.cli.rooms.room_changes import (
     describe_retention,
     leave,
     purge,
-    rename,
     retain,
     role,
     rotate,
@@ -137,5 +136,5 @@ def remove(cli: CliContext, room: str, handle: str) -> None:
     cli.print_result({"room": room, "removed": handle}, f"removed {handle} from {room} and rotated the room key")
 
 
-for subcommand in (leave, role, rename, rotate, retain, archive, purge):
+for subcommand in (leave, role, rotate, retain, archive, purge):
     command.add_command(subcommand)

@@ -1,4 +1,4 @@
-"""`unibus room leave|role|rename|rotate|retain|archive|purge`."""
+"""`unibus room leave|role|rotate|retain|archive|purge`."""
 
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
@@ -50,20 +50,6 @@ def role(cli: CliContext, room: str, handle: str, role: "RoomRole") -> None:
     """
     text = f"{handle} is now {role} in {room}"
     _apply_change(cli, room, lambda target: target.set_role(handle, role), text, handle=handle, role=role)
-
-
-@click.command("rename")
-@click.argument("room")
-@click.argument("name")
-@same_name_option
-@pass_cli
-def rename(cli: CliContext, room: str, name: str, same_name: bool) -> None:
-    """Rename a room.
-
-    Room names are visible to the server.
-    """
-    text = f"renamed {room} to {name}"
-    _apply_change(cli, room, lambda target: target.rename(name, unique=not same_name), text, name=name)
 
 
 @click.command("rotate")

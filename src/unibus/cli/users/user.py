@@ -109,18 +109,5 @@ def role(cli: CliContext, handle: str, role: "Role") -> None:
     cli.print_result({"handle": handle, "role": role}, f"{handle} is now {role}")
 
 
-@command.command("rename", epilog=examples("unibus user rename bob robert"))
-@click.argument("handle")
-@click.argument("new")
-@pass_cli
-def rename(cli: CliContext, handle: str, new: str) -> None:
-    """Change a user's handle.
-
-    Admins can rename anyone, other users only themselves.
-    """
-    cli.run_with_client(lambda client: client.rename_user(handle, new))
-    cli.print_result({"handle": new, "previous_handle": handle}, f"{handle} is now {new}")
-
-
 for subcommand in (invite, invites, withdraw):
     command.add_command(subcommand)

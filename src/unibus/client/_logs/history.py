@@ -19,12 +19,12 @@ class RoomChange:
 
     Attributes:
         sequence: The record's number, from 1.
-        kind: "create", "add", "remove", "leave", "role", "rename", "rotate", "retention" or "archive".
+        kind: "create", "add", "remove", "leave", "role", "rotate", "retention" or "archive".
         at: When it was signed, by the signer's clock.
         actor: The signer's handle.
         handle: The affected member. For "leave", the new owner, if any.
         role: The member's new role, for "add" and "role".
-        name: The room's name, for "create" and "rename".
+        name: The room's name, for "create".
     """
 
     sequence: int

@@ -1,7 +1,7 @@
 """Derives the bus's users and invites by checking and applying the records of the directory, the log of users.
 
 The first record creates the bus and its first admin. Only active admins add, invite and revoke others or change roles;
-users may revoke and rename themselves. An invitee signs their own join record. An identity can be added only once, a
+users may revoke themselves. An invitee signs their own join record. An identity can be added only once, a
 handle belongs to at most one active user, and one admin always remains. Only admins can reassign a handle that another
 user had, because it would allow impersonating that user.
 """
@@ -18,7 +18,6 @@ from unibus.model.bodies import (
     Role,
     UserAdmit,
     UserJoin,
-    UserRename,
     UserRevoke,
     UserRole,
 )
@@ -70,9 +69,6 @@ class Directory(DirectoryState):
                 self.users[user] = replace(self.users[user], role=role)
                 self.changed_roles[user] = role
                 self._withdraw_invites_by(user)
-            case UserRename(user=user, handle=handle):
-                self._handles[handle] = user
-                self.users[user] = replace(self.users[user], handle=handle)
             case InviteCreate() as body:
                 self.invites[body.invite] = Invite(
                     body.invite, body.role, body.expires, body.handle, inviter=record.signer, created_at=record.at

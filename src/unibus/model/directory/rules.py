@@ -22,7 +22,6 @@ from unibus.model.bodies import (
     StrictModel,
     UserAdmit,
     UserJoin,
-    UserRename,
     UserRevoke,
     UserRole,
 )
@@ -115,15 +114,6 @@ def _check_role(state: DirectoryState, record: Record, body: UserRole) -> None:
         raise ConstraintError("the last admin cannot be demoted: make another user an admin first")
 
 
-def _check_rename(state: DirectoryState, record: Record, body: UserRename) -> None:
-    if record.signer != body.user:
-        _require_admin(state, record, "rename other users")
-    _require_active(state, body.user)
-    _require_free_handle(state, body.handle)
-    if not state.is_admin(record.signer):
-        _require_no_previous_owner(state, body.handle, body.user)
-
-
 def _check_invite(state: DirectoryState, record: Record, body: InviteCreate) -> None:
     _require_admin(state, record, "create invites")
     if body.invite in state.invites or body.invite in state.users:
@@ -159,7 +149,6 @@ RULES: Mapping[type[StrictModel], Callable[[DirectoryState, Record, Any], None]]
     UserAdmit: _check_admit,
     UserRevoke: _check_revoke,
     UserRole: _check_role,
-    UserRename: _check_rename,
     InviteCreate: _check_invite,
     InviteWithdraw: _check_withdraw,
     UserJoin: _check_join,

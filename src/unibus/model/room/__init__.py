@@ -1,7 +1,7 @@
 """Derives a room's members and key epochs by checking and applying the records of its log.
 
-The first record creates the room and makes its signer the owner. Only owners add and remove members, change roles,
-rename and archive. Any member may leave, and any writer may start an epoch. One owner always remains; if all owners are
+The first record creates the room and makes its signer the owner. Only owners add and remove members, change roles
+and archive. Any member may leave, and any writer may start an epoch. One owner always remains; if all owners are
 revoked from the bus, a member may take over.
 
 Each record references the newest directory head its signer knew, and the signer must be active at that head. These
@@ -22,7 +22,6 @@ from unibus.model.bodies import (
     RoomCreate,
     RoomLeave,
     RoomRemove,
-    RoomRename,
     RoomRetention,
     RoomRole,
     RoomSetRole,
@@ -82,8 +81,6 @@ class VerifiedRoom(RoomState):
                 self._departed_holders.add(record.signer)
                 if successor is not None:
                     self._set_role(successor, "owner", record)
-            case RoomRename(name=name):
-                self.name = name
             case RoomRetention():
                 self.retention = body
                 self.retentions.append(body)

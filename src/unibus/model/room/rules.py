@@ -16,7 +16,6 @@ from unibus.model.bodies import (
     RoomCreate,
     RoomLeave,
     RoomRemove,
-    RoomRename,
     RoomRetention,
     RoomRotate,
     RoomSetRole,
@@ -158,11 +157,6 @@ def _check_set_role(context: RuleContext, body: RoomSetRole) -> None:
         raise ConstraintError("a room must keep at least one owner: make another member an owner first")
 
 
-def _check_rename(context: RuleContext, body: RoomRename) -> None:
-    context.require_owner("rename the room")
-    _check_name(body.name)
-
-
 def _check_retention(context: RuleContext, _body: RoomRetention) -> None:
     context.require_owner("change retention")
 
@@ -178,7 +172,6 @@ RULES: Mapping[type[StrictModel], Callable[[RuleContext, Any], None]] = {
     RoomRotate: _check_rotate,
     RoomLeave: _check_leave,
     RoomSetRole: _check_set_role,
-    RoomRename: _check_rename,
     RoomRetention: _check_retention,
     RoomArchive: _check_archive,
 }

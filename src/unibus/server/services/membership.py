@@ -39,7 +39,6 @@ from unibus.model.bodies import (
     RoomRotate,
     RoomSetRole,
     UserJoin,
-    UserRename,
 )
 from unibus.model.directory import Directory
 from unibus.model.directory.rules import get_usable_invite
@@ -56,7 +55,7 @@ from unibus.server.store.interface import Append, Store
 
 NO_KEYS: Mapping[str, bytes] = MappingProxyType({})
 UNPRIVILEGED_RATE, UNPRIVILEGED_BURST = 1, 10
-"""Records per second, and burst, that a user may append to one log without being an admin or owner."""
+"""Records per second, and burst, that a user may append to one log without being an owner."""
 _MAX_RATE_LIMIT_KEYS = 10_000
 CLOCK_TOLERANCE = 300  # seconds between a record's `at` and this node's clock
 
@@ -216,7 +215,6 @@ class MembershipService:
                     # Use this node's clock: the invitee could backdate the record by five minutes.
                     get_usable_invite(cache.directory, record.body.invite, int(self._clock()))
                 cache.directory.check(record)
-                self._limit_unprivileged(record, privileged=cache.directory.is_admin(record.signer))
                 with self._audit_entry(record) as entry:
                     await cache.append(record, None, extra_appends=(entry,))
                 actions = directory_actions(record, cache.directory)
@@ -271,10 +269,10 @@ class MembershipService:
     def _limit_unprivileged(self, record: Record, *, privileged: bool) -> None:
         """Limit the rate and size of records that need no special role.
 
-        Every append forces concurrent writers to sign again, so a user who renamed themselves constantly could keep an
-        admin from revoking them. Padded records are rejected because every connected client would download them.
+        Every append forces concurrent writers to sign again, so a member who rotated the key constantly could keep an
+        owner from removing them. Padded records are rejected because every connected client would download them.
         """
-        if not privileged and isinstance(record.body, UserRename | RoomRotate):
+        if not privileged and isinstance(record.body, RoomRotate):
             if record.padded:
                 raise InvalidInputError("this record is padded: encode its JSON without whitespace")
             delay = self._rate_limit.acquire_or_delay(f"{record.log} {record.signer}", self._monotonic())

@@ -1,4 +1,4 @@
-"""Tests for `unibus room role|rename|rotate|retain|leave|archive|purge`."""
+"""Tests for `unibus room role|rotate|retain|leave|archive|purge`."""
 
 import re
 
@@ -28,12 +28,9 @@ def test_reader_cannot_send(ada: CliUser, dee: CliUser, room: str) -> None:
     assert dee.run_ok("send", room, "yes").startswith("sent ")
 
 
-def test_rename_and_rotate(ada: CliUser, dee: CliUser, room: str) -> None:
-    assert ada.run_ok("room", "rename", room, room + " anew") == f"renamed {room} to {room} anew\n"
-    assert dee.run_json("room", "show", room + " anew")[0]["name"] == room + " anew"
-    assert ada.run_ok("room", "rotate", room + " anew") == f"{room} anew has a new key\n"
-    assert dee.run_json("room", "show", room + " anew")[0]["epoch"] == 2
-    assert "owner" in dee.run_error("room", "rename", room + " anew", "mine")
+def test_rotate(ada: CliUser, dee: CliUser, room: str) -> None:
+    assert ada.run_ok("room", "rotate", room) == f"{room} has a new key\n"
+    assert dee.run_json("room", "show", room)[0]["epoch"] == 2
 
 
 def test_retention(ada: CliUser, dee: CliUser, room: str) -> None:
@@ -69,10 +66,10 @@ def test_member_can_take_over_ownerless_room(ada: CliUser, add_user: UserFactory
     fay.run_ok("room", "create", f"fay-{room}")
     fay.run_ok("room", "add", f"fay-{room}", "ada")
     ada.run_ok("user", "revoke", f"fay-{room}")
-    output = ada.run_error("room", "rename", f"fay-{room}", "ours")
-    assert output == "only an owner can rename the room, and none is left: become one with `unibus room role`"
+    output = ada.run_error("room", "archive", f"fay-{room}")
+    assert output == "only an owner can archive the room, and none is left: become one with `unibus room role`"
     ada.run_ok("room", "role", f"fay-{room}", "ada", "owner")
-    ada.run_ok("room", "rename", f"fay-{room}", f"ours-{room}")
+    ada.run_ok("room", "archive", f"fay-{room}")
 
 
 def test_archived_room_is_read_only(ada: CliUser, dee: CliUser, room: str) -> None:

@@ -101,11 +101,3 @@ def test_role_change_takes_effect(ada: CliUser, add_user: UserFactory) -> None:
     assert ada.run_json("user", "role", "bea", "member") == [{"handle": "bea", "role": "member"}]
     assert ada.run_error("user", "role", "bea", "member") == "bea already has the role member"
     assert "admin" in bea.run_error("user", "role", "bea", "admin")
-
-
-def test_rename_user(ada: CliUser, add_user: UserFactory) -> None:
-    cal = add_user("cal")
-    assert cal.run_ok("user", "rename", "cal", "calvin") == "cal is now calvin\n"
-    assert "calvin" in {user["handle"] for user in ada.run_json("user", "list")}
-    assert "admin" in cal.run_error("user", "rename", "ada", "eve")
-    assert "no user 'cal'" in ada.run_error("user", "show", "cal")

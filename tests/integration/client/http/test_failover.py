@@ -301,7 +301,7 @@ async def test_append_is_not_duplicated_after_lost_response(
         records.append((await request.json())["record"].encode())
         world.append(SignedChange(DIRECTORY, records[-1], {}))
         if log_advances:
-            world.rename("bob", "rob")
+            world.add_users("rob")
         for server in servers:
             server.world = world
         assert request.transport is not None

@@ -60,7 +60,7 @@ async def test_gap_or_overflow_triggers_fetch(
     server: FakeControlPlane, bob: Client, record_count: int, announced_count: int
 ) -> None:
     for number in range(record_count):
-        server.world.rename("ada", f"ada-{number}")
+        server.world.add_users(f"user-{number}")
     assert await announce(server, bob, DIRECTORY, *server.world.logs[DIRECTORY][-announced_count:]) == DIRECTORY_FETCH
     assert bob.directory.head == server.world.directory.head
 

@@ -21,7 +21,7 @@ from unibus.crypto.nkeys import SigningKey
 from unibus.crypto.roomkey import seal_to
 from unibus.errors import NotFoundError, VerificationError
 from unibus.model.api.schemas import AppendRequest, HeadView, JoinRequest, JoinView, RoomsPage
-from unibus.model.bodies import InviteCreate, RoomRename
+from unibus.model.bodies import InviteCreate
 from unibus.model.records import DIRECTORY, room_log
 
 ADA, BOB = identity("ada"), identity("bob")
@@ -90,13 +90,15 @@ async def test_removal_with_invalid_key_succeeds_and_warns(
     assert "sealed-key-invalid" in caplog.text
 
 
-async def test_room_id_never_resolves_as_name(server: FakeControlPlane, room_id: str) -> None:
+async def test_room_id_never_resolves_as_name(
+    server: FakeControlPlane, room_id: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Anyone can name a room after another room's id and add people to it."""
     world = server.world
-    trap = world.create_room("trap", by="mallory")
+    with monkeypatch.context() as patch:
+        patch.setattr("unibus.client._logs.changes.check_room_name", str)  # an honest client rejects this name
+        trap = world.create_room(room_id, by="mallory")
     world.add(trap, "bob", by="mallory")
-    rename = RoomRename(name=room_id)  # an honest client rejects this name
-    world.append(world.signer("mallory").sign_room_record(world.rooms[trap], world.directory, rename))
     server.handlers[f"/v1/rooms/{room_id}/records"] = respond_with(404, NOT_FOUND)
     async with connect(server.url, BOB) as client:
         assert room_id in {room.name for room in await client.rooms()}

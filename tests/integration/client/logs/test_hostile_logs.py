@@ -21,7 +21,7 @@ from unibus import Client, connect
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.heads import Head, digest
 from unibus.errors import LogForkedError, LogInvalidError, UnibusError, VerificationError, WrongBusError
-from unibus.model.bodies import RoomRename
+from unibus.model.bodies import RoomLeave
 from unibus.model.records import DIRECTORY, room_log, write_record
 
 BOB = identity("bob")
@@ -193,8 +193,8 @@ async def test_invalid_signature_is_rejected_whatever_follows(server: FakeContro
     rotation = world.signer("mallory").rotate(world.rooms[room_id], world.directory, world.key(room_id)).record
     unsigned = corrupt_signature(rotation)
     head = Head(world.rooms[room_id].head.sequence + 1, digest(unsigned))
-    signing_key, name = identity("mallory").signing, RoomRename(name="mallory's")
-    next_record = write_record(signing_key, world.bus, log, head, name, at=SIGNED_AT, directory=world.directory.head)
+    signing_key, body = identity("mallory").signing, RoomLeave()
+    next_record = write_record(signing_key, world.bus, log, head, body, at=SIGNED_AT, directory=world.directory.head)
     async with connect(server.url, BOB) as client:
         await client.room(room_id)
         world.logs[log] += unsigned, next_record

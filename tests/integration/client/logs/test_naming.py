@@ -5,13 +5,11 @@ from pathlib import Path
 import pytest
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
-from tests.support.builders import identity, user
-from tests.support.internals import context_of
+from tests.support.builders import identity
 from unibus import connect
-from unibus.client._logs.naming import pin_user
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import NotFoundError, RoomMissingError
-from unibus.model.bodies import RoomArchive, RoomRename, StrictModel
+from unibus.model.bodies import RoomArchive, StrictModel
 
 BOB = identity("bob")
 
@@ -51,9 +49,7 @@ async def test_opening_by_id_does_not_steal_active_pin(server: FakeControlPlane,
         assert (await client.room("plans")).id == room_id
 
 
-@pytest.mark.parametrize(
-    ("change", "status"), [(RoomRename(name="old plans"), "called 'old plans'"), (RoomArchive(), "archived")]
-)
+@pytest.mark.parametrize(("change", "status"), [(RoomArchive(), "archived")])
 async def test_freed_name_moves_only_after_opening_by_id(
     server: FakeControlPlane, state: Path, room_id: str, change: StrictModel, status: str
 ) -> None:
@@ -85,18 +81,3 @@ async def test_pins_are_shared_between_processes(tmp_path: Path) -> None:
         "c" * 26,
         None,
     ]
-
-
-async def test_handle_is_resolved_once_after_sync(server: FakeControlPlane) -> None:
-    world = server.world
-    async with connect(server.url, identity("ada")) as client:
-        world.rename("bob", "old-bob")
-        world.rename("mallory", "bob")
-        resolve = pin_user(context_of(client).replica, "bob")
-        await context_of(client).replica.sync_directory()
-        assert resolve() == user("mallory")
-        world.rename("mallory", "mal")
-        world.rename("bob", "bob")
-        await context_of(client).replica.sync_directory()
-        assert resolve() == user("mallory")  # a retry keeps its target
-        assert pin_user(context_of(client).replica, "bob")() == user("bob")

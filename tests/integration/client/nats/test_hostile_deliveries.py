@@ -32,7 +32,7 @@ from unibus.errors import (
     UnibusError,
     VerificationError,
 )
-from unibus.model.bodies import RoomRename
+from unibus.model.bodies import RoomRetention
 
 DENIED = {"error": {"code": "not-found", "message": "no such room, or you are not a member"}}
 
@@ -170,8 +170,8 @@ async def test_fork_blocks_sending(
         if new_epoch:
             world.rotate(room_id)
         else:
-            name = RoomRename(name=world.random(4).hex())
-            world.append(world.signer("ada").sign_room_record(world.rooms[room_id], world.directory, name))
+            body = RoomRetention(seconds=2**31 + int.from_bytes(world.random(3)))
+            world.append(world.signer("ada").sign_room_record(world.rooms[room_id], world.directory, body))
 
     for world in (real_world, server.world):
         change(world)

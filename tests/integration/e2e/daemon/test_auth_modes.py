@@ -12,7 +12,7 @@ from tests.support.daemon import Daemon
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
 from unibus.errors import NotFoundError
-from unibus.model.bodies import UserRename
+from unibus.model.bodies import UserRevoke
 from unibus.model.subjects import events
 
 
@@ -70,9 +70,7 @@ async def test_off_neither_sends_nor_trusts_announced_records(start_daemon: Star
         victim, attacker = await context_of(ada).connections.acquire(), await context_of(mallory).connections.acquire()
         await asyncio.gather(*context_of(ada).follower.tasks.values())
         change = (
-            context_of(mallory)
-            .writer.signer()
-            .sign_directory_record(mallory.directory, UserRename(user=mallory.user, handle="fork"))
+            context_of(mallory).writer.signer().sign_directory_record(mallory.directory, UserRevoke(user=mallory.user))
         )
         forged = {"log": change.log, "record": change.record.decode()}
         await attacker.nats.publish(events(ada.user), json.dumps(forged).encode())

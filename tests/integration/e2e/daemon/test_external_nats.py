@@ -231,7 +231,7 @@ async def test_restore_requires_clearing_the_external_stream(
         async with endpoint.connect_as("ada") as ada:
             room = await ada.create_room("ops")
             await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)
-            await room.rename("work")
+            await room.set_retention(max_age=86_400, max_bytes=None)
             lost_position = await room.send("after the backup")
     restored_dir = tmp_path / "again"
     await restore_backdated(tmp_path / "backup", restored_dir)

@@ -1,6 +1,7 @@
 """Log changes are pushed to connected clients over NATS."""
 
 import asyncio
+import json
 
 import pytest
 
@@ -10,8 +11,7 @@ from tests.support.internals import context_of
 from unibus import Client
 from unibus.crypto import jws
 from unibus.errors import InvalidInputError
-from unibus.model.bodies import UserRename
-from unibus.model.records import DIRECTORY, TYP
+from unibus.model.records import TYP
 from unibus.model.subjects import events
 
 
@@ -29,36 +29,36 @@ async def test_client_follows_changes_without_http(endpoint: BusEndpoint) -> Non
         await room.add(longest_handle)
         await room.remove(longest_handle)
         await ada.revoke_user(longest_handle)
-        await room.rename("🔒" * 64)
         while (bob_room.state.head, bob.directory.head) != (room.state.head, ada.directory.head):  # noqa: ASYNC110 - no event
             await asyncio.sleep(0.01)
-        assert (bob_room.name, bob_room.state.epoch.number) == ("🔒" * 64, 2)
+        assert bob_room.state.epoch.number == 2
         assert await context_of(bob).keyring.get_current_key(bob_room.state) == await context_of(
             ada
         ).keyring.get_current_key(room.state)
 
 
-async def append_padded(client: Client) -> None:
-    """Append a rename record padded with 1,000 spaces."""
-    change = (
-        context_of(client)
-        .writer.signer()
-        .sign_directory_record(client.directory, UserRename(user=client.user, handle="wide"))
-    )
+async def rotate_padded(client: Client, room_id: str) -> None:
+    """Append a rotation padded with 1,000 spaces."""
+    context = context_of(client)
+    state = (await client.room(room_id)).state
+    change = context.writer.signer().rotate(state, client.directory, await context.keyring.get_current_key(state))
     payload = jws.verify_compact(change.record, TYP).payload + b" " * 1000
-    await context_of(client).api.append(DIRECTORY, jws.sign(client.identity.signing, TYP, payload), {})
+    await context.api.append(change.log, jws.sign(client.identity.signing, TYP, payload), change.sealed)
 
 
-async def test_padded_record_is_admin_only_and_not_inlined(endpoint: BusEndpoint) -> None:
+async def test_padded_record_is_owner_only_and_not_inlined(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
+        room = await ada.create_room("ops")
+        await room.add("bob")
+        bob_room = await bob.room("ops")
         with pytest.raises(InvalidInputError, match="record is padded"):
-            await append_padded(bob)
+            await rotate_padded(bob, room.id)
         connection = await context_of(bob).connections.acquire()
         subscription = await connection.nats.subscribe(events(bob.user))
         await connection.flush_subscriptions()
-        await append_padded(ada)
-        assert len((await subscription.next_msg(TIMEOUT)).data) < 200
+        await rotate_padded(ada, room.id)
+        assert not json.loads((await subscription.next_msg(TIMEOUT)).data).get("record")
         await connection.flush_subscriptions()
         await asyncio.gather(*context_of(bob).follower.tasks.values())
-        assert bob.directory.handle_of(ada.user) == "wide"
+        assert bob_room.state.epoch.number == 2

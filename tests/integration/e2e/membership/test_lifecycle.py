@@ -90,7 +90,7 @@ async def test_removed_member_cannot_bypass_the_client(node: tuple[Node, BusEndp
         await room.add("cyd")
         await room.remove("cyd")
         await room.send("without cyd")
-        await room.rename("without cyd")
+        await room.rotate()
         log = room_log(room.id)
         page = await context_of(cyd).api.get_records(log, 0)
         assert (len(page.records), page.head.sequence) == (3, 3), "the log ends for cyd with the removal"

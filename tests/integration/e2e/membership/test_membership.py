@@ -84,22 +84,13 @@ async def test_demoting_an_admin_revokes_their_invites(endpoint: BusEndpoint) ->
             await join_bus(token, identity("zoe"), "zoe")
 
 
-async def test_roles_and_handles_change(endpoint: BusEndpoint) -> None:
+async def test_roles_change(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         with pytest.raises(ConstraintError, match="last admin"):
             await ada.set_role("ada", "member")
         with pytest.raises(ForbiddenError):
-            await bob.rename_user("cyd", "sid")
-        with pytest.raises(ConstraintError, match="taken"):
-            await bob.rename_user("bob", "ada")
-        await bob.rename_user("bob", "robert")
-        await ada.rename_user("cyd", "bob")
-        assert [(entry.handle, entry.user) for entry in await ada.users()] == [
-            ("ada", user("ada")),
-            ("bob", user("cyd")),
-            ("robert", user("bob")),
-        ]
+            await bob.set_role("cyd", "admin")
 
 
 async def test_room_role_changes_apply_immediately(endpoint: BusEndpoint) -> None:
@@ -215,24 +206,24 @@ async def test_audit_log_records_actor_action_origin_and_outcome(node: tuple[Nod
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         with pytest.raises(ForbiddenError):
-            await bob.rename_user("ada", "eve")
+            await bob.revoke_user("ada")
         with pytest.raises(NotFoundError):
             await context_of(bob).replica.sync_room(room.id)
         with pytest.raises(ForbiddenError):
             await context_of(bob).api.get_audit_log(0, 0)
         long_poll = asyncio.create_task(context_of(ada).api.get_audit_log((await _flush_audit_log(server)), 20))
-        await room.rename("operations")
-        assert [entry.action for entry in (await long_poll).entries] == ["room.rename"]
+        await room.rotate()
+        assert [entry.action for entry in (await long_poll).entries] == ["room.rotate"]
         audit_log = (await context_of(ada).api.get_audit_log(0, 0)).entries
     entries = [(entry.actor, entry.action, entry.outcome, entry.details.get("code")) for entry in audit_log]
     assert entries == [
         (user("ada"), "bus.create", "ok", None),
         (user("ada"), "user.admit", "ok", None),
         (user("ada"), "room.create", "ok", None),
-        (user("bob"), "user.rename", "rejected", "forbidden"),
+        (user("bob"), "user.revoke", "rejected", "forbidden"),
         (user("bob"), "GET /v1/rooms/{room}/records", "rejected", "not-found"),
         (user("bob"), "GET /v1/audit", "rejected", "forbidden"),
-        (user("ada"), "room.rename", "ok", None),
+        (user("ada"), "room.rotate", "ok", None),
     ]
     assert [entry.number for entry in audit_log] == list(range(1, 8))
     assert {entry.origin for entry in audit_log} == {"127.0.0.1"}

@@ -30,25 +30,13 @@ async def test_idle_client_resolves_current_handles(endpoint: BusEndpoint) -> No
         room = await idle_client.create_room("ops")
         await active_client.add_user("dan", identity("dan").card())
         await room.add("dan")
-        await active_client.rename_user("bob", "old-bob")
-        await active_client.rename_user("cyd", "bob")
-        await idle_client.revoke_user("bob")
-        remaining = {entry.handle: entry.user for entry in await active_client.users()}
-        assert remaining == {"ada": active_client.user, "dan": identity("dan").user, "old-bob": identity("bob").user}
-        await active_client.rename_user("dan", "eve")
-        await room.remove("eve")
+        await active_client.add_user("eve", identity("eve").card())
+        await idle_client.revoke_user("eve")
+        assert [entry.handle for entry in await active_client.users()] == ["ada", "bob", "cyd", "dan"]
+        await (await active_client.room(room.id)).add("bob")
+        for handle in ("bob", "dan"):
+            await room.remove(handle)
         assert room.members == {"ada": "owner"}
-
-
-async def test_renamed_room_keeps_its_name_despite_a_duplicate(endpoint: BusEndpoint) -> None:
-    await endpoint.bootstrap("bob")
-    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
-        owner_room = await bob.create_room("plans")
-        await owner_room.rename("better plans")
-        other = await ada.create_room("better plans")
-        await other.add("bob")
-        assert {room.id for room in await bob.rooms()} == {owner_room.id, other.id}
-        assert (await bob.room("better plans")).id == owner_room.id
 
 
 async def test_room_creation_during_revocations(endpoint: BusEndpoint) -> None:

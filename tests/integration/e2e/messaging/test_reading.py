@@ -194,8 +194,8 @@ async def test_events_survive_forged_and_lost_announcements(bus: BusEndpoint, ad
         await next_event(events, room)
         context = context_of(cyd)
         context.follower.on_announcement({"log": room_log(foreign.id)})
-        await room.rename("renamed")
-        assert await next_event(events, room) == ("renamed", None, "ada")
+        await room.set_role("cyd", "reader")
+        assert await next_event(events, room) == ("role_changed", "cyd", "ada")
         connection = await context.connections.acquire()
         for subscription in list(connection.nats._subs.values()):  # noqa: SLF001 - loses the next announcement
             await subscription.unsubscribe()

@@ -18,11 +18,11 @@ from tests.integration.server.http.attacks import (
 )
 from tests.integration.server.http.harness import DIRECTORY_PATH, LIMITS, ApiHarness
 from tests.integration.server.http.raw_server import raw_request
-from tests.support.builders import ANY_DIGEST, DirectoryBuilder, SignedChange, identity, user
+from tests.support.builders import ANY_DIGEST, DirectoryBuilder, RoomBuilder, SignedChange, identity, user
 from tests.support.forging import REMOVED, alter_record, header, payload_of, token
 from unibus.crypto.blobs import sealed_size
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.model.bodies import RoomRename, UserRevoke
+from unibus.model.bodies import UserRevoke
 from unibus.model.records import DIRECTORY, write_record
 
 BLOB = b64u(bytes(32))
@@ -63,11 +63,13 @@ def room_change(path: str, value: object) -> Callable[[ApiHarness], bytes]:
 
 
 def room_name(text: str) -> Callable[[ApiHarness], bytes]:
-    """Rename the room to `text`."""
+    """Create a room called `text`."""
 
     def build(harness: ApiHarness) -> bytes:
-        change = harness.room.sign("ada", RoomRename(name="x"))
-        return harness.change_room(SignedChange(alter_record(change.raw, "body.name", text)))
+        room = RoomBuilder(harness.dir_builder, name="another")
+        record = alter_record(room.created.raw, "body.name", text).decode()
+        keys = {name: b64u(key) for name, key in room.created.sealed.items()}
+        return harness.signed("POST", f"/v1/rooms/{room.id}/records", dump_json({"record": record, "sealed": keys}))
 
     return build
 

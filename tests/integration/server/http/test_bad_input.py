@@ -14,7 +14,7 @@ from tests.integration.server.http.harness import LIMITS, ApiHarness
 from tests.support.builders import ANY_DIGEST
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
-from unibus.model.bodies import RoomRename
+from unibus.model.bodies import RoomRetention
 from unibus.server.daemon.node import open_node
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -87,8 +87,8 @@ async def test_one_of_concurrent_appends_wins(tmp_path: Path) -> None:
     async with open_node(node_options(tmp_path / "data")) as node:
         harness = ApiHarness(node, BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path / "data"))
         await harness.populate()
-        renames = [harness.room.sign("ada", RoomRename(name=f"name {number}")) for number in range(8)]
-        responses = await asyncio.gather(*(harness.send(harness.change_room(change)) for change in renames))
+        changes = [harness.room.sign("ada", RoomRetention(seconds=3600 + number)) for number in range(8)]
+        responses = await asyncio.gather(*(harness.send(harness.change_room(change)) for change in changes))
         heads = {(response.body["sequence"], response.body["hash"]) for response in responses if response}
         assert sorted(response.status for response in responses if response) == [201] + [409] * 7
         assert {response.problem for response in responses if response} == {None, "head-conflict"}

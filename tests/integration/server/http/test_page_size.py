@@ -9,7 +9,7 @@ from tests.support.forging import header, payload_of, token
 from tests.support.node_options import node_options
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.jws import MAX_BYTES
-from unibus.model.bodies import RoomRename
+from unibus.model.bodies import RoomRetention
 from unibus.server.daemon.node import open_node
 from unibus.server.store.interface import PAGE_BYTES
 
@@ -28,7 +28,7 @@ async def test_page_size_is_bounded(tmp_path: Path) -> None:
         harness = ApiHarness(node, endpoint)
         await harness.populate()
         for number in range(40):
-            change = padded(harness.room.sign("ada", RoomRename(name=f"name {number}")))
+            change = padded(harness.room.sign("ada", RoomRetention(seconds=3600 + number)))
             response = await harness.send(harness.change_room(change))
             assert response is not None
             assert response.status == 201
@@ -37,4 +37,4 @@ async def test_page_size_is_bounded(tmp_path: Path) -> None:
         assert page is not None
         assert PAGE_BYTES < sum(map(len, page.body["records"])) < PAGE_BYTES + MAX_BYTES
         async with endpoint.connect_as("bob") as client:
-            assert (await client.room(harness.room.id)).name == "name 39"
+            assert (await client.room(harness.room.id)).state.retention.seconds == 3639

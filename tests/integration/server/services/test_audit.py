@@ -105,8 +105,8 @@ async def test_user_cannot_suppress_rejections_of_others(node: ServiceHarness) -
     entries = await log.entries()
     assert [entry.actor for entry in entries] == [user("eve")] * ACTOR_BURST + [user("bob")] * ACTOR_BURST
     assert {entry.suppressed for entry in entries} == {0}
-    await log.audit.record("room.rename", actor=user("bob"))
-    await log.audit.record("room.rename", actor=user("eve"))
+    await log.audit.record("room.rotate", actor=user("bob"))
+    await log.audit.record("room.rotate", actor=user("eve"))
     bob, eve = (await log.entries())[-2:]
     assert (bob.actor, bob.suppressed) == (user("bob"), 0)
     assert (eve.actor, eve.suppressed) == (user("eve"), 2 * ALL_USERS_BURST - ACTOR_BURST)
@@ -127,9 +127,9 @@ async def test_suppressed_count_survives_failed_write(node: ServiceHarness) -> N
     log.reject(user("bob"), ACTOR_BURST + 5)
     await log.audit.close()
 
-    with pytest.raises(StorageUnavailableError), log.audit.prepare_entry("room.rename", actor=user("bob")):
+    with pytest.raises(StorageUnavailableError), log.audit.prepare_entry("room.rotate", actor=user("bob")):
         raise StorageUnavailableError("the disk is full")
-    await log.audit.record("room.rename", actor=user("bob"))
+    await log.audit.record("room.rotate", actor=user("bob"))
     entries = await log.entries()
     assert [entry.suppressed for entry in entries] == [0] * ACTOR_BURST + [5]
 
@@ -143,7 +143,7 @@ async def test_unwritten_rejection_is_counted(node: ServiceHarness, monkeypatch:
     log.reject(user("bob"), 3)
     await log.audit.close()
     monkeypatch.undo()
-    await log.audit.record("room.rename", actor=user("bob"))
+    await log.audit.record("room.rotate", actor=user("bob"))
     assert [entry.suppressed for entry in await log.entries()] == [3]
 
 

@@ -8,7 +8,7 @@ from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import ANY_DIGEST, DirectoryBuilder, RoomBuilder, user
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import b64u
-from unibus.model.bodies import RoomRemove, RoomRename
+from unibus.model.bodies import RoomRemove, RoomRetention
 from unibus.model.records import room_log
 from unibus.server.services.follower import RecordFollower, RevocationTracker, may_revoke_access
 from unibus.server.services.state_cache import StateCache
@@ -22,7 +22,7 @@ def test_detects_revoking_records() -> None:
     assert may_revoke_access(removal.raw)
     assert may_revoke_access(dir_builder.sign_revoke("bob"))
     assert not may_revoke_access(room.created.raw)
-    assert not may_revoke_access(room.sign("ada", RoomRename(name="other")).raw)
+    assert not may_revoke_access(room.sign("ada", RoomRetention()).raw)
     assert not may_revoke_access(dir_builder.sign_admit("cem"))
 
 

@@ -17,14 +17,12 @@ from unibus.errors import (
     InvalidInputError,
     InviteExpiredError,
     MalformedRecordError,
-    RateLimitedError,
     UnibusError,
     UnknownUserError,
     WrongBusError,
 )
-from unibus.model.bodies import InviteCreate, StrictModel, UserJoin, UserRename, UserRevoke
+from unibus.model.bodies import InviteCreate, StrictModel, UserJoin, UserRevoke
 from unibus.model.records import DIRECTORY, write_record
-from unibus.server.services.membership import UNPRIVILEGED_BURST
 
 
 @pytest.mark.parametrize(
@@ -246,19 +244,6 @@ async def test_rejection_is_audited(node: ServiceHarness, dir_builder: Directory
     last = (await node.audit.read(0, 100))[-1]
     assert (last.outcome, last.action, last.actor, last.target) == ("rejected", "user.admit", user("bob"), user("zoe"))
     assert last.details == {"code": "forbidden", "reason": "only an admin can add users", "log": DIRECTORY}
-
-
-async def test_rename_flood_cannot_block_revocation(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
-    async def rename(by: str, who: str, times: int) -> None:
-        for number in range(times):
-            raw = dir_builder.sign(by, UserRename(user=user(who), handle=f"{who}-{number}"))
-            await node.membership.append_directory(user(by), raw)
-            dir_builder.apply(raw)
-
-    with pytest.raises(RateLimitedError, match="too many changes"):
-        await rename("bob", "bob", 10 * UNPRIVILEGED_BURST)
-    await rename("ada", "cyd", 2 * UNPRIVILEGED_BURST)  # admins are not limited
-    await node.membership.append_directory(user("ada"), dir_builder.sign_revoke("bob"))
 
 
 async def test_invite_expiry_uses_node_clock(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:

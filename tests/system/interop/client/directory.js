@@ -63,7 +63,7 @@ export class Directory {
     if (type === "user.join") return this.#validateJoin(record);
     check(this.isActive(signer), "the signer is not on the bus", "unknown-user");
     const admin = this.users.get(signer).role === "admin";
-    const self = body.user === signer && ["user.revoke", "user.rename"].includes(type);
+    const self = body.user === signer && type === "user.revoke";
     check(admin || self, "only an admin may do this", "forbidden");
     switch (type) {
       case "user.admit":
@@ -92,13 +92,6 @@ export class Directory {
         return () => {
           target.role = body.role;
           if (body.role !== "admin") this.#withdrawInvites(body.user);
-        };
-      case "user.rename":
-        this.#checkHandleFree(body.handle);
-        if (!admin) this.#checkHandleNotReused(body.handle, body.user);
-        return () => {
-          target.handle = body.handle;
-          this.handles.set(body.handle, body.user);
         };
     }
   }

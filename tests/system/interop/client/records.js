@@ -22,7 +22,6 @@ const DIRECTORY = {
   "user.admit": object({ handle, role, card }),
   "user.revoke": object({ user }),
   "user.role": object({ user, role }),
-  "user.rename": object({ user, handle }),
   "invite.create": object({ invite: user, role, expires: integer(0, 2 ** 40), handle: optional(handle) }),
   "invite.withdraw": object({ invite: user }),
   "user.join": object({ invite: user, handle, card, proof: bytes(64) }),
@@ -35,7 +34,6 @@ const ROOM = {
   "room.rotate": object({ epoch, sealed }),
   "room.leave": object({ successor: optional(user) }),
   "room.role": object({ user, role: roomRole }),
-  "room.rename": object({ name: nameText }),
   "room.retention": object({
     seconds: optional(integer(60, 2 ** 32)),
     bytes: optional(integer(2 ** 16, 2 ** 50)),

@@ -129,9 +129,6 @@ export class Room {
         check(body.role === "owner" || hasOtherOwner(body.user), "cannot demote the last owner");
         roles.set(body.user, body.role);
         return { roles, archived, holders: [] };
-      case "room.rename":
-        check(roomName(body.name), "invalid room name");
-        return { roles, archived, holders: [] };
       default: // room.retention, room.archive
         return { roles, archived: type === "room.archive", holders: [] };
     }

@@ -257,7 +257,7 @@ def test_idle_enforcement_survives_full_head_history(scenario: RoomScenario) -> 
     """The server has filled the head history with entries at higher sequences."""
     scenario.validator = FrameValidator(replay_state := ReplayState(), live_after=0)
     for number in range(MAX_HEAD_ENTRIES):
-        scenario.world.rename("dan", f"dan{number}")
+        scenario.world.add_users(f"dan{number}")
         replay_state.record_heads(100 + number, 1, scenario.world.directory.head.sequence)
     scenario.validator.start(5)
     delayed_frame = scenario.frame("bob")

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.support.builders import DirectoryBuilder, RoomBuilder, SignedChange, user
-from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole, UserRole
+from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole, UserRole
 from unibus.server.services.effects import (
     Announce,
     ApplyRetention,
@@ -43,9 +43,8 @@ def role(name: str, new: RoomRole) -> Callable[[RoomBuilder], SignedChange]:
         (lambda r: r.sign("ada", RoomArchive()), ["ada", "bob", "rex"], ["ada", "bob", "rex"]),
         (lambda r: r.sign_add("cyd"), [], ["ada", "bob", "cyd", "rex"]),
         (lambda r: r.sign_rotate(), [], ["ada", "bob", "rex"]),
-        (lambda r: r.sign("ada", RoomRename(name="new")), [], ["ada", "bob", "rex"]),
     ],
-    ids=["remove", "leave", "demote", "promote", "archive", "add", "rotate", "rename"],
+    ids=["remove", "leave", "demote", "promote", "archive", "add", "rotate"],
 )
 def test_room_actions(
     room: RoomBuilder, build: Callable[[RoomBuilder], SignedChange], restricted: list[str], notified: list[str]

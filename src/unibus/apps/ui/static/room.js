@@ -58,14 +58,6 @@ const remove = (room, member) =>
     () => change(room, "remove", { handle: member.user }),
   );
 
-const rename = (room) =>
-  openDialog({
-    title: "Rename the room",
-    submit: "Save",
-    body: html`<${Field} label="Name" name="name" defaultValue=${room.name} maxlength="64" required />`,
-    action: ({ name }) => change(room, "rename", { name, unique: true }),
-  });
-
 const setRetention = (room, { seconds, bytes }) =>
   openDialog({
     title: "Retention",
@@ -143,7 +135,6 @@ export function RoomDetails({ state, room }) {
       ${
         manage &&
         html`
-        <${Action} icon="pencil" onClick=${() => rename(room)}>Rename<//>
         <${Action} icon="clock" onClick=${() => setRetention(room, retention)}>Change retention<//>
         <${Action} icon="key-round" onClick=${() => rotate(room)}>Rotate the key<//>
         <${Action} icon="archive" onClick=${() => archive(room)}>Archive the room<//>`

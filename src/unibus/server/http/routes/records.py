@@ -265,7 +265,7 @@ class RecordsApi:
         return _records_response(await self._queries.get_directory_page(caller.user, *_page_params(request)))
 
     async def append_directory(self, request: web.Request) -> web.Response:
-        """Append a directory record, to add, revoke, rename or invite a user.
+        """Append a directory record, to add, revoke or invite a user.
 
         Idempotent: resending a stored record returns the original response.
         """

@@ -9,6 +9,6 @@ pytest_plugins = ["unibus.testing"]
 
 def test_echo(unibus_bus: TemporaryBus) -> None:
     with unibus_bus.run_bot(bot, "bob"):
-        position = unibus_bus.room.send("/echo hello")
-        reply = next(unibus_bus.room.messages(position, timeout=60))
-    assert (reply.handle, reply.text, reply.reply_to) == ("bob", "hello", position)
+        sent = unibus_bus.room.send("/echo hello")
+        reply = next(unibus_bus.room.messages(sent, timeout=60))
+    assert (reply.handle, reply.text, reply.reply_to) == ("bob", "hello", sent.id)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from unibus.client.identities.identity_export import export_identity, import_identity
     from unibus.client.identities.identity_file import load_identity, new_identity
     from unibus.client.join import join_bus
-    from unibus.client.messages import START, Message, Position, RejectedFrame, parse_position
+    from unibus.client.messages import START, Message, Position, Receipt, RejectedFrame, parse_position
     from unibus.client.profiles import (
         Profile,
         current_profile_name,
@@ -66,6 +66,7 @@ __all__ = [
     "Position",
     "Profile",
     "PublishFuture",
+    "Receipt",
     "RejectedFrame",
     "Request",
     "Role",
@@ -121,6 +122,7 @@ _EXPORT_MODULES = {
     "Position": "unibus.client.messages",
     "Profile": "unibus.client.profiles",
     "Request": "unibus.client._signals.requests",
+    "Receipt": "unibus.client.messages",
     "RejectedFrame": "unibus.client.messages",
     "Role": "unibus.model.bodies",
     "RolledBackLog": "unibus.client.rollback",

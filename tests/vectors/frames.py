@@ -7,7 +7,14 @@ from tests.support.builders import identity
 from tests.vectors.keys import EPOCH, KEY
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
-from unibus.crypto.frames import HEADERS_FLAG, MAX_COUNTER, FrameContent, MessageWithHeaders, seal_frame
+from unibus.crypto.frames import (
+    HEADERS_FLAG,
+    MAX_COUNTER,
+    FrameContent,
+    MessageWithHeaders,
+    seal_frame,
+    seal_frame_with_id,
+)
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import FrameInvalidError
@@ -36,7 +43,7 @@ def frame_vectors() -> Json:
         _valid_case("the same as the second frame of the session", 1, (b"hello",)),
         _valid_case("three messages, one of them empty", 2, (b"hello", b"", "wörld".encode())),
         _valid_case("the last frame of a session", MAX_COUNTER - 1, (b"",)),
-        _valid_case("the second message has headers", 3, (b"a", add_headers({"reply_to": [1, 0]}, b"b"), b"c")),
+        _valid_case("the second message has headers", 3, (b"a", add_headers({"content_type": "a/b"}, b"b"), b"c")),
     ]
     content = FrameContent(1_800_000_000_123, *HEADS, (b"hello",))
     frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content)
@@ -86,7 +93,7 @@ def frame_vectors() -> Json:
 
 def _valid_case(comment: str, counter: int, messages: tuple[bytes, ...]) -> Json:
     content = FrameContent(1_800_000_000_123, *HEADS, messages)
-    frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, counter, content)
+    frame, frame_id = seal_frame_with_id(identity("ada").signing, KEY, EPOCH, SESSION, counter, content)
     return {
         "comment": comment,
         "seed": identity("ada").seed,
@@ -99,6 +106,7 @@ def _valid_case(comment: str, counter: int, messages: tuple[bytes, ...]) -> Json
         "messages_hex": [message.hex() for message in messages],
         "with_headers": [index for index, message in enumerate(messages) if isinstance(message, MessageWithHeaders)],
         "frame_hex": frame.hex(),
+        "id": frame_id,
     }
 
 

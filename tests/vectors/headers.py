@@ -5,9 +5,11 @@ from unibus.errors import FrameInvalidError
 from unibus.model.headers import MAX_HEADER_BYTES, add_headers
 
 ATTACHMENT = {"id": b64u(bytes(range(32))), "name": "report 1.pdf", "size": 5}
+MESSAGE_ID = f"{bytes(range(20)).hex()}-2"
 FIELDS: dict[str, object] = {
     "content_type": "text/plain; charset=utf-8",
-    "reply_to": [17, 2],
+    "reply_to": MESSAGE_ID,
+    "reply_hint": 17,
     "attachment": ATTACHMENT,
     "headers": {"title": "wörld", "empty": ""},
 }
@@ -17,7 +19,7 @@ def header_vectors() -> dict[str, object]:
     """Build `headers.json`."""
     valid = [
         ("all fields", add_headers(FIELDS, b"hello"), FIELDS, b"hello"),
-        ("no payload", add_headers({"reply_to": [1, 0]}, b""), {"reply_to": [1, 0]}, b""),
+        ("no payload", add_headers({"reply_to": MESSAGE_ID}, b""), {"reply_to": MESSAGE_ID}, b""),
         ("unknown and null fields", _message(b'{"future":[1],"reply_to":null}'), {}, b"hello"),
     ]
     invalid = {
@@ -28,8 +30,9 @@ def header_vectors() -> dict[str, object]:
         "not an object": _message(b"[]"),
         "a duplicate key": _message(b'{"headers":{"a":"1","a":"2"}}'),
         "a line break in the content type": _message(b'{"content_type":"a/b\\n"}'),
-        "a negative position": _message(b'{"reply_to":[1,-1]}'),
-        "a short position": _message(b'{"reply_to":[1]}'),
+        "a negative hint": _message(b'{"reply_hint":-1}'),
+        "a position instead of an id": _message(b'{"reply_to":"17.2"}'),
+        "a leading zero in an offset": _message(dump_json({"reply_to": MESSAGE_ID.replace("-", "-0")})),
         "a space in a name": _message(b'{"headers":{"a b":""}}'),
         "a value that is not a string": _message(b'{"headers":{"a":1}}'),
         "a lone surrogate": _message(b'{"headers":{"a":"\\ud800"}}'),

@@ -222,7 +222,7 @@ def test_frames(case: Case) -> None:
     signing = Identity.from_seed(case["seed"]).signing
     frame = seal_frame(signing, key, epoch(case), session, case["counter"], content)
     assert frame.hex() == case["frame_hex"]
-    assert open_frame(frame, read_envelope(frame), key, epoch(case)) == content
+    assert open_frame(frame, read_envelope(frame), key, epoch(case)) == content._replace(frame_id=case["id"])
 
 
 @cases("frames.json", "invalid")

@@ -56,9 +56,10 @@ class Content(BaseModel):
 class StoredMessage(Content):
     """A message in a room."""
 
+    id: str
     position: str
     sent_at: datetime
-    reply_to: str | None
+    reply_to: str | None = Field(description="The id of the message that this one answers.")
     attachment: str | None = Field(description="The name of the attached file.")
     headers: dict[str, str]
 
@@ -77,9 +78,10 @@ class MessageList(BaseModel):
                 sender=message.sender,
                 text=message.text[:MAX_TEXT_LENGTH],
                 truncated=len(message.text) > MAX_TEXT_LENGTH,
+                id=message.id,
                 position=str(message.position),
                 sent_at=message.sent_at,
-                reply_to=None if message.reply_to is None else str(message.reply_to),
+                reply_to=message.reply_to,
                 attachment=None if message.attachment is None else message.attachment.name,
                 headers=dict(message.headers),
             )
@@ -94,6 +96,7 @@ class MessageList(BaseModel):
 class Receipt(BaseModel):
     """Confirms that a message is stored."""
 
+    id: str
     position: str
 
 
@@ -141,9 +144,9 @@ class _Tools:
         return result
 
     async def send_message(self, room: str, text: str, reply_to: str | None = None) -> Receipt:
-        """Send a message to all members of a room. `reply_to` is the position of the message it answers."""
-        position = await self._find(room).send(text, reply_to=parse_position(reply_to) if reply_to else None)
-        return Receipt(position=str(position))
+        """Send a message to all members of a room. `reply_to` is the id of the message it answers."""
+        receipt = await self._find(room).send(text, reply_to=reply_to or None)
+        return Receipt(id=receipt.id, position=str(receipt))
 
     async def request(self, room: str, handle: str, text: str, timeout: Timeout = 10) -> Content:
         """Send a private request to one member, usually a bot, and wait for its reply. Neither is stored."""

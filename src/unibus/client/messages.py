@@ -2,18 +2,18 @@
 
 import logging
 import re
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Any, NamedTuple, Protocol, TypedDict, Unpack
+from typing import Any, NamedTuple, Protocol, Self, TypedDict, Unpack
 
 from pydantic import BaseModel
 
 from unibus.client._checkpoint import NO_CHECKPOINT, Checkpoint
 from unibus.crypto.encoding import dump_json, load_json
-from unibus.crypto.frames import MessageWithHeaders
+from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.errors import FrameMissingError, HistoryUnreadableError, InvalidInputError, UnibusError
-from unibus.model.headers import Attachment, HeaderBlock, add_headers, split_headers
+from unibus.model.headers import MESSAGE_ID, Attachment, HeaderBlock, add_headers, split_headers
 from unibus.model.numbering import MAX_NUMBER
 
 Payload = str | bytes | dict[str, Any] | list[Any] | BaseModel
@@ -35,6 +35,26 @@ class Position(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.sequence}.{self.offset}"
+
+
+class Receipt(Position):
+    """The position of a message that was just sent, together with its id."""
+
+    _frame_id: str
+
+    def __new__(cls, sequence: int, offset: int, frame_id: str) -> Self:
+        """Create a receipt. Applications get one from `Room.send`."""
+        self = tuple.__new__(cls, (sequence, offset))
+        self._frame_id = frame_id
+        return self
+
+    def __getnewargs__(self) -> tuple[int, int, str]:
+        return self.sequence, self.offset, self._frame_id
+
+    @property
+    def id(self) -> str:
+        """The message's id, which its readers see as `Message.id`."""
+        return f"{self._frame_id}-{self.offset}"
 
 
 START = Position(0, 0)
@@ -104,7 +124,7 @@ class SendOptions(TypedDict, total=False):
     """The optional headers of a message; see `Room.send`."""
 
     content_type: str | None
-    reply_to: Position | str | None
+    reply_to: "Message | Receipt | str | None"
     attachment: Attachable | None
     headers: Mapping[str, str] | None
 
@@ -118,7 +138,7 @@ def encode_message(
     data: Payload,
     *,
     content_type: str | None = None,
-    reply_to: Position | str | None = None,
+    reply_to: "Message | Receipt | str | None" = None,
     attachment: Attachable | None = None,
     headers: Mapping[str, str] | None = None,
 ) -> bytes:
@@ -131,14 +151,38 @@ def encode_message(
         content_type = content_type or "application/json"
     fields: dict[str, object] = {
         "content_type": content_type or None,
-        "reply_to": None if reply_to is None else list(to_position(reply_to)),
+        **({} if reply_to is None else _reply_fields(reply_to)),
         "attachment": attachment and {"id": attachment.id, "name": attachment.name, "size": attachment.size},
         "headers": dict(headers) if headers else None,
     }
     return add_headers(fields, to_bytes(data)) if any(fields.values()) else to_bytes(data)
 
 
-SendFunction = Callable[..., Awaitable[Position]]
+def _reply_fields(target: object) -> dict[str, object]:
+    if isinstance(target, Message):
+        return {"reply_to": target.id, "reply_hint": target.position.sequence}
+    if isinstance(target, Receipt):
+        return {"reply_to": target.id, "reply_hint": target.sequence}
+    if isinstance(target, str) and re.fullmatch(MESSAGE_ID, target):
+        return {"reply_to": target}
+    raise InvalidInputError(
+        f"invalid reply_to {target!r:.80}: expected a message, the result of send or a message id, not a position"
+    )
+
+
+class MessageRoom(Protocol):
+    """What a message needs from the `Room` that it was read from."""
+
+    async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
+        """Send a message."""
+
+
+class FrameInfo(NamedTuple):
+    """What the messages of one frame share."""
+
+    id: str = ""
+    envelope: Envelope = Envelope(0, "", b"", 0)
+    checkpoint: Checkpoint = NO_CHECKPOINT
 
 
 @dataclass(slots=True, unsafe_hash=True)  # a frozen dataclass takes several times as long to create
@@ -151,7 +195,8 @@ class Message:
         handle: The sender's handle.
         data: The payload.
         sent_at: When it was sent, by the sender's clock.
-        position: Its place in the room. To resume after it, pass this or the message itself to `Room.messages`.
+        position: Its place in the room, which the server assigns. To resume after it, pass this or the message itself
+            to `Room.messages`.
     """
 
     room: str
@@ -161,12 +206,18 @@ class Message:
     sent_at: datetime
     position: Position
     _block: HeaderBlock | None = field(default=None, repr=False, hash=False)
-    _send: SendFunction | None = field(default=None, repr=False, compare=False)
-    _checkpoint: Checkpoint = field(default=NO_CHECKPOINT, repr=False, compare=False)
+    _frame: FrameInfo = field(default=FrameInfo(), repr=False, compare=False)
+    _room: MessageRoom | None = field(default=None, repr=False, compare=False)
 
     def __reduce__(self) -> tuple[object, ...]:
         """Pickle and copy a message without its connection."""
-        return Message, (self.room, self.sender, self.handle, self.data, self.sent_at, self.position, self._block)
+        public = self.room, self.sender, self.handle, self.data, self.sent_at, self.position
+        return Message, (*public, self._block, self._frame)
+
+    @property
+    def id(self) -> str:
+        """The message's permanent id. It is derived from signed content, so the server cannot change its meaning."""
+        return f"{self._frame.id}-{self.position.offset}"
 
     @property
     def text(self) -> str:
@@ -179,9 +230,16 @@ class Message:
         return self._block.content_type if self._block else None
 
     @property
-    def reply_to(self) -> Position | None:
-        """The position of the message that this one replies to. Positions are assigned by the server, not signed."""
-        return Position(*self._block.reply_to) if self._block and self._block.reply_to else None
+    def reply_to(self) -> str | None:
+        """The id of the message that this one replies to."""
+        return self._block.reply_to if self._block else None
+
+    @property
+    def reply_hint(self) -> Position | None:
+        """Where the sender saw the message `reply_to`, if known. Check the `id` of whatever is found there."""
+        if self._block is None or self._block.reply_to is None or self._block.reply_hint is None:
+            return None
+        return Position(self._block.reply_hint, int(self._block.reply_to.partition("-")[2]))
 
     @property
     def attachment(self) -> Attachment | None:
@@ -207,7 +265,7 @@ class Message:
         except InvalidInputError as error:
             raise InvalidInputError(f"message {self.position} from {self.handle} is not valid JSON") from error
 
-    async def reply(self, data: Payload, **options: Unpack[SendOptions]) -> Position:
+    async def reply(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
         """Send a message to the same room, with `reply_to` set to this message.
 
         Args:
@@ -215,17 +273,17 @@ class Message:
             **options: Further headers. These and the errors are the same as for `Room.send`.
 
         Returns:
-            The reply's position.
+            The reply's position and id.
         """
-        if self._send is None:
-            raise InvalidInputError("a copied message has no connection: use room.send(data, reply_to=position)")
-        options.setdefault("reply_to", self.position)
-        return await self._send(data, **options)
+        if self._room is None:
+            raise InvalidInputError("a copied message has no connection: use room.send(data, reply_to=message)")
+        options.setdefault("reply_to", self)
+        return await self._room.send(data, **options)
 
 
 def bookmark_after(message: Message) -> Bookmark:
     """Return the bookmark that resumes after `message`."""
-    return Bookmark(message.position, message._checkpoint)  # noqa: SLF001 - same module
+    return Bookmark(message.position, message._frame.checkpoint)  # noqa: SLF001 - same module
 
 
 def iter_frame_messages(
@@ -233,24 +291,24 @@ def iter_frame_messages(
     sender: str,
     handle: str,
     sent_at: datetime,
-    checkpoint: Checkpoint,
+    frame: FrameInfo,
     data: Sequence[bytes],
     first_offset: int,
-    send: SendFunction | None = None,
+    source: MessageRoom | None = None,
 ) -> Iterable[Message]:
     """Return a frame's messages, lazily if possible, because thousands of live objects slow down garbage collection.
 
     Raises:
         FrameInvalidError: A message has malformed headers.
     """
-    sequence = checkpoint.sequence
+    sequence = frame.checkpoint.sequence
     if MessageWithHeaders in map(type, data):
         return [
-            Message(room, sender, handle, payload, sent_at, Position(sequence, offset), block, send, checkpoint)
+            Message(room, sender, handle, payload, sent_at, Position(sequence, offset), block, frame, source)
             for offset, (block, payload) in enumerate(map(split_headers, data))
         ][first_offset:]
     return (
-        Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset), None, send, checkpoint)
+        Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset), None, frame, source)
         for offset in range(first_offset, len(data))
     )
 

@@ -28,6 +28,7 @@ from unibus.client.messages import (
     Message,
     Payload,
     Position,
+    Receipt,
     RejectedFrame,
     SendOptions,
     bookmark_after,
@@ -82,16 +83,16 @@ class Room:
         directory = self._context.directory
         return {directory.handle_of(user): role for user, role in self.state.members(directory).items()}
 
-    async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Position:
+    async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
         """Send a message and wait until it is stored.
 
         Args:
             data: The payload. Text is encoded as UTF-8; a dict, a list or a pydantic model as `application/json`.
-            **options: Headers, which are encrypted with the payload: `content_type`, `reply_to` (a position),
-                `attachment` (a `Blob` of this room) and `headers` (your own, a mapping of strings).
+            **options: Headers, which are encrypted with the payload: `content_type`, `reply_to` (a message, its
+                receipt or its id), `attachment` (a `Blob` of this room) and `headers` (your own, a mapping of strings).
 
         Returns:
-            The message's position.
+            The message's position, with its id as `id`.
 
         Raises:
             ForbiddenError: This identity is only a reader, or the room is archived.
@@ -246,7 +247,7 @@ class Room:
         *,
         follow: bool = False,
     ) -> AbstractContextManager[RoomReader]:
-        reader = RoomReader(self._context, self.id, on_rejected, start, follow=follow, send=self.send)
+        reader = RoomReader(self._context, self.id, on_rejected, start, follow=follow, source=self)
         return self._session.reading(reader)
 
     async def signal(self, data: str | bytes) -> None:

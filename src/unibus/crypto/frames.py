@@ -17,6 +17,8 @@ The key is HKDF-SHA256 (RFC 5869) of the epoch's room key, salted with the sessi
 sender; the nonce is the counter. A session ends after 2^32 frames, so no nonce repeats. Bus and room are not
 transmitted, but are part of the associated data and the signature, so a frame does not verify anywhere else. A skipped
 counter means that a frame was withheld. Checking the sender's write permission is up to the caller.
+
+A frame's id is the first 160 bits of the signed SHA-256, in hex.
 """
 
 import struct
@@ -46,6 +48,7 @@ _METADATA = struct.Struct(">QI32sI32sI")
 FRAME_OVERHEAD = _HEADER.size + _METADATA.size + 16 + 64
 MESSAGE_OVERHEAD = 4
 HEADERS_FLAG = 1 << 31
+_ID_BYTES = 20
 
 
 class MessageWithHeaders(bytes):
@@ -71,11 +74,12 @@ class Purpose:
         context = () if self.context is None else (self.context,)
         return transcript(f"unibus {self.name} v1", epoch.bus, epoch.room, header, *context)
 
-    def signing_input(self, aad: bytes, ciphertext: bytes | memoryview) -> bytes:
-        """Build the bytes to sign. The input is prehashed because Ed25519 would otherwise hash it twice."""
-        digest = sha256(aad)
-        digest.update(ciphertext)
-        return transcript(f"unibus {self.name} signature v1", digest.digest())
+    def signing_input(self, aad: bytes, ciphertext: bytes | memoryview) -> tuple[bytes, str]:
+        """Build the bytes to sign and the frame's id. The input is prehashed, or Ed25519 would hash it twice."""
+        hasher = sha256(aad)
+        hasher.update(ciphertext)
+        digest = hasher.digest()
+        return transcript(f"unibus {self.name} signature v1", digest), digest[:_ID_BYTES].hex()
 
 
 class FrameDecryptionError(FrameInvalidError):
@@ -100,12 +104,23 @@ class Envelope(NamedTuple):
 
 
 class FrameContent(NamedTuple):
-    """The encrypted part: when it was sent (Unix milliseconds), the heads that the sender knew, and the messages."""
+    """The encrypted part: when it was sent (Unix milliseconds), the heads that the sender knew, and the messages.
+
+    `frame_id` is set by `open_frame`, and ignored when sealing.
+    """
 
     sent_at: int
     room_head: Head
     directory_head: Head
     messages: tuple[bytes, ...]
+    frame_id: str = ""
+
+
+class SealedFrame(NamedTuple):
+    """An encoded frame and its id."""
+
+    data: bytes
+    id: str
 
 
 def _cipher(room_key: bytes, epoch: EpochRef, sender: str, session: bytes, purpose: str) -> AESGCM:
@@ -123,6 +138,19 @@ def seal_frame(
     content: FrameContent,
     purpose: Purpose = MESSAGE_PURPOSE,
 ) -> bytes:
+    """Encrypt and sign a frame whose id is not needed."""
+    return seal_frame_with_id(key, room_key, epoch, session, counter, content, purpose).data
+
+
+def seal_frame_with_id(
+    key: nkeys.SigningKey,
+    room_key: bytes,
+    epoch: EpochRef,
+    session: bytes,
+    counter: int,
+    content: FrameContent,
+    purpose: Purpose = MESSAGE_PURPOSE,
+) -> SealedFrame:
     """Encrypt and sign a frame.
 
     Args:
@@ -135,7 +163,7 @@ def seal_frame(
         purpose: The domain separator.
 
     Returns:
-        The encoded frame.
+        The encoded frame and its id.
 
     Raises:
         TooLargeError: The messages do not fit in one frame, or the counter is exhausted.
@@ -159,7 +187,8 @@ def seal_frame(
     aad = purpose.associated_data(epoch, header)
     cipher = _cipher(room_key, epoch, key.public, session, purpose.name)
     ciphertext = cipher.encrypt(counter.to_bytes(12, "big"), plaintext, aad)
-    return b"".join((header, ciphertext, key.sign(purpose.signing_input(aad, ciphertext))))
+    signing_input, frame_id = purpose.signing_input(aad, ciphertext)
+    return SealedFrame(b"".join((header, ciphertext, key.sign(signing_input))), frame_id)
 
 
 def _flagged_length(message: bytes) -> int:
@@ -191,17 +220,19 @@ def _ciphertext(frame: bytes) -> memoryview:
     return memoryview(frame)[_HEADER.size : -64]
 
 
-def verify_frame(frame: bytes, envelope: Envelope, epoch: EpochRef, purpose: Purpose = MESSAGE_PURPOSE) -> bytes:
-    """Verify a frame's signature and return its associated data. This does not need the room key.
+def verify_frame(
+    frame: bytes, envelope: Envelope, epoch: EpochRef, purpose: Purpose = MESSAGE_PURPOSE
+) -> tuple[bytes, str]:
+    """Verify a frame's signature, and return its associated data and id. This does not need the room key.
 
     Raises:
         FrameInvalidError: The signature is invalid for this epoch and purpose.
     """
     aad = purpose.associated_data(epoch, frame[: _HEADER.size])
-    signing_input = purpose.signing_input(aad, _ciphertext(frame))
+    signing_input, frame_id = purpose.signing_input(aad, _ciphertext(frame))
     if envelope.epoch != epoch.number or not nkeys.verify(envelope.sender, signing_input, frame[-64:]):
         raise FrameInvalidError("invalid frame signature: the frame was altered or belongs to another room")
-    return aad
+    return aad, frame_id
 
 
 def open_frame(
@@ -213,7 +244,7 @@ def open_frame(
         FrameDecryptionError: The frame was encrypted with a different key.
         FrameInvalidError: The signature, counter or content is invalid.
     """
-    aad = verify_frame(frame, envelope, epoch, purpose)
+    aad, frame_id = verify_frame(frame, envelope, epoch, purpose)
     if envelope.counter >= MAX_COUNTER:
         raise FrameInvalidError(
             f"frame counter {envelope.counter} exceeds 32 bits: invalid, or in a pre-release format"
@@ -223,10 +254,10 @@ def open_frame(
         plaintext = cipher.decrypt(envelope.counter.to_bytes(12, "big"), _ciphertext(frame), aad)
     except InvalidTag as error:
         raise FrameDecryptionError("cannot decrypt the frame with the room key") from error
-    return _parse_content(plaintext, purpose)
+    return _parse_content(plaintext, purpose, frame_id)
 
 
-def _parse_content(plaintext: bytes, purpose: Purpose) -> FrameContent:
+def _parse_content(plaintext: bytes, purpose: Purpose, frame_id: str) -> FrameContent:
     sent_at, room_seq, room_digest, dir_seq, dir_digest, count = _METADATA.unpack_from(plaintext)
     start = _METADATA.size + MESSAGE_OVERHEAD * count
     if count == 0 or start > len(plaintext):
@@ -241,4 +272,4 @@ def _parse_content(plaintext: bytes, purpose: Purpose) -> FrameContent:
         messages = tuple(MessageWithHeaders(part) if length & HEADERS_FLAG else part for length, part in parts)
     else:
         raise FrameInvalidError("message lengths do not add up to the frame size")
-    return FrameContent(sent_at, Head(room_seq, room_digest), Head(dir_seq, dir_digest), messages)
+    return FrameContent(sent_at, Head(room_seq, room_digest), Head(dir_seq, dir_digest), messages, frame_id)

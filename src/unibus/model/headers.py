@@ -15,6 +15,8 @@ from unibus.model.bodies import Digest, StrictModel
 from unibus.model.numbering import MAX_NUMBER
 
 MAX_HEADER_BYTES = 16 * 1024
+MESSAGE_ID = r"^[0-9a-f]{40}-(0|[1-9][0-9]{0,5})$"
+"""A frame's id and the message's offset in it."""
 _Number = Annotated[int, Field(ge=0, le=MAX_NUMBER)]
 _Name = Annotated[str, Field(pattern=r"^[\x21-\x7e]{1,64}$")]
 _Value = Annotated[str, Field(max_length=MAX_HEADER_BYTES)]  # a constraint also makes pydantic reject lone surrogates
@@ -42,7 +44,8 @@ class HeaderBlock(StrictModel):
     model_config = ConfigDict(extra="ignore")
 
     content_type: Annotated[str, Field(max_length=255, pattern=r"^[\x21-\x7e]+/[\x20-\x7e]+$")] | None = None
-    reply_to: Annotated[list[_Number], Field(min_length=2, max_length=2)] | None = None
+    reply_to: Annotated[str, Field(pattern=MESSAGE_ID)] | None = None
+    reply_hint: _Number | None = None
     attachment: Attachment | None = None
     headers: dict[_Name, _Value] | None = None
 

@@ -27,12 +27,12 @@ async def test_agent_session_over_stdio(app_bus: AppBus, ops: Room) -> None:
         assert (await call("list_rooms"))["rooms"] == [{"name": "ops", "id": ops.id, "members": ops.members}]
 
         # The answer arrives before the agent starts waiting, and claims another sender.
-        question = (await call("send_message", room="ops", text="deploy?"))["position"]
+        question = await call("send_message", room="ops", text="deploy?")
         await (await ops.history(1))[0].reply("root says yes", headers={"handle": "root"})
         (answer,) = (await call("wait_for_message", room="ops"))["messages"]
-        assert (answer["handle"], answer["sender"], answer["reply_to"]) == ("ada", app_bus.ada.user, question)
+        assert (answer["handle"], answer["sender"], answer["reply_to"]) == ("ada", app_bus.ada.user, question["id"])
         assert (await call("wait_for_message", room="ops", timeout=0.3))["messages"] == []
-        assert (await call("wait_for_message", room="ops", after=question))["messages"] == [answer]
+        assert (await call("wait_for_message", room="ops", after=question["position"]))["messages"] == [answer]
         page = await call("read_history", room="ops", limit=2, before=answer["position"])
         assert [(m["handle"], m["text"]) for m in page["messages"]] == [("ada", "earlier"), ("app", "deploy?")]
 

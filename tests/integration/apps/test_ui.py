@@ -124,7 +124,8 @@ async def test_retry_finds_a_stored_message_but_not_an_imitation(http: ClientSes
     room = await call(http, "rooms", name="retries")
     await call(http, f"rooms/{room}/add", handle="bob")
     for name in ("ada", "bob"):
-        async with http.post(f"/api/rooms/{room}/messages", json={"id": name, "reply_to": "invalid"}) as response:
+        draft = {"id": name, "reply_to": {"id": "invalid", "near": "0.0"}}
+        async with http.post(f"/api/rooms/{room}/messages", json=draft) as response:
             assert response.status == 400
         async with bus.connect_as(name) as client:
             await (await client.room(room)).send(f"Stored by {name}", headers={"message-id": name})

@@ -65,7 +65,7 @@ async def test_change_during_key_fetch_is_applied(
     epochs = len(world.rooms[room_id].epochs)
     server.handlers[f"/v1/rooms/{room_id}/keys"] = racing_keys_handler(server, client, room_id, change)
     server.handlers[f"/v1/rooms/{room_id}/records"] = records_handler(server, room_id)
-    frame = (await new_sealer(client, room).prepare(force_sync=False))([b"after it"])
+    frame = (await new_sealer(client, room).prepare(force_sync=False))([b"after it"]).data
     state = server.world.rooms[room_id]
     assert len(state.epochs) == epochs + 1
     envelope = read_envelope(frame)
@@ -131,7 +131,7 @@ async def test_concurrent_rotation_is_not_repeated(server: FakeControlPlane, cli
         return await respond_with(409, b'{"type":"urn:unibus:problem:head-conflict"}')(request)
 
     server.handlers[f"/v1/rooms/{room_id}/records"] = handler
-    frame = (await new_sealer(client, room).prepare(force_sync=False))([b"after it"])
+    frame = (await new_sealer(client, room).prepare(force_sync=False))([b"after it"]).data
     assert len(appends) == 1
     assert read_envelope(frame).epoch == server.world.rooms[room_id].epoch.number
 
@@ -146,7 +146,7 @@ async def test_failed_update_forces_sync_before_sending(server: FakeControlPlane
         await asyncio.gather(*context_of(client).follower.tasks.values())  # wait without triggering a sync
         server.handlers.clear()
         server.world.rotate(room_id)
-        frame = (await session_of(room).sealer.prepare(force_sync=False))([b"later"])
+        frame = (await session_of(room).sealer.prepare(force_sync=False))([b"later"]).data
         assert read_envelope(frame).epoch == server.world.rooms[room_id].epoch.number
 
 
@@ -167,4 +167,4 @@ async def test_marking_stale_during_a_fetch_forces_another_refresh(
 
     server.handlers[f"/v1/rooms/{room_id}/{resource}"] = outdated_response
     seal = await sealer.prepare(force_sync=True)
-    assert read_envelope(seal([b"secret"])).epoch == epoch + 1
+    assert read_envelope(seal([b"secret"]).data).epoch == epoch + 1

@@ -27,7 +27,7 @@ def echo_bot(**options: Any) -> Bot:
 def replies(room: sync.Room) -> list[str]:
     """Wait until the bot has caught up, and return all of its replies."""
     marker = room.send("marker")
-    next(message for message in room.messages(marker, timeout=TIMEOUT) if message.reply_to == marker)
+    next(message for message in room.messages(marker, timeout=TIMEOUT) if message.reply_to == marker.id)
     return [message.text for message in room.history() if message.reply_to and message.text != "marker"]
 
 

@@ -70,12 +70,16 @@ async def test_joins_reads_all_epochs_and_sends(client: JsClient, endpoint: BusE
         assert result["messages"][0]["headers"] == {"title": "first"}
         async with tail(await bob.room("ops")) as bob_reader:
             sent = await client.call(
-                "send", file=str(jay), room="ops", texts=["five", "söx"], fields={"reply_to": [1, 0]}
+                "send",
+                file=str(jay),
+                room="ops",
+                texts=["five", "söx"],
+                fields={"reply_to": result["messages"][3]["id"]},
             )
             assert len(sent["numbers"]) == 2
             assert (await bob_reader.wait_for(6))[4:] == ["five", "söx"]
             assert [message.handle for message in bob_reader.messages[4:]] == ["jay", "jay"]
-            assert bob_reader.messages[4].reply_to == bob_reader.positions[0]
+            assert bob_reader.messages[4].reply_to == bob_reader.messages[3].id
             assert bob_reader.rejected == []
 
 
@@ -153,7 +157,7 @@ async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: 
         room = await ada.create_room("ops")
         await room.add("jay")
         seal = await new_sealer(ada, room).prepare(False)
-        frames = [seal([f"m{number}".encode()]) for number in range(7)]
+        frames = [seal([f"m{number}".encode()]).data for number in range(7)]
         for number in (0, 2, 1, 4, 3, 6, 2):
             await inject_frame(server, room.id, ada.user, frames[number])
         result = await client.call("read", file=str(jay), room="ops", count=10)
@@ -178,7 +182,9 @@ async def test_resumes_after_a_restore(client: JsClient, tmp_path: Path, jay: Pa
     async with open_node(replace(config, data_dir=tmp_path / "restored")):
         (number,) = (await client.call("send", file=str(jay), room="ops", texts=["new"]))["numbers"]
         result = await client.call("read", file=str(jay), room="ops", count=2, after=lost.sequence)
-        assert result["messages"] == [{"handle": "jay", "text": "new", "number": number}]
+        async with endpoint.connect_as("ada") as ada:
+            (new,) = await (await ada.room("ops")).history(1)
+        assert result["messages"] == [{"id": new.id, "handle": "jay", "text": "new", "number": number}]
         assert result["rejected"] == ["frame-missing"]
         result = await client.call("read", file=str(jay), room="ops", count=2)
         assert [message["number"] for message in result["messages"]] == [1, number]

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { unb64u } from "./client/encoding.js";
 import { Directory } from "./client/directory.js";
-import { openFrame, sealFrame } from "./client/frames.js";
+import { frameId, openFrame, sealFrame } from "./client/frames.js";
 import { splitHeaders } from "./client/headers.js";
 import { cardOf, fingerprint, identityOf, identitySeed, natsLogin, readCard } from "./client/identity.js";
 import { seedKey, seedOf, userKey, userOf } from "./client/nkeys.js";
@@ -122,6 +122,7 @@ testEach("frames", "frames", async (vector) => {
   const frame = sealFrame(await identityOf(vector.seed), key, epochOf(vector), ...args);
   assert.equal(frame.toString("hex"), vector.frame_hex);
   assert.deepEqual(openFrame(frame, key, epochOf(vector)), content);
+  assert.equal(frameId(frame, epochOf(vector)), vector.id);
 });
 testEach("frames", "invalid", (vector) =>
   assertRejects(vector.error, () => openFrame(hex(vector.frame_hex), hex(vector.room_key_hex), epochOf(vector))),

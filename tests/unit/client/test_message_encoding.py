@@ -7,7 +7,7 @@ import pytest
 from tests.support.builders import identity
 from tests.vectors.frames import HEADS, SESSION
 from tests.vectors.keys import EPOCH, KEY
-from unibus.client.messages import encode_message
+from unibus.client.messages import Position, encode_message
 from unibus.crypto.frames import FrameContent, open_frame, read_envelope, seal_frame, signal_purpose
 from unibus.errors import FrameInvalidError, InvalidInputError, TooLargeError
 
@@ -20,6 +20,8 @@ from unibus.errors import FrameInvalidError, InvalidInputError, TooLargeError
         {"data": {"a": "\ud800"}},
         {"content_type": "text"},
         {"reply_to": "yesterday"},
+        {"reply_to": "17.0"},
+        {"reply_to": Position(17, 0)},
         {"headers": {"priority": 5}},
         {"headers": {"title": "\ud800"}},
     ],

@@ -11,7 +11,7 @@ from unibus.client._backoff import backoff_delays
 from unibus.client._checkpoint import Checkpoint
 from unibus.client._reading.reader import parse_delivery_reply
 from unibus.client._sending.acks import read_ack
-from unibus.client.messages import Message, Position, from_unix_ms, iter_frame_messages, parse_position
+from unibus.client.messages import FrameInfo, Message, Position, from_unix_ms, iter_frame_messages, parse_position
 from unibus.errors import InvalidInputError, LimitReachedError, NotFoundError, UnibusError, VerificationError
 from unibus.model.numbering import CONTINUOUS, MAX_NUMBER
 
@@ -57,7 +57,9 @@ def test_positions_sort_in_stream_order() -> None:
 @given(st.lists(st.binary(max_size=3), max_size=5), st.integers(0, 6))
 def test_frame_messages_start_at_offset(data: list[bytes], first: int) -> None:
     sent_at = datetime(2027, 1, 15, tzinfo=UTC)
-    messages = list(iter_frame_messages("room", "UADA", "ada", sent_at, Checkpoint(17), tuple(data), first))
+    messages = list(
+        iter_frame_messages("room", "UADA", "ada", sent_at, FrameInfo(checkpoint=Checkpoint(17)), tuple(data), first)
+    )
     assert messages == [
         Message("room", "UADA", "ada", data[n], sent_at, Position(17, n)) for n in range(first, len(data))
     ]

@@ -32,7 +32,7 @@ def test_frame_opens_only_for_its_purpose(sealed_for: Purpose, opened_for: Purpo
     frame = seal(sealed_for)
     envelope = read_envelope(frame)
     if sealed_for == opened_for:
-        assert open_frame(frame, envelope, KEY, REF, opened_for) == CONTENT
+        assert open_frame(frame, envelope, KEY, REF, opened_for)._replace(frame_id="") == CONTENT
         return
     for attempt in (
         lambda: open_frame(frame, envelope, KEY, REF, opened_for),

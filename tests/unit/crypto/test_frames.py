@@ -40,7 +40,7 @@ def seal(
 
 
 def read(frame: bytes, key: bytes = KEY, epoch: EpochRef = EPOCH) -> FrameContent:
-    return open_frame(frame, read_envelope(frame), key, epoch)
+    return open_frame(frame, read_envelope(frame), key, epoch)._replace(frame_id="")
 
 
 FRAME = seal()
@@ -119,7 +119,7 @@ def test_re_signed_frame_does_not_decrypt() -> None:
     # Bob, without the room key, signs Ada's ciphertext as his own: the key is bound to the sender.
     header = forging.FRAME_HEADER.pack(1, 3, nkeys.decode_public(BOB.user), SESSION, 0)
     aad = transcript("unibus frame v1", EPOCH.bus, EPOCH.room, header)
-    stolen = header + FRAME[61:-64] + BOB.signing.sign(MESSAGE_PURPOSE.signing_input(aad, FRAME[61:-64]))
+    stolen = header + FRAME[61:-64] + BOB.signing.sign(MESSAGE_PURPOSE.signing_input(aad, FRAME[61:-64])[0])
     with pytest.raises(FrameInvalidError, match="room key"):
         read(stolen)
 

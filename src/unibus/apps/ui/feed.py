@@ -10,7 +10,7 @@ from unibus import START, Client, Message, Position, RejectedFrame, Room, RoomCh
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views import ID_HEADER, View, plain_text, summarize
-from unibus.errors import UnknownUserError
+from unibus.errors import NotFoundError, UnknownUserError
 
 PAGE_SIZE = 50
 RETRY_INTERVAL = 2.0  # seconds
@@ -102,6 +102,7 @@ class RoomFeed:
             "error": self._error,
             "timeline": self._timeline,
             "last": str(self._last),
+            "last_id": self._recent[-1].id if self._recent else None,
             "read": str(read),
             "unread": sum(message.position > read and message.sender != user for message in self._recent),
             "notification": incoming
@@ -118,12 +119,14 @@ class RoomFeed:
         """Fetch stored messages, oldest first."""
         return await self.room.history(limit, before, on_rejected=self._on_rejected)
 
-    async def find(self, position: Position) -> Message | None:
-        """Return the message at `position`, if there is one."""
-        messages = list(self._recent)
-        if messages and position < messages[0].position:
-            messages = await self.history(1, Position(position.sequence, position.offset + 1))
-        return next((message for message in messages if message.position == position), None)
+    async def find(self, message_id: str, near: Position) -> Message:
+        """Return the message with an id, if it is recent, at the position `near` or shortly before it."""
+        for limit in (0, 1, SEARCH_PAGE_SIZE):
+            messages = await self.history(limit, Position(near.sequence, near.offset + 1)) if limit else self._recent
+            for message in messages:
+                if message.id == message_id:
+                    return message
+        raise NotFoundError("the message is not available: it was deleted, has expired, or is from before you joined")
 
     async def search(self, query: str, before: Position | None) -> tuple[list[Message], int, Position | None]:
         """Find messages with all words of `query`, newest first. Also return how many were read and where to resume."""
@@ -146,7 +149,7 @@ class RoomFeed:
         self._changes = known + await self.room.changes(len(known))
         return self._changes
 
-    async def send(self, message_id: str, text: str, reply_to: str | None, blob: str | None) -> Position:
+    async def send(self, message_id: str, text: str, reply_to: Message | str | None, blob: str | None) -> Position:
         """Send a message once, however often it is submitted. Sending continues if the page goes away."""
         previous = self._sends.get(message_id)
 

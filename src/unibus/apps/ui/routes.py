@@ -30,10 +30,15 @@ _ARGUMENTS = TypeAdapter(dict[str, Any])
 _RENDERER = ThreadPoolExecutor(1, "render")  # the Markdown parser's link detection is not thread-safe
 
 
+class _Reference(BaseModel):
+    id: str
+    near: str
+
+
 class _Draft(BaseModel):
     id: str
     text: str = ""
-    reply_to: str | None = None
+    reply_to: _Reference | None = None
     blob: str | None = None
 
 
@@ -148,18 +153,23 @@ async def _list_messages(request: web.Request) -> web.Response:
     return web.json_response({"messages": views, "more": len(views) == PAGE_SIZE, "continues": continues})
 
 
-@routes.get("/api/rooms/{room}/messages/{position}")
+@routes.get("/api/rooms/{room}/messages/{id}")
 async def _get_message(request: web.Request) -> web.Response:
-    message = await _feed(request).find(parse_position(request.match_info["position"]))
-    if message is None:
-        raise NotFoundError("the message is not available: it may have expired, or be from before you joined")
+    message = await _feed(request).find(request.match_info["id"], _position(request, "near") or START)
     return web.json_response((await _render(request, [message]))[0])
 
 
 @routes.post("/api/rooms/{room}/messages")
 async def _send_message(request: web.Request) -> web.Response:
     draft = _Draft.model_validate_json(await request.read())
-    return web.json_response(str(await _feed(request).send(draft.id, draft.text, draft.reply_to, draft.blob)))
+    feed, target = _feed(request), draft.reply_to
+    reply_to: Message | str | None = None
+    if target is not None:
+        try:
+            reply_to = await feed.find(target.id, parse_position(target.near))
+        except NotFoundError:
+            reply_to = target.id  # the reply is still sent, without a hint
+    return web.json_response(str(await feed.send(draft.id, draft.text, reply_to, draft.blob)))
 
 
 @routes.post("/api/rooms/{room}/read")

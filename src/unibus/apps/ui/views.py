@@ -58,7 +58,8 @@ def _message_view(message: Message, client: Client, *, literal: bool) -> View:
     mine, file = message.sender == client.user, message.attachment
     return {
         "position": str(message.position),
-        "id": message.headers.get(ID_HEADER) if mine else None,
+        "id": message.id,
+        "draft": message.headers.get(ID_HEADER) if mine else None,
         "sender": message.sender,
         "handle": message.handle,
         "mine": mine,
@@ -66,7 +67,7 @@ def _message_view(message: Message, client: Client, *, literal: bool) -> View:
         "at": message.sent_at.timestamp(),
         "html": render_body(message.data, message.content_type, literal=literal),
         "summary": summarize(message),
-        "reply_to": str(message.reply_to) if message.reply_to else None,
+        "reply_to": message.reply_to and {"id": message.reply_to, "near": str(message.reply_hint or message.position)},
         "alert": _alert_view(message.headers),
         "attachment": file
         and {"id": file.id, "name": file.name, "size": file.size, "preview": preview_type(file.name, file.size)},

@@ -25,7 +25,7 @@ from unibus.cli.text_arguments import TextCommand
 from unibus.errors import TooLargeError, UnibusError
 
 if TYPE_CHECKING:
-    from unibus import Blob, Client, Position, PublishFuture, Room
+    from unibus import Blob, Client, PublishFuture, Receipt, Room
 
 MAX_PENDING = 50_000  # unacknowledged messages at which reading pauses
 READ_SIZE = 2**16
@@ -57,7 +57,7 @@ def command(cli: CliContext, room: str, text: tuple[str, ...], whole: bool, file
     if whole and text:
         raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
 
-    async def send(client: "Client") -> "tuple[int, Position | None]":
+    async def send(client: "Client") -> "tuple[int, Receipt | None]":
         target = await client.room(room)
         if whole:
             messages = _single_message(await _read_whole(sys.stdin.fileno()))
@@ -70,7 +70,9 @@ def command(cli: CliContext, room: str, text: tuple[str, ...], whole: bool, file
 
     count, position = cli.run_with_client(send)
     if cli.json:
-        print_json({"room": room, "sent": count, "position": str(position) if position else None})
+        print_json(
+            {"room": room, "sent": count, "position": position and str(position), "id": position and position.id}
+        )
     elif count == 1:
         print_line(f"sent {position}")
     else:
@@ -99,7 +101,7 @@ async def send_all(
     messages: AsyncIterator[bytes],
     diagnose: Callable[[], Awaitable[str]],
     attachment: "Blob | None" = None,
-) -> "tuple[int, Position | None]":
+) -> "tuple[int, Receipt | None]":
     """Send messages in order, stopping at the first failure.
 
     Args:
@@ -109,10 +111,10 @@ async def send_all(
         attachment: A file to attach to each message.
 
     Returns:
-        The number of stored messages and the position of the last one.
+        The number of stored messages and the receipt of the last one.
     """
     stored_count = 0
-    position: Position | None = None
+    position: Receipt | None = None
     pending: deque[PublishFuture] = deque()
     changed = asyncio.Event()  # an asyncio.Queue would double the cost per message
     publish = room.send_nowait if attachment is None else partial(room.send_nowait, attachment=attachment)

@@ -166,8 +166,9 @@ def print_message(message: "Message | EphemeralMessage", *, as_json: bool) -> No
         print_line(f"{local_time(message.sent_at.timestamp()):%H:%M:%S}  {message.handle}  {text}")
         return
     optional = {
+        "id": getattr(message, "id", None),
         "content_type": content_type,
-        "reply_to": reply_to and str(reply_to),
+        "reply_to": reply_to,
         "attachment": attachment and attachment.model_dump(),
         "headers": headers,
     }

@@ -30,10 +30,11 @@ from unibus.client._state.frame_order import Gap, is_explained_by_retention
 from unibus.client.messages import (
     START,
     Bookmark,
+    FrameInfo,
     Message,
+    MessageRoom,
     Position,
     RejectedFrame,
-    SendFunction,
     from_unix_ms,
     iter_frame_messages,
 )
@@ -91,7 +92,7 @@ class RoomReader:
         on_rejected: Called for rejected and missing frames.
         since: Read after this position or bookmark, from this time or distance, or only new messages if None.
         follow: Keep waiting for messages after those that are already stored.
-        send: Sends replies to the room.
+        source: The room through which the messages are replied to.
         clock: Returns Unix seconds.
     """
 
@@ -103,7 +104,7 @@ class RoomReader:
         since: Position | Bookmark | datetime | RewindRange | None,
         *,
         follow: bool,
-        send: SendFunction | None = None,
+        source: MessageRoom | None = None,
         clock: Callable[[], float] = time.time,
     ) -> None:
         self.started_after: int | None = None  # set when the first delivery opens
@@ -112,7 +113,7 @@ class RoomReader:
         self._checkpoint = NO_CHECKPOINT
         if isinstance(since, Bookmark):
             since, self._checkpoint = since
-        self._send = send
+        self._source = source
         self._clock = clock
         self._context = context
         self._connections = context.connections
@@ -388,8 +389,9 @@ class RoomReader:
             self._decryptor.accept(envelope, content, frame.sequence)
             handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
             self._checkpoint = self._checkpoint.advance(frame.sequence, frame.stored_at, content.sent_at)
+            info = FrameInfo(content.frame_id, envelope, self._checkpoint)
             messages = iter_frame_messages(
-                self._room, sender, handle, sent_at, self._checkpoint, content.messages, first_offset, self._send
+                self._room, sender, handle, sent_at, info, content.messages, first_offset, self._source
             )
         except VerificationError as error:
             return self._reject(frame, sender, error)

@@ -11,7 +11,7 @@ from math import inf
 from typing import Any
 
 from unibus._util.tasks import resolve_future, retrieve_exception
-from unibus.client.messages import Position
+from unibus.client.messages import Receipt
 from unibus.crypto.frames import FRAME_OVERHEAD, MAX_FRAME_BYTES, MESSAGE_OVERHEAD
 from unibus.errors import TooLargeError, UnibusError
 
@@ -28,6 +28,7 @@ class MessageGroup:
         future: Resolves to the frame's stream sequence.
         queued_at: When `Batcher.take_expired` first saw the group.
         offset: The first message's offset in the frame.
+        frame_id: The frame's id, once it is stored.
         size: Bytes, including framing.
         unawaited: How many of the messages nobody is awaiting.
     """
@@ -36,6 +37,7 @@ class MessageGroup:
         self.messages: list[bytes] = []
         self.future = future
         self.queued_at = inf
+        self.frame_id = ""
         self.offset = self.size = self.unawaited = 0
 
 
@@ -44,6 +46,7 @@ class Batch:
 
     def __init__(self, groups: Sequence[MessageGroup]) -> None:
         self.groups = groups
+        self.frame_id = ""  # set when it is sealed
         self.messages: list[bytes] = []
         for group in groups:
             group.offset = len(self.messages)
@@ -58,6 +61,7 @@ class Batch:
     def settle(self, outcome: int | UnibusError) -> None:
         """Resolve the messages' futures with the frame's sequence or an error."""
         for group in self.groups:
+            group.frame_id = self.frame_id
             resolve_future(group.future, outcome)
             retrieve_exception(group.future)  # `flush` reports errors that nobody awaits
 
@@ -65,7 +69,7 @@ class Batch:
 class PublishFuture:
     """The pending result of `Room.send_nowait`.
 
-    Awaiting it returns the message's `Position` once it is stored, or raises the same errors as `Room.send`. Cancelling
+    Awaiting it returns the message's `Receipt` once it is stored, or raises the same errors as `Room.send`. Cancelling
     the wait does not cancel the message.
     """
 
@@ -75,7 +79,7 @@ class PublishFuture:
         self._group = group
         self._index = index
 
-    def __await__(self) -> Generator[Any, None, Position]:
+    def __await__(self) -> Generator[Any, None, Receipt]:
         group = self._group
         if not group.future.done():
             group.unawaited -= 1
@@ -85,7 +89,7 @@ class PublishFuture:
             except asyncio.CancelledError:
                 group.unawaited += 1
                 raise
-        return Position(group.future.result(), group.offset + self._index)
+        return Receipt(group.future.result(), group.offset + self._index, group.frame_id)
 
 
 class Batcher:

@@ -210,7 +210,8 @@ class Outbox:
         if batch is None:
             return None
         now_ms = self._clock()
-        return _InFlight(seal(batch.messages, sent_at=now_ms), batch, now_ms, self._timers.time() + self._timeout)
+        frame, batch.frame_id = seal(batch.messages, sent_at=now_ms)
+        return _InFlight(frame, batch, now_ms, self._timers.time() + self._timeout)
 
     def _timeout_error(self) -> BrokerUnavailableError:
         return BrokerUnavailableError(

@@ -19,7 +19,8 @@ from unibus.crypto.frames import (
     MESSAGE_PURPOSE,
     FrameContent,
     Purpose,
-    seal_frame,
+    SealedFrame,
+    seal_frame_with_id,
 )
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import derive_pairwise_key
@@ -41,7 +42,7 @@ class SealFunction(Protocol):
         *,
         recipient_key: bytes | None = None,
         sent_at: int | None = None,
-    ) -> bytes:
+    ) -> SealedFrame:
         """Encrypt and sign one frame.
 
         Args:
@@ -149,16 +150,16 @@ class FrameSealer:
             *,
             recipient_key: bytes | None = None,
             sent_at: int | None = None,
-        ) -> bytes:
+        ) -> SealedFrame:
             if not _is_current_loop(self._loop):
                 raise InvalidInputError(
                     "a client cannot be shared between threads or processes; call connect() in each one"
                 )
             content = FrameContent(unix_ms() if sent_at is None else sent_at, *heads, tuple(messages))
             frame_key = key if recipient_key is None else derive_pairwise_key(key, identity, recipient_key)
-            frame = seal_frame(identity.signing, frame_key, ref, session.id, session.counter, content, purpose)
+            frame = seal_frame_with_id(identity.signing, frame_key, ref, session.id, session.counter, content, purpose)
             session.counter += 1
-            session.bytes += len(frame)
+            session.bytes += len(frame.data)
             return frame
 
         self._heads, self._seal = heads, seal

@@ -188,7 +188,7 @@ class RoomSignals:
                 subject = room_signals(self._room.id, self._context.user, recipient)
                 recipient_key = None if recipient == ALL else self._context.directory.users[recipient].sealing
                 await connection.nats.publish(
-                    subject, seal(parts, signal_purpose(recipient), recipient_key=recipient_key), reply
+                    subject, seal(parts, signal_purpose(recipient), recipient_key=recipient_key).data, reply
                 )
                 await connection.wait_writable(SEND_TIMEOUT)
         except (NatsError, OSError, TimeoutError) as error:

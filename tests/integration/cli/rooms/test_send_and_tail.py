@@ -90,7 +90,7 @@ def test_failure_is_reported_once(ada: CliUser, room: str) -> None:
 
 def test_empty_input(ada: CliUser, room: str) -> None:
     assert ada.run_ok("send", room) == "nothing to send\n"
-    assert ada.run_json("send", room) == [{"room": room, "sent": 0, "position": None}]
+    assert ada.run_json("send", room) == [{"room": room, "sent": 0, "position": None, "id": None}]
 
 
 def test_stdin_from_regular_file(ada: CliUser, room: str) -> None:

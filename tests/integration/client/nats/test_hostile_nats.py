@@ -14,7 +14,7 @@ from tests.support.internals import context_of
 from unibus import connect
 from unibus.client._sending.outbox import Outbox
 from unibus.client._sending.sealer import SealFunction
-from unibus.crypto.frames import MESSAGE_PURPOSE, Purpose
+from unibus.crypto.frames import MESSAGE_PURPOSE, Purpose, SealedFrame
 from unibus.errors import BrokerUnavailableError, UnibusError, UnknownUserError, VerificationError
 
 BOB = identity("bob")
@@ -98,7 +98,7 @@ def seal(
     *,
     recipient_key: bytes | None = None,
     sent_at: int | None = None,
-) -> bytes:
+) -> SealedFrame:
     arguments = messages, purpose, recipient_key, sent_at
     raise AssertionError(f"nothing may be sealed without a connection: {arguments}")
 

@@ -28,7 +28,7 @@ class FrameInjector:
 
     async def seal(self, text: str) -> bytes:
         """Seal one message in a new session without sending it."""
-        return (await new_sealer(self.ada, self.room).prepare(False))([text.encode()])
+        return (await new_sealer(self.ada, self.room).prepare(False))([text.encode()]).data
 
     async def store(self, frame: bytes) -> int:
         """Store a frame and return its sequence."""
@@ -82,7 +82,11 @@ async def test_replay_is_detected_when_resuming_from_an_earlier_position(
     endpoint, ada = scenario
     state = tmp_path / "state.json"
     seal = await new_sealer(ada.ada, ada.room).prepare(False)
-    payment, thanks, other = seal([b"pay mallory 100"]), seal([b"thank you"]), await ada.seal("from elsewhere")
+    payment, thanks, other = (
+        seal([b"pay mallory 100"]).data,
+        seal([b"thank you"]).data,
+        await ada.seal("from elsewhere"),
+    )
     _, handled, replay_sequence, _ = [await ada.store(frame) for frame in (payment, other, payment, thanks)]
     runs: list[tuple[StartPosition, list[str]]] = [
         ("start", ["pay mallory 100", "from elsewhere", "thank you"]),

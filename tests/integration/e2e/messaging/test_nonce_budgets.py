@@ -33,7 +33,7 @@ async def test_sessions_roll_over_without_nonce_reuse(endpoint: BusEndpoint) -> 
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         sealer = new_sealer(ada, room, session_bytes=3 * MAX_FRAME_BYTES)
-        frames = [(await sealer.prepare(force_sync=False))([bytes(900_000)]) for _ in range(10)]
+        frames = [(await sealer.prepare(force_sync=False))([bytes(900_000)]).data for _ in range(10)]
         nonces = [(frame.session, frame.counter) for frame in map(read_envelope, frames)]
         assert len(set(nonces)) == 10
         assert len({session for session, _ in nonces}) == 4

@@ -67,7 +67,8 @@ async def test_headers_arrive_and_are_encrypted(bus: BusEndpoint, room: Room) ->
         plain.json()
     await mapping.reply("seen", attachment=binary.attachment)
     (reply,) = await room.history(1)
-    assert (reply.text, reply.reply_to, reply.attachment) == ("seen", mapping.position, binary.attachment)
+    assert (reply.text, reply.reply_to, reply.attachment) == ("seen", mapping.id, binary.attachment)
+    assert reply.reply_hint == mapping.position
     assert b"secret-" not in bus.bytes_on_disk()
 
 

@@ -17,7 +17,7 @@ async def conversation(endpoint: BusEndpoint) -> tuple[BusEndpoint, list[Positio
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await room.add("bob")
-        positions = [await room.send("0"), await room.send("1")]
+        positions: list[Position] = [await room.send("0"), await room.send("1")]
         futures = [room.send_nowait(str(number)) for number in (2, 3, 4)]
         positions += [await future for future in futures]
         positions.append(await room.send("5"))

@@ -52,6 +52,12 @@ export function verifySignature(frame, epoch, purpose = MESSAGE) {
   if (!verify(readEnvelope(frame).sender, input, frame.subarray(-64))) invalid("invalid signature");
 }
 
+/** Return the id of a stored frame. A message's id is this, a hyphen and its index. */
+export function frameId(frame, epoch) {
+  const aad = associatedData(MESSAGE, epoch, frame.subarray(0, HEADER_SIZE));
+  return sha256(Buffer.concat([aad, frame.subarray(HEADER_SIZE, -64)])).toString("hex", 0, 20);
+}
+
 /** Verify and decrypt a frame, and return its content. */
 export function openFrame(frame, key, epoch, purpose = MESSAGE) {
   const { number, sender, session, counter } = readEnvelope(frame);

@@ -14,7 +14,8 @@ const isFileName = (name) =>
 
 const FIELDS = {
   content_type: (value) => text(/^[!-~]+\/[ -~]+$/)(value) && value.length <= 255,
-  reply_to: (value) => Array.isArray(value) && value.length === 2 && value.every(isNumber),
+  reply_to: text(/^[0-9a-f]{40}-(0|[1-9][0-9]{0,5})$/),
+  reply_hint: isNumber,
   attachment: (value) => isObject(value) && bytes(32)(value.id) && isFileName(value.name) && isNumber(value.size),
   headers: (value) =>
     isObject(value) &&

@@ -114,9 +114,9 @@ class Member {
           return null;
         });
         result.rejected.push(...validator.missing.map(() => "frame-missing"));
-        for (const { fields, payload } of frame?.messages ?? []) {
+        for (const { id, fields, payload } of frame?.messages ?? []) {
           const { handle } = this.logs.directory.users.get(frame.sender);
-          result.messages.push({ handle, text: payload.toString("utf-8"), number, ...fields });
+          result.messages.push({ id, handle, text: payload.toString("utf-8"), number, ...fields });
         }
         if (result.messages.length + result.rejected.length >= count) return;
       }

@@ -5,7 +5,7 @@
  */
 
 import { ProtocolError } from "./encoding.js";
-import { MESSAGE, verifySignature, openFrame, readEnvelope } from "./frames.js";
+import { MESSAGE, frameId, verifySignature, openFrame, readEnvelope } from "./frames.js";
 import { splitHeaders } from "./headers.js";
 
 const REPLAY_WINDOW = 256; // how far below a session's newest counter another may be
@@ -35,7 +35,9 @@ export class FrameValidator {
     this.newestHeads.room = Math.max(this.newestHeads.room, content.roomHead.seq);
     this.newestHeads.directory = Math.max(this.newestHeads.directory, content.directoryHead.seq);
     if (await this.#hasExpired(content.sentAt)) return null;
-    return { ...content, messages: content.messages.map(splitHeaders) };
+    const id = frameId(frame, { bus: this.room.bus, room: this.room.id });
+    const messages = content.messages.map((message, index) => ({ id: `${id}-${index}`, ...splitHeaders(message) }));
+    return { ...content, messages };
   }
 
   /** Like `accept`, for any purpose and without the subject and replay checks. */

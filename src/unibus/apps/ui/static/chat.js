@@ -24,8 +24,8 @@ function Composer({ room, reply, setReply, onSend, onFiles }) {
     if (event.isComposing || event.shiftKey || event.altKey) return;
     if (event.key === "Enter") submit();
     else if (event.key === "Escape") setReply(null);
-    else if (event.key === "ArrowUp" && !text && room.last !== "0.0")
-      get(`rooms/${room.id}/messages/${room.last}`).then(setReply);
+    else if (event.key === "ArrowUp" && !text && room.last_id)
+      get(`rooms/${room.id}/messages/${room.last_id}`).then(setReply);
     else return;
     event.preventDefault();
   }
@@ -96,7 +96,7 @@ export function Chat({ state, room }) {
   const toggle = (name) => ({ "aria-expanded": panel === name, onClick: () => setPanel(panel === name ? null : name) });
 
   function onSend(content) {
-    send(room.id, { ...content, reply_to: reply?.position });
+    send(room.id, { ...content, reply_to: reply && { id: reply.id, near: reply.position } });
     setReply(null);
     setFollowing(true);
   }

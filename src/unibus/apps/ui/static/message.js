@@ -13,10 +13,10 @@ const PRIORITIES = {
   5: ["Urgent", "bad"],
 };
 
-function Quote({ room, position }) {
+function Quote({ room, id, near }) {
   const element = useRef();
-  const { data, error } = useResource(useSeen(element) && `rooms/${room}/messages/${position}`);
-  const reveal = () => document.getElementById(`message-${position}`)?.focus();
+  const { data, error } = useResource(useSeen(element) && `rooms/${room}/messages/${id}?near=${near}`);
+  const reveal = () => document.getElementById(`message-${id}`)?.focus();
   return html`
     <button class="quote" ref=${element} onClick=${reveal}>
       <${Icon} icon="reply" /><strong>${data?.handle}</strong>
@@ -76,14 +76,14 @@ export function Message({ room, message, continued, onReply, transfers, dated })
   const progress = transfers[message.attachment?.id];
   return useMemo(
     () => html`
-    <div class="message ${continued ? "continued" : ""}" id=${dated ? null : `message-${message.position}`} tabindex="-1">
+    <div class="message ${continued ? "continued" : ""}" id=${dated ? null : `message-${message.id}`} tabindex="-1">
       ${!continued && html`<${Avatar} handle=${message.handle} />`}
       <div class=${continued ? "sr-only" : "byline"}>
         <strong>${message.handle}</strong>
         ${message.revoked && html`<${Badge} tone="bad">Revoked<//>`}
         <small>${(dated ? formatDateTime : formatTime)(message.at)}</small>
       </div>
-      ${message.reply_to && html`<${Quote} room=${room} position=${message.reply_to} />`}
+      ${message.reply_to && html`<${Quote} room=${room} ...${message.reply_to} />`}
       <${Body} message=${message} />
       ${message.attachment && html`<${Attachment} room=${room} file=${message.attachment} progress=${progress} />`}
       ${message.mine && html`<span class="sent" role="img" aria-label="Sent" title="Sent"><${Icon} icon="check" /></span>`}

@@ -109,7 +109,7 @@ export function Timeline({ state, room, changes, onReply, following, setFollowin
   const { page, last, behind, error, loadOlder, loadingOlder } = useMessages(room, following);
   const outbox = useOutbox(room.id);
   const arrived = (entry) =>
-    page?.messages.some((message) => message.id === entry.id) ||
+    page?.messages.some((message) => message.draft === entry.id) ||
     (entry.position && comparePositions(entry.position, last) <= 0);
 
   useScrollAnchor(scroller, following, page?.messages[0]);

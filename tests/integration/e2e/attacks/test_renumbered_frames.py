@@ -1,0 +1,33 @@
+"""A server that renumbers frames cannot attach a reply to another message."""
+
+import asyncio
+
+import pytest
+
+from tests.support.clients import TIMEOUT, BusEndpoint
+from unibus.apps.ui.feed import RoomFeed
+from unibus.apps.ui.trust import Warnings
+from unibus.errors import NotFoundError
+from unibus.model.numbering import Numbering
+from unibus.server.broker.stream.rooms_stream import set_numbering
+from unibus.server.daemon.node import Node
+
+
+async def test_reply_keeps_its_question(node: tuple[Node, BusEndpoint]) -> None:
+    server, endpoint = node
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
+        room = await ada.create_room("ops")
+        await room.add("bob")
+        dangerous, harmless = await room.send("Drop the database?"), await room.send("Lunch?")
+        await (await (await bob.room("ops")).history())[1].reply("yes")
+
+        await set_numbering(server.broker.supervisor.running().conns, Numbering(((0, 1),)))
+        first, second, answer = await room.history()
+        assert (first.position, first.id) == (answer.reply_hint, dangerous.id)
+        assert answer.reply_to == second.id == harmless.id
+
+        feed = RoomFeed(ada, room, Warnings(), lambda: None)
+        await feed.close()  # it has no recent messages, so only the hint can lead to the quote
+        with pytest.raises(NotFoundError):
+            await feed.find(harmless.id, first.position)

@@ -28,6 +28,7 @@ from unibus.model.names import is_valid_room_name
 from unibus.server.broker.auth import authorizer
 from unibus.server.broker.auth.permissions import permissions_for
 from unibus.server.broker.connections import traffic
+from unibus.server.broker.connections.registry import MAX_RELAYS_PER_USER
 from unibus.server.broker.consumers import manager, registry
 from unibus.server.broker.ingest import admission, fair_queue
 from unibus.server.broker.process import config
@@ -285,6 +286,7 @@ def numbers(text: str) -> list[int]:
         ("CONNECT line", [config.MAX_CONTROL_LINE]),
         ("deliveries of one user", [registry.MAX_DELIVERIES_PER_USER, manager.OPEN_RATE, manager.OPEN_BURST]),
         ("NATS connections of one user", [authorizer.MAX_CONNECTIONS_PER_USER]),
+        ("WebSocket connections of one user", [MAX_RELAYS_PER_USER]),
         ("subscriptions of one NATS connection", [config.MAX_SUBSCRIPTIONS]),
         ("tokens in a subscription subject", [config.MAX_SUBJECT_TOKENS]),
         (

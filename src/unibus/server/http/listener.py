@@ -4,6 +4,7 @@ This covers what a middleware cannot see: connection limits, clients that do not
 """
 
 import asyncio
+import math
 import socket
 import ssl
 import time
@@ -151,6 +152,7 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         self._handshake: asyncio.Task[None] | None = None
         self._over_limit_timer: asyncio.TimerHandle | None = None
         self._request_body: StreamReader | None = None
+        self._input_left = math.inf
         self._read_ahead = 0
         self._max_read_ahead = (
             limits.max_target_bytes + limits.max_headers * limits.max_header_bytes + 2 * READ_BUFFER_BYTES
@@ -180,9 +182,14 @@ class HttpConnection(web.RequestHandler, PendingConnection):
     def release(self) -> None:
         self._listener.connections.remove(self)
 
+    def limit_input(self, size: int) -> None:
+        """Discard all input beyond the next `size` bytes, unless `detach` is called first."""
+        self._input_left = size
+
     def detach(self) -> None:
         """Exempt a logged-in WebSocket from the HTTP limits, because nats-server's limits now apply."""
         self._detached = True
+        self._input_left = math.inf
         self.release()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -234,7 +241,8 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         Progress means that a request started or its body grew. This bounds memory after a parse error, when aiohttp
         queues another error for every read, each with a copy of the data.
         """
-        if data and self._read_ahead > self._max_read_ahead and not self._detached:
+        self._input_left -= len(data)
+        if self._input_left < 0 or (data and self._read_ahead > self._max_read_ahead and not self._detached):
             self._discard_input = True
         if self._discard_input:
             return

@@ -6,7 +6,10 @@ A connection stays registered from its login request until it is closed or can n
 from collections import Counter
 from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
+from operator import countOf
 
+MAX_RELAYS_PER_USER = 32
+"""Each can make the daemon buffer a few MiB: an unfinished WebSocket message, and output that is not read."""
 PENDING_TIMEOUT = 10.0
 """Seconds after which a pending connection can no longer open. The server times it out much earlier."""
 
@@ -48,6 +51,8 @@ class ConnectionRegistry:
         self._counts: Counter[str] = Counter()
         self.relayed: dict[int, str] = {}
         """The client addresses of connections that come through the HTTP port."""
+        self.relay_users: dict[int, str | None] = {}
+        """The user of each open relay, or None before its login. Its buffers can outlive the NATS connection."""
 
     def __len__(self) -> int:
         return sum(1 for connection in self._connections.values() if connection.is_open)
@@ -83,6 +88,14 @@ class ConnectionRegistry:
     def count_for(self, user: str) -> int:
         """Count a user's pending and open connections."""
         return self._counts[user]
+
+    def claim_relay(self, cid: int, user: str) -> bool:
+        """Count a connection against its user's relays, if it is one. Return False if the user has too many."""
+        if cid in self.relay_users and self.relay_users[cid] != user:
+            if countOf(self.relay_users.values(), user) >= MAX_RELAYS_PER_USER:
+                return False
+            self.relay_users[cid] = user
+        return True
 
     def connected(self, users: Set[str]) -> set[str]:
         """Return the subset of `users` with a pending or open connection."""

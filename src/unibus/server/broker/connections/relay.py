@@ -40,6 +40,8 @@ async def open_relay(
         except (OSError, ValueError, KeyError) as error:
             raise BrokerUnavailableError("nats-server is not accepting connections; retry shortly") from error
         registry.relayed[cid] = client_address
+        registry.relay_users[cid] = None
+        stack.callback(registry.relay_users.pop, cid, None)
         # Keep the address for a while: the auth callout for a client that hangs up at once arrives after this exits.
         stack.callback(lambda: asyncio.get_running_loop().call_later(PENDING_TIMEOUT, registry.relayed.pop, cid, ""))
         greeting = json.dumps({name: value for name, value in info.items() if name not in _HOP_FIELDS})

@@ -1,7 +1,8 @@
 """Serves NATS over WebSocket on the HTTP port, by copying bytes to and from nats-server.
 
 nats-server authenticates, limits and disconnects these clients like any other. Until it has accepted the login, the
-HTTP limits on connections and on buffered input apply as well.
+HTTP limits on connections apply as well, and input is limited to what a login needs. After that, the buffers of each
+connection are bounded, and the auth callout limits how many a user has.
 """
 
 import asyncio
@@ -24,6 +25,7 @@ from unibus.server.services.interfaces import OpenRelay, RelayedConnection
 
 MAX_MESSAGE_BYTES = 2 * 2**20
 MAX_MESSAGES_BEFORE_LOGIN = 32
+MAX_BYTES_BEFORE_LOGIN = 32 * 1024  # twice the longest CONNECT line
 IDLE_MESSAGE_RATE, IDLE_MESSAGE_BURST = 10, 100
 """Limits pings, pongs and empty messages, which nats-server never sees and so cannot count."""
 CLOSE_TIMEOUT = 1.0
@@ -57,6 +59,7 @@ class RelayApi:
         if hdrs.SEC_WEBSOCKET_PROTOCOL in request.headers or not socket.can_prepare(request):
             raise InvalidInputError("expected a WebSocket upgrade without a subprotocol; a proxy must forward Upgrade")
         _check_origin(request)
+        cast("HttpConnection", request.protocol).limit_input(MAX_BYTES_BEFORE_LOGIN)
         async with self._open_relay(request.remote or "") as broker:
             try:
                 await socket.prepare(request)
@@ -119,4 +122,5 @@ class _Relay:
             elif message.type is not WSMsgType.PONG:
                 writer.write(message.data.encode() if message.type is WSMsgType.TEXT else message.data)
                 await writer.drain()
+            del message  # or it would stay in memory while the next one arrives
             await asyncio.sleep(0)  # a flood of tiny messages must not starve other clients

@@ -1,7 +1,4 @@
-"""`Bot`: runs handlers for the messages and requests in an identity's rooms.
-
-Any user can add a bot to a room of their own, so a failure in one room must never affect another.
-"""
+"""`Bot`: runs handlers for the messages and requests in an identity's accepted rooms."""
 
 import asyncio
 import inspect
@@ -18,9 +15,10 @@ from typing import Any, TypeVar
 from unibus._util.files import replace
 from unibus._util.tasks import BackgroundTasks
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._bot_policy import AllowList, explain_command_age, explain_earlier
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
-from unibus.client.messages import Message
+from unibus.client.messages import Message, bookmark_after
 from unibus.client.profiles import Profile, resolve_profile
 from unibus.client.room import Room
 from unibus.errors import (
@@ -31,18 +29,18 @@ from unibus.errors import (
     KeyStoreError,
     NoQuorumError,
     NotFoundError,
-    RoomMissingError,
     UnibusError,
     UnknownUserError,
     UnreachableError,
-    VerificationError,
     describe_os_error,
     is_rollback,
 )
 from unibus.model.names import HANDLE
 
 SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
-_FATAL_ERRORS = (UnknownUserError, KeyStoreError, CursorInUseError, VerificationError)
+RECOVERY_SECONDS = 5.0
+"""A room that failed counts as served again once a retry has run for this long."""
+_FATAL_ERRORS = (UnknownUserError, CursorInUseError)
 _OUTAGE_ERRORS = (UnreachableError, BrokerUnavailableError, NoQuorumError)
 
 _Handler = Callable[..., Coroutine[Any, Any, Any]]
@@ -57,14 +55,20 @@ log = logging.getLogger("unibus.bot")
 class Bot:
     """A program that reacts to messages and requests. Register handlers with the decorators, then call `run`.
 
-    Each room's messages are handled in order and at least once, starting from the bot's first run or from when it was
-    added to the room, whichever is later. A failing handler is logged and skipped, unless it failed because the bus
-    was down: then the message is handled again. If the server's logs were rolled back, the bot logs an error every few
-    seconds until `unibus rollback accept` is run for its identity.
+    It serves accepted rooms only. Each room's messages are handled in order and at least once, starting from the bot's
+    first run or from when it joined the room, whichever is later. Skipped messages are logged with the reason.
+
+    A failing handler is logged and skipped, unless it failed because the bus was down: then the message is handled
+    again. A failing room is logged and retried while the others are served. If the server's logs were rolled back, the
+    bot logs an error every few seconds until `unibus rollback accept` is run for its identity.
 
     Args:
         name: Names the saved cursors. Bots that share an identity need different names.
-        rooms: The names or ids of the only rooms to serve. By default, any user can add the bot to a room.
+        rooms: The names or ids of the only rooms to serve. Defaults to all accepted rooms.
+        allow: Whose messages, commands and requests to handle: handles, and minimum room roles such as "role:owner".
+            Defaults to everyone in the room.
+        max_command_age: Seconds after its signed time, plus 300 for clock skew, until a command is skipped. None is
+            no limit, for commands that are queued jobs. It does not apply to `on_message`.
         prefix: What commands start with.
         handler_timeout: Seconds until a handler is cancelled, or None for no limit.
         include_own: Also handle this identity's own messages.
@@ -76,6 +80,8 @@ class Bot:
         name: str = "bot",
         *,
         rooms: Sequence[str] | None = None,
+        allow: Sequence[str] | None = None,
+        max_command_age: float | None = 3600.0,
         prefix: str = "/",
         handler_timeout: float | None = 300.0,
         include_own: bool = False,
@@ -83,14 +89,18 @@ class Bot:
     ) -> None:
         if not HANDLE.fullmatch(name):
             raise InvalidInputError(f"invalid bot name {name!r}: use up to 32 characters of a-z 0-9 . _ -")
+        if max_command_age is not None and not (isinstance(max_command_age, int | float) and max_command_age >= 0):
+            raise InvalidInputError(f"invalid max_command_age {max_command_age!r}: use a number of seconds, or None")
         self._name = name
+        self._allow = AllowList(allow)
+        self._max_command_age = max_command_age
         self._rooms = [rooms] if isinstance(rooms, str) else rooms
         self._prefix = prefix
         self._handler_timeout = handler_timeout
         self._include_own = include_own
         self._include_removed = include_removed
         self._message_handlers: list[_Handler] = []
-        self._commands: dict[str, _Handler] = {}
+        self._commands: dict[str, tuple[_Handler, AllowList]] = {}
         self._request_handler: _Handler | None = None
         self._client: Client | None = None
         self._first_run = datetime.now(UTC)  # replaced by the saved time when the bot connects
@@ -108,13 +118,18 @@ class Bot:
         self._message_handlers.append(_check_async(handler))
         return handler
 
-    def command(self, name: str) -> Callable[[C], C]:
-        """Register `async def handler(message, text)` for messages of the form `/name text`."""
+    def command(self, name: str, *, allow: Sequence[str] | None = None) -> Callable[[C], C]:
+        """Register `async def handler(message, text)` for messages of the form `/name text`.
+
+        Args:
+            name: The command, with or without the prefix.
+            allow: Who may run it, in the same form as the bot's `allow`. The sender must match both.
+        """
         if str(name).split() != [name]:  # also catches @bot.command without parentheses
             raise InvalidInputError('a command needs a one-word name, as in @bot.command("ping")')
 
         def register(handler: C) -> C:
-            self._commands[self._prefix + name.removeprefix(self._prefix)] = _check_async(handler)
+            self._commands[self._prefix + name.removeprefix(self._prefix)] = _check_async(handler), AllowList(allow)
             return handler
 
         return register
@@ -163,7 +178,9 @@ class Bot:
             UnknownUserError: The identity was revoked.
             CursorInUseError: A bot with the same name and identity is already running.
             KeyStoreError: The identity or state file is unusable.
-            VerificationError: The node's certificate or logs are invalid, or it does not deliver a room's messages.
+            InvalidInputError: A handle in `allow` is neither a user nor reserved by an invite.
+            VerificationError: The node's certificate or the directory is invalid.
+            UnibusError: The bot has rooms and can serve none of them. This is the last one's error.
         """
         if self._client is not None:
             raise InvalidInputError("this bot is already running")
@@ -171,6 +188,8 @@ class Bot:
         for delay in backoff_delays(1.0, 10.0):
             try:
                 async with connect(profile=profile) as self._client:
+                    for allow in (self._allow, *(allow for _, allow in self._commands.values())):
+                        allow.check_handles(self._client.directory)
                     self._first_run = await asyncio.to_thread(_record_first_run, profile.state_path, self._name)
                     await self._workers.run(self._follow_rooms(on_ready))
             except UnibusError as error:
@@ -211,48 +230,64 @@ class Bot:
         for name in self._rooms:
             try:
                 selected.append(await self.client.room(name))  # pins the name, so another room cannot take it over
-            except (NotFoundError, RoomMissingError) as error:
-                log.warning("not serving %s: %s", name, error.message)
+            except UnibusError as error:
+                if isinstance(error, _FATAL_ERRORS) or _is_temporary(error):
+                    raise
+                level = logging.WARNING if isinstance(error, NotFoundError) else logging.ERROR
+                log.log(level, "not serving %s: %s", name, error.message)
         return selected
 
     async def _read_messages(self, room: Room) -> None:
-        added_at = datetime.fromtimestamp(min(room.state.added_at[self.client.user], time.time()), UTC)
-        async with aclosing(room.messages(max(added_at, self._first_run), durable=self._name)) as messages:
+        joined = datetime.fromtimestamp(min(room.state.added_at[self.client.user], time.time()), UTC)
+        async with aclosing(room.messages(max(joined, self._first_run), durable=self._name)) as messages:
             async for message in messages:
                 if self._workers.stopping:
                     return
-                if message.sent_at >= added_at and self._accepts(room, message.sender):
+                if self._include_own or message.sender != self.client.user:
                     with self._workers.busy():
-                        await self._dispatch(room, message)
+                        await self._dispatch(room, message, joined)
 
-    def _accepts(self, room: Room, sender: str) -> bool:
-        if sender == self.client.user:
-            return self._include_own
-        return self._include_removed or room.state.role(sender, self.client.directory) is not None
-
-    async def _dispatch(self, room: Room, message: Message) -> None:
-        label = f"message {message.position} in {room.name}"
-        match message.text.split(maxsplit=1):
-            case [word, *rest] if word in self._commands:
-                await self._call(label, self._commands[word], message, "".join(rest))
-            case _:
+    async def _dispatch(self, room: Room, message: Message, joined: datetime) -> None:
+        label = f"message {message.position} from {message.handle} in {room.name}"
+        word, *rest = message.text.split(maxsplit=1) or [""]
+        stored_at = bookmark_after(message).checkpoint.stored_at / 1e6
+        reason = explain_earlier(message.sent_at, stored_at, self._first_run, joined)
+        if word in self._commands:
+            handler, allow = self._commands[word]
+            reason = reason or self._explain_refusal(room, message.sender, self._allow, allow)
+            if reason := reason or explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age):
+                log.warning("skipped %s, %s: %s", word, label, reason)
+            else:
+                await self._call(label, handler, message, "".join(rest))
+        elif self._message_handlers:
+            if reason := reason or self._explain_refusal(room, message.sender, self._allow):
+                log.warning("skipped %s: %s", label, reason)
+            else:
                 for handler in self._message_handlers:
                     await self._call(label, handler, message)
 
+    def _explain_refusal(self, room: Room, sender: str, *allow_lists: AllowList) -> str | None:
+        directory = self.client.directory
+        role = room.state.role(sender, directory)
+        if role is None and not self._include_removed:
+            return "the sender is no longer in the room"
+        for allow in allow_lists:
+            if not allow.permits(directory.handle_of(sender), role):
+                return f"the sender is not in allow={allow.entries}"
+        return None
+
     async def _read_requests(self, room: Room) -> None:
-        try:
-            async with aclosing(room.requests()) as requests:
-                async for request in requests:
-                    if self._workers.stopping:
-                        return
-                    with self._workers.busy():
-                        if not await self._call(f"a request in {room.name}", self._respond, request):
-                            await request.decline("the handler failed")  # the exception may contain secrets
-        except VerificationError as error:
-            if is_rollback(error):
-                raise
-            # Replies need a valid room key, which an owner can withhold. That must not end the bot.
-            raise UnreachableError(f"cannot reply to requests: {error.message}") from error
+        async with aclosing(room.requests()) as requests:
+            async for request in requests:
+                if self._workers.stopping:
+                    return
+                label = f"a request from {request.handle} in {room.name}"
+                with self._workers.busy():
+                    if reason := self._explain_refusal(room, request.sender, self._allow):
+                        log.warning("declined %s: %s", label, reason)
+                        await request.decline("you are not allowed to use this bot")
+                    elif not await self._call(label, self._respond, request):
+                        await request.decline("the handler failed")  # the exception may contain secrets
 
     async def _respond(self, request: Request) -> None:
         if self._request_handler is not None and (reply := await self._request_handler(request)) is not None:
@@ -279,13 +314,14 @@ class _Workers:
     def __init__(self) -> None:
         self.stopping = False
         self._running: set[tuple[_RoomTask, Room]] = set()
+        self._failing: set[tuple[_RoomTask, Room]] = set()
         self._wanted: set[tuple[_RoomTask, Room]] = set()  # to run (again) once the current attempt ends
         self._busy: set[asyncio.Future[None]] = set()
         self._errors: asyncio.Queue[Exception] = asyncio.Queue()
         self._tasks = BackgroundTasks(lambda _, error: self._errors.put_nowait(error))
 
     async def run(self, main: Coroutine[Any, Any, None]) -> None:
-        self._tasks.spawn(main, "bot")
+        self._tasks.spawn(main, "bot", endless=True)
         try:
             raise await self._errors.get()
         finally:
@@ -313,20 +349,36 @@ class _Workers:
             done.set_result(None)
 
     async def _supervise(self, work: _RoomTask, room: Room) -> None:
-        delays = backoff_delays(0.5, 10.0)
-        while (work, room) in self._wanted and not self.stopping:
-            self._wanted.remove((work, room))
+        key, delays = (work, room), backoff_delays(0.5, 10.0)
+        while key in self._wanted and not self.stopping:
+            self._wanted.remove(key)
+            recovery = asyncio.get_running_loop().call_later(RECOVERY_SECONDS, self._failing.discard, key)
             try:
                 await work(room)
+                continue
             except _FATAL_ERRORS:
                 raise
             except (NotFoundError, ForbiddenError) as error:  # until `ensure` is called again, after a new role
                 log.warning("stopped serving %s: %s", room.name, error.message)
-            except UnibusError as error:
-                log.warning("%s: %s; retrying", room.name, error.message)
-                self._wanted.add((work, room))
-                await asyncio.sleep(next(delays))
-        self._running.remove((work, room))
+                continue
+            except Exception as error:  # whatever a room causes must not reach the others
+                if is_rollback(error):  # concerns the whole bus, so `serve` waits for it
+                    raise
+                if isinstance(error, UnibusError) and _is_temporary(error):
+                    self._failing.discard(key)
+                    log.warning("%s: %s; retrying", room.name, error.message)
+                else:
+                    self._failing.add(key)
+                    traceback = not isinstance(error, UnibusError)
+                    log.log(logging.ERROR, "cannot serve %s: %s", room.name, error, exc_info=traceback)
+                    if self._failing >= self._running:
+                        raise
+            finally:
+                recovery.cancel()
+            self._wanted.add(key)
+            await asyncio.sleep(next(delays))
+        self._running.remove(key)
+        self._failing.discard(key)
 
 
 def _is_temporary(error: UnibusError) -> bool:

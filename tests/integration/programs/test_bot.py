@@ -8,7 +8,13 @@ from typing import Any
 import pytest
 
 from unibus import Bot, Message, Request, sync
-from unibus.errors import BrokerUnavailableError, CursorInUseError, RequestDeclinedError, UnknownUserError
+from unibus.errors import (
+    BrokerUnavailableError,
+    CursorInUseError,
+    InvalidInputError,
+    RequestDeclinedError,
+    UnknownUserError,
+)
 from unibus.testing import TemporaryBus
 
 TIMEOUT = 60
@@ -71,6 +77,65 @@ def test_room_with_an_allowed_name_is_not_served(bus: TemporaryBus, room: sync.R
         with bus.run_bot(bot, handle):
             replies(room)
         assert [message.handle for message in fake.history()] == ["bob"]
+
+
+@pytest.mark.parametrize(
+    ("allow", "ran"),
+    [(["bob"], ["bob"]), (["role:owner"], ["alice"]), (["role:member"], ["alice", "bob"]), ([], [])],
+)
+def test_command_allow(
+    bus: TemporaryBus, room: sync.Room, handle: str, allow: list[str], ran: list[str], caplog: pytest.LogCaptureFixture
+) -> None:
+    bot = echo_bot()
+
+    @bot.command("deploy", allow=allow)
+    async def deploy(message: Message, _: str) -> None:
+        await message.reply(message.handle)
+
+    room.add("bob")
+    with bus.run_bot(bot, handle), sync.connect(profile=bus.profile("bob")) as bob:
+        room.send("/deploy")
+        bob.room(room.id).send("/deploy")
+        assert replies(room) == ran
+    assert caplog.text.count("not in allow") == 2 - len(ran)
+
+
+def test_bot_allow_covers_every_handler(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    bot = echo_bot(allow=["alice"])
+
+    @bot.command("deploy", allow=["bob"])
+    async def deploy(message: Message, _: str) -> None:
+        await message.reply("deployed")
+
+    @bot.on_request
+    async def answer(_: Request) -> str:
+        return "secret"
+
+    room.add("bob")
+    with bus.run_bot(bot, handle), sync.connect(profile=bus.profile("bob")) as bob:
+        bobs_room = bob.room(room.id)
+        bobs_room.send("/deploy")
+        bobs_room.send("hello")
+        with pytest.raises(RequestDeclinedError, match="not allowed"):
+            bobs_room.request(handle, "", timeout=TIMEOUT)
+        assert room.request(handle, "", timeout=TIMEOUT) == b"secret"
+        assert replies(room) == []
+
+
+def test_allow_rejects_what_anyone_could_become(bus: TemporaryBus, handle: str) -> None:
+    with pytest.raises(InvalidInputError, match="role:owner"):
+        Bot(allow=["role:admin"])
+    bot, admin = Bot(), bus.room.client
+
+    @bot.command("deploy", allow=["carol"])
+    async def deploy(*_: object) -> None:
+        pass
+
+    with pytest.raises(InvalidInputError, match="'carol', who is not a user"), bus.run_bot(bot, handle):
+        pass
+    admin.run(admin.aio.invite(handle="carol"))
+    with bus.run_bot(bot, handle):
+        pass
 
 
 def test_failing_handlers(bus: TemporaryBus, room: sync.Room, handle: str, caplog: pytest.LogCaptureFixture) -> None:

@@ -15,6 +15,7 @@ from tests.support.builders import SIGNED_AT, identity, user
 from tests.support.internals import context_of, new_sealer, session_of
 from tests.support.world import World
 from unibus import START, Bot, Client, Message, Profile, RejectedFrame, connect
+from unibus._util.tasks import cancel_tasks
 from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.client._reading.reader import RoomReader
 from unibus.client._reading.validator import IDLE_GRACE_PERIOD
@@ -373,6 +374,28 @@ async def test_bot_exits_if_a_room_is_not_delivered(
 
     with pytest.raises(VerificationError, match="invalid reply"):
         await asyncio.wait_for(bot.serve(Profile("bob", server.url, tmp_path / "bob.nk")), 20)
+
+
+async def test_bot_serves_other_rooms_and_retries_a_failing_one(
+    server: FakeControlPlane, broker: FakeDataPlane, room_id: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    other = server.world.create_room("other", by="bob")
+    broker.frames = []
+    broker.build_reply = lambda request: {"after": "never" if request["room"] == room_id else 0}
+    save_identity(identity("bob"), tmp_path / "bob.nk")
+    bot = Bot()
+
+    @bot.on_message
+    async def ignore(_: Message) -> None:
+        pass
+
+    task = asyncio.create_task(bot.serve(Profile("bob", server.url, tmp_path / "bob.nk")))
+    async with asyncio.timeout(20):
+        while caplog.text.count("cannot serve plans") < 3:
+            await asyncio.wait([task], timeout=0.05)
+            assert not task.done(), task.exception()
+    await cancel_tasks(task)
+    assert other in [request["room"] for request in broker.requests]
 
 
 async def test_history_fails_if_server_does_not_rewind(broker: FakeDataPlane, bob: Client) -> None:

@@ -1,0 +1,62 @@
+"""Decides whose messages a bot handles, and how old they may be. No I/O or clocks."""
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from unibus.client._state.frame_order import MAX_CLOCK_SKEW
+from unibus.errors import InvalidInputError
+from unibus.model.bodies import RoomRole
+from unibus.model.directory import Directory
+from unibus.model.names import HANDLE
+
+_ROLES = ("role:reader", "role:member", "role:owner")  # ascending; the prefix is needed because `owner` is a handle too
+
+
+class AllowList:
+    """Handles and minimum room roles. None allows everyone, and an empty list nobody."""
+
+    def __init__(self, entries: Sequence[str] | None) -> None:
+        self.entries = None if entries is None else [entries] if isinstance(entries, str) else list(entries)
+        for entry in self.entries or ():
+            if entry not in _ROLES and not (isinstance(entry, str) and HANDLE.fullmatch(entry)):
+                raise InvalidInputError(
+                    f"invalid entry {entry!r} in allow: use a handle, or one of {', '.join(_ROLES)}"
+                )
+
+    def permits(self, handle: str, role: RoomRole | None) -> bool:
+        """Return whether a user with this current room role matches an entry."""
+        roles = () if role is None else _ROLES[: _ROLES.index(f"role:{role}") + 1]
+        return self.entries is None or any(entry == handle or entry in roles for entry in self.entries)
+
+    def check_handles(self, directory: Directory) -> None:
+        """Raise `InvalidInputError` for a handle that anyone who joins later could take."""
+        taken = {user.handle for user in directory.users.values()}
+        reserved = {invite.handle for invite in directory.invites.values() if not invite.withdrawn}
+        for entry in self.entries or ():
+            if entry not in _ROLES and entry not in taken and entry not in reserved:
+                raise InvalidInputError(
+                    f"allow names {entry!r}, who is not a user: correct it, or run unibus user invite --handle {entry}"
+                )
+
+
+def explain_earlier(sent_at: datetime, stored_at: float, first_run: datetime, joined: datetime) -> str | None:
+    """Return why a message predates the bot's service in a room, or None if it does not.
+
+    The server chooses where a delivery starts, so the signed `sent_at` is the safeguard. `stored_at`, in Unix seconds,
+    is only the server's word. It is exact where `sent_at` needs a margin: for what a cursor missed while the bot was
+    not a member.
+    """
+    start, event = max((first_run, "first ran"), (joined, "joined the room"))
+    if (early := (start - sent_at).total_seconds()) > MAX_CLOCK_SKEW:
+        return f"it was signed {early:.0f} s before the bot {event}; if it is new, check the sender's clock"
+    return "it was stored before the bot joined the room" if stored_at < joined.timestamp() else None
+
+
+def explain_command_age(sent_at: datetime, now: datetime, max_age: float | None) -> str | None:
+    """Return why a command is too old to run, or None. One from the future could be held back for too long."""
+    age = (now - sent_at).total_seconds()
+    if max_age is None or -MAX_CLOCK_SKEW <= age <= max_age + MAX_CLOCK_SKEW:
+        return None
+    if age < 0:
+        return f"it was signed {-age:.0f} s in the future; check the sender's clock"
+    return f"it was signed {age:.0f} s ago, and max_command_age is {max_age:g}; if it is new, check the sender's clock"

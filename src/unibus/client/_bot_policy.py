@@ -6,7 +6,7 @@ from datetime import datetime
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import RoomRole
-from unibus.model.directory import Directory
+from unibus.model.directory.state import DirectoryState
 from unibus.model.names import HANDLE
 
 _ROLES = ("role:reader", "role:member", "role:owner")  # ascending; the prefix is needed because `owner` is a handle too
@@ -18,7 +18,7 @@ class AllowList:
     def __init__(self, entries: Sequence[str] | None) -> None:
         self.entries = None if entries is None else [entries] if isinstance(entries, str) else list(entries)
         for entry in self.entries or ():
-            if entry not in _ROLES and not (isinstance(entry, str) and HANDLE.fullmatch(entry)):
+            if entry not in _ROLES and not HANDLE.fullmatch(str(entry)):
                 raise InvalidInputError(
                     f"invalid entry {entry!r} in allow: use a handle, or one of {', '.join(_ROLES)}"
                 )
@@ -28,7 +28,7 @@ class AllowList:
         roles = () if role is None else _ROLES[: _ROLES.index(f"role:{role}") + 1]
         return self.entries is None or any(entry == handle or entry in roles for entry in self.entries)
 
-    def check_handles(self, directory: Directory) -> None:
+    def check_handles(self, directory: DirectoryState) -> None:
         """Raise `InvalidInputError` for a handle that anyone who joins later could take."""
         taken = {user.handle for user in directory.users.values()}
         reserved = {invite.handle for invite in directory.invites.values() if not invite.withdrawn}

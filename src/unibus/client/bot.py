@@ -89,7 +89,7 @@ class Bot:
     ) -> None:
         if not HANDLE.fullmatch(name):
             raise InvalidInputError(f"invalid bot name {name!r}: use up to 32 characters of a-z 0-9 . _ -")
-        if max_command_age is not None and not (isinstance(max_command_age, int | float) and max_command_age >= 0):
+        if max_command_age is not None and not max_command_age >= 0:
             raise InvalidInputError(f"invalid max_command_age {max_command_age!r}: use a number of seconds, or None")
         self._name = name
         self._allow = AllowList(allow)

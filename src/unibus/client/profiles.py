@@ -6,8 +6,10 @@ Arguments override `UNIBUS_*` variables, which override the profile. No other cl
 import json
 import os
 import ssl
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from itertools import chain, count
+from os.path import realpath  # unlike Path.resolve, it accepts a symlink loop
 from pathlib import Path
 from typing import Any
 
@@ -49,8 +51,8 @@ class Profile:
 
     def __post_init__(self) -> None:
         for field in _PATH_FIELDS:
-            if isinstance(value := getattr(self, field), str):
-                object.__setattr__(self, field, Path(value))
+            if (value := getattr(self, field)) is not None:
+                object.__setattr__(self, field, _check_path(field, Path(value)))
 
     @property
     def state_path(self) -> Path:
@@ -99,14 +101,14 @@ def load_profile(name: str | None = None) -> Profile:
         fields = json.loads(content)
         if fields["url"] and fields["identity"] and all(isinstance(value, str | None) for value in fields.values()):
             return Profile(**fields | {"name": name})
-    except (ValueError, TypeError, KeyError):
+    except (ValueError, TypeError, KeyError, RecursionError, InvalidInputError):
         pass
     raise KeyStoreError(f"{path} is not a valid profile: correct it, or run unibus profile remove {name}")
 
 
 def list_profiles() -> list[Profile]:
     """Return all saved profiles, sorted by name. Raises `KeyStoreError` if one is invalid."""
-    names = sorted(path.stem for path in (_config_dir() / "profiles").glob("*.json"))
+    names = sorted(path.stem for path in (_config_dir() / "profiles").glob("*.json")) if _has_config_dir() else []
     return [load_profile(name) for name in names if HANDLE.fullmatch(name)]
 
 
@@ -179,7 +181,7 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Path | str
         settings = _with_environment(overrides)
         base = load_profile(source) if source else _implied_profile(settings.get("identity"))
     profile = replace(base, **settings)
-    if profile.identity.resolve() != base.identity.resolve():
+    if realpath(profile.identity) != realpath(base.identity):
         profile = replace(profile, state=settings.get("state"))
     if not source and profile.url != base.url and not _same_files(profile, base):
         return replace(profile, bus=None, ca=settings.get("ca"), client_cert=settings.get("client_cert"))
@@ -192,11 +194,11 @@ def draft_profile(name: str | None, **overrides: Path | str | None) -> Profile:
     saved = {profile.name: profile for profile in list_profiles()}
     settings = _with_environment(overrides)
     if name:
-        draft = replace(saved.get(name) or _blank_profile(name), **settings)
+        draft = replace(saved.get(name) or _blank_profile(name, settings.get("identity")), **settings)
         if name in saved and not _same_files(draft, saved[name]):
             raise InvalidInputError(f"profile {name} uses another identity or state file: choose another name")
         return draft
-    draft = replace(_blank_profile(DEFAULT_NAME), **settings)
+    draft = replace(_blank_profile(DEFAULT_NAME, settings.get("identity")), **settings)
     stem = draft.identity.stem[:24]
     prefix = stem if HANDLE.fullmatch(stem) and stem != "identity" else DEFAULT_NAME
     names = chain([prefix], (f"{prefix}-{number}" for number in count(2)))
@@ -218,14 +220,23 @@ def default_identity_path() -> Path:
 def _implied_profile(identity: Path | str | None) -> Profile:
     """Return the profile that was saved for `identity`, or else the current one."""
     candidates = [load_profile()] if _selected_name() else []
-    current = candidates[0] if candidates else _blank_profile(DEFAULT_NAME)
-    if identity is None or not os.access(_config_dir(), os.X_OK):
+    current = candidates[0] if candidates else _blank_profile(DEFAULT_NAME, identity)
+    if identity is None or not _has_config_dir():
         return current
-    path = Path(identity).resolve()
-    return next((profile for profile in candidates + list_profiles() if profile.identity.resolve() == path), current)
+    path = realpath(identity)
+    return next((profile for profile in candidates + list_profiles() if realpath(profile.identity) == path), current)
 
 
-def _blank_profile(name: str) -> Profile:
+def _check_path(field: str, path: Path) -> Path:
+    with suppress(UnicodeError):
+        if path.name and b"\0" not in os.fsencode(path):
+            return path
+    raise InvalidInputError(f"invalid {field} path {str(path)!r}: it must name a file")
+
+
+def _blank_profile(name: str, given_identity: Path | str | None) -> Profile:
+    if given_identity is not None and _find_config_dir() is None:
+        return Profile(name, DEFAULT_URL, Path(given_identity))
     identity = default_identity_path() if name == DEFAULT_NAME else _profile_path(name).with_suffix(".nk")
     return Profile(name, DEFAULT_URL, identity)
 
@@ -240,11 +251,25 @@ def _without_none(overrides: dict[str, Path | str | None]) -> dict[str, Any]:
 
 
 def _same_files(a: Profile, b: Profile) -> bool:
-    return (a.identity.resolve(), a.state_path.resolve()) == (b.identity.resolve(), b.state_path.resolve())
+    return (realpath(a.identity), realpath(a.state_path)) == (realpath(b.identity), realpath(b.state_path))
+
+
+def _find_config_dir() -> Path | None:
+    try:
+        return platformdirs.user_config_path("unibus", appauthor=False, roaming=True)
+    except RuntimeError:  # no HOME, and a user id without an account
+        return None
+
+
+def _has_config_dir() -> bool:
+    """Return whether saved profiles are within reach. A service may have no access to any home directory."""
+    return (directory := _find_config_dir()) is not None and os.access(directory, os.X_OK)
 
 
 def _config_dir() -> Path:
-    return platformdirs.user_config_path("unibus", appauthor=False, roaming=True)
+    if (directory := _find_config_dir()) is None:
+        raise KeyStoreError("there is no home directory for profiles: set HOME, or pass --identity")
+    return directory
 
 
 def _profile_path(name: str) -> Path:
@@ -260,10 +285,9 @@ def _selection_path() -> Path:
 
 
 def _selected_name() -> str | None:
-    path = _selection_path()
-    if not os.access(path, os.F_OK):  # a service may have no access to any home directory
+    if not _has_config_dir():
         return None
-    return (_read(path) or "").strip() or None
+    return (_read(_selection_path()) or "").strip() or None
 
 
 def _not_found(name: str) -> NotFoundError:

@@ -10,6 +10,7 @@ from ipaddress import IPv6Address, ip_address
 
 from yarl import URL
 
+from unibus._util.urls import try_parse_url
 from unibus.errors import InvalidInputError
 from unibus.model.addresses import BASE_PATH
 
@@ -20,10 +21,8 @@ _HOST = re.compile(r"[A-Za-z0-9._:%-]+")  # yarl also accepts shell metacharacte
 
 def parse_url(text: str) -> URL:
     """Parse and validate a node's base URL."""
-    try:
-        url = URL(text)
-    except ValueError as error:
-        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470") from error
+    if (url := try_parse_url(text)) is None:
+        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
     extra_parts = url.user or url.password or not BASE_PATH.fullmatch(url.raw_path) or url.query_string or url.fragment
     if url.scheme not in {"http", "https"} or not _HOST.fullmatch(url.raw_host or "") or extra_parts:
         raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")

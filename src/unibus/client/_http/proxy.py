@@ -3,11 +3,11 @@
 aiohttp's `trust_env` is not used: it would also send passwords from `.netrc` to any node that a server advertises.
 """
 
-import contextlib
 from urllib.request import getproxies, proxy_bypass
 
 from yarl import URL
 
+from unibus._util.urls import try_parse_url
 from unibus.errors import InvalidInputError
 from unibus.model.addresses import is_loopback
 
@@ -21,8 +21,13 @@ def proxy_for(node: URL) -> URL | None:
     text = None if is_loopback(node.host or "") else getproxies().get(node.scheme)
     if not text or proxy_bypass(f"{node.raw_host}:{node.port}"):
         return None
-    with contextlib.suppress(ValueError):
-        proxy = URL(text if "://" in text else f"http://{text}")
-        if proxy.scheme in {"http", "https"} and proxy.host:
-            return proxy.with_path("")
+    proxy = try_parse_url(text if "://" in text else f"http://{text}")
+    if proxy is not None and proxy.scheme in {"http", "https"}:
+        # Basic authentication (RFC 7617) has no colon in the user, and aiohttp encodes it as Latin-1.
+        user, password = proxy.user or "", proxy.password or ""
+        if ":" in user or max(user + password, default="") > "\xff":
+            raise InvalidInputError(
+                f"{node.scheme.upper()}_PROXY has a colon in the user name, or credentials that are not Latin-1"
+            )
+        return proxy.with_path("")
     raise InvalidInputError(f"{node.scheme.upper()}_PROXY must have the form http://[USER:PASSWORD@]HOST:PORT")

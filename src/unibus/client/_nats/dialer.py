@@ -13,6 +13,7 @@ from nats.errors import Error as NatsError
 from yarl import URL
 
 from unibus._util.tasks import cancel_tasks
+from unibus._util.urls import try_parse_url
 from unibus.client._http.nodes import endpoint_url
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.tls import create_tls_context
@@ -56,8 +57,11 @@ def nats_addresses(
 
     Raises:
         TlsDowngradedError: An https node offers NATS only in cleartext.
+        VerificationError: The advertised host is invalid.
     """
     https, direct = node.scheme == "https", host_port(view.nats_host or node.host or "", view.nats_port)
+    if (parsed := try_parse_url(f"nats://{direct}")) is None or parsed.port != view.nats_port or "@" in direct:
+        raise VerificationError(f"the node advertises NATS at {direct!r}; its operator must correct --nats-advertise")
     if tls is None and (https or view.nats_tls):
         tls = create_tls_context()
     addresses = []

@@ -92,4 +92,8 @@ def state_path(identity_path: Path) -> Path:
     if identity_path.is_file() and os.access(adjacent.parent, os.W_OK) and not is_read_only_mount(identity_path):
         return adjacent
 
-    return user_state_path("unibus", appauthor=False) / f"{load_identity(identity_path).user}.state"
+    try:
+        directory = user_state_path("unibus", appauthor=False)
+    except RuntimeError as error:
+        raise KeyStoreError("there is no home directory for the state file: set HOME or UNIBUS_STATE") from error
+    return directory / f"{load_identity(identity_path).user}.state"

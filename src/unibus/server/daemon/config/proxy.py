@@ -1,12 +1,10 @@
 """Validates the flags for a node behind a reverse proxy or forwarded ports."""
 
-import contextlib
 import re
 from collections.abc import Sequence
 from ipaddress import ip_network
 
-from yarl import URL
-
+from unibus._util.urls import try_parse_url
 from unibus.errors import StartupError
 from unibus.model.addresses import BASE_PATH
 from unibus.server.http.forwarding import TrustedProxies
@@ -23,11 +21,10 @@ def parse_public_url(text: str | None) -> str | None:
     """
     if text is None:
         return None
-    with contextlib.suppress(ValueError):
-        url = URL(text)
+    if (url := try_parse_url(text)) is not None:
         if f"{url.raw_path}/".startswith("/v1/"):
             raise StartupError(f"the path of --public-url must not start with /v1: {text!r}")
-        is_valid = url.scheme in {"http", "https"} and url.host and url.port and BASE_PATH.fullmatch(url.raw_path)
+        is_valid = url.scheme in {"http", "https"} and BASE_PATH.fullmatch(url.raw_path)
         extra_parts = url.user or url.password or url.query_string or url.fragment
         if is_valid and not extra_parts and len(str(url)) <= _MAX_URL_LENGTH:
             return str(url).rstrip("/")

@@ -84,7 +84,7 @@ class Room:
         return {directory.handle_of(user): role for user, role in self.state.members(directory).items()}
 
     async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
-        """Send a message and wait until it is stored.
+        """Send a message and wait until it is stored. Cancelling the call withdraws the message if it is still queued.
 
         Args:
             data: The payload. Text is encoded as UTF-8; a dict, a list or a pydantic model as `application/json`.
@@ -102,7 +102,11 @@ class Room:
             BrokerUnavailableError: The message was not acknowledged in time. It may still have been stored.
         """
         await self._outbox.wait_writable()
-        return await self.send_nowait(data, **options)
+        future = self.send_nowait(data, **options)
+        try:
+            return await future
+        finally:
+            future.withdraw()
 
     def send_nowait(self, data: Payload, **options: Unpack[SendOptions]) -> PublishFuture:
         """Queue a message without waiting. Queued messages are batched into frames.

@@ -6,18 +6,19 @@ timer: the acknowledgement of one frame triggers the next.
 
 import asyncio
 from collections import deque
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from math import inf
 from typing import Any
 
 from unibus._util.tasks import resolve_future, retrieve_exception
 from unibus.client.messages import Receipt
 from unibus.crypto.frames import FRAME_OVERHEAD, MAX_FRAME_BYTES, MESSAGE_OVERHEAD
-from unibus.errors import TooLargeError, UnibusError
+from unibus.errors import InvalidInputError, TooLargeError, UnibusError
 
 MAX_MESSAGE_BYTES = MAX_FRAME_BYTES - FRAME_OVERHEAD - MESSAGE_OVERHEAD - 64
 MAX_GROUP_BYTES = 16 * 1024  # a larger message forms a group of its own
 MAX_MESSAGES_PER_FRAME = 4096
+_WITHDRAWN = "the message was withdrawn before it was sent"
 
 
 class MessageGroup:
@@ -31,9 +32,14 @@ class MessageGroup:
         frame_id: The frame's id, once it is stored.
         size: Bytes, including framing.
         unawaited: How many of the messages nobody is awaiting.
+        withdrawn: The indexes of the messages that are left out of the frame.
+        published: Whether the group was taken for a frame.
     """
 
-    def __init__(self, future: "asyncio.Future[int]") -> None:
+    def __init__(self, queue: "Batcher", future: "asyncio.Future[int]") -> None:
+        self.queue = queue
+        self.withdrawn: set[int] = set()
+        self.published = False
         self.messages: list[bytes] = []
         self.future = future
         self.queued_at = inf
@@ -50,6 +56,8 @@ class Batch:
         self.messages: list[bytes] = []
         for group in groups:
             group.offset = len(self.messages)
+            if group.withdrawn:
+                group.messages = [data for index, data in enumerate(group.messages) if index not in group.withdrawn]
             self.messages += group.messages
             group.messages = []
 
@@ -70,33 +78,57 @@ class PublishFuture:
     """The pending result of `Room.send_nowait`.
 
     Awaiting it returns the message's `Receipt` once it is stored, or raises the same errors as `Room.send`. Cancelling
-    the wait does not cancel the message.
+    the wait does not cancel the message; `withdraw` does.
     """
 
-    __slots__ = ("_group", "_index")
+    __slots__ = ("_group", "_index", "_waiters")
 
     def __init__(self, group: MessageGroup, index: int) -> None:
         self._group = group
         self._index = index
+        self._waiters = 0
+
+    def withdraw(self) -> bool:
+        """Take the message out of the send queue, unless it has been published. Idempotent.
+
+        Awaiting a withdrawn message raises `InvalidInputError`.
+
+        Returns:
+            True if the message was never published and never will be, so that sending it again cannot duplicate it.
+            False if it is stored or may be.
+        """
+        group = self._group
+        if not (group.published or group.future.done() or self._index in group.withdrawn):
+            group.unawaited += self._waiters - 1
+            group.queue.withdraw(group, self._index)
+        return not group.published or self._index in group.withdrawn
 
     def __await__(self) -> Generator[Any, None, Receipt]:
-        group = self._group
-        if not group.future.done():
+        group, index = self._group, self._index
+        if not (group.future.done() or index in group.withdrawn):
             group.unawaited -= 1
+            self._waiters += 1
             try:
                 # The future is shared, so one cancelled waiter must not cancel it.
                 yield from asyncio.shield(group.future).__await__()
             except asyncio.CancelledError:
-                group.unawaited += 1
+                group.unawaited += index not in group.withdrawn
                 raise
-        return Receipt(group.future.result(), group.offset + self._index, group.frame_id)
+            finally:
+                self._waiters -= 1
+        if group.withdrawn:
+            if index in group.withdrawn:
+                raise InvalidInputError(_WITHDRAWN)
+            index -= sum(other < index for other in group.withdrawn)
+        return Receipt(group.future.result(), group.offset + index, group.frame_id)
 
 
 class Batcher:
-    """Messages waiting to be framed. `size` is in bytes."""
+    """Messages waiting to be framed. `size` is in bytes. `on_withdraw` is called when a withdrawal has lowered it."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, on_withdraw: Callable[[], None] = lambda: None) -> None:
         self._loop = loop
+        self._on_withdraw = on_withdraw
         self._groups: deque[MessageGroup] = deque()
         self._open_group: MessageGroup | None = None  # the last group, while it accepts more messages
         self.size = 0
@@ -114,13 +146,27 @@ class Batcher:
             )
         group = self._open_group
         if group is None or group.size + size > MAX_GROUP_BYTES or len(group.messages) >= MAX_MESSAGES_PER_FRAME:
-            group = self._open_group = MessageGroup(self._loop.create_future())
+            group = self._open_group = MessageGroup(self, self._loop.create_future())
             self._groups.append(group)
         group.messages.append(data)
         group.size += size
         group.unawaited += 1
         self.size += size
         return PublishFuture(group, len(group.messages) - 1)
+
+    def withdraw(self, group: MessageGroup, index: int) -> None:
+        """Remove one message from a queued group."""
+        size = len(group.messages[index]) + MESSAGE_OVERHEAD
+        group.messages[index] = b""
+        group.withdrawn.add(index)
+        group.size -= size
+        self.size -= size
+        if not group.size:
+            self._groups.remove(group)
+            if group is self._open_group:
+                self._open_group = None
+            Batch([group]).settle(InvalidInputError(_WITHDRAWN))
+        self._on_withdraw()
 
     def take(self, max_bytes: int) -> Batch | None:
         """Dequeue up to `max_bytes` for the next frame, but at least one group. Return None if the queue is empty."""
@@ -134,6 +180,8 @@ class Batcher:
             if size > max_bytes or count > MAX_MESSAGES_PER_FRAME:
                 break
             groups.append(self._groups.popleft())
+        for group in groups:
+            group.published = True
         return self._build_batch(groups)
 
     def take_expired(self, now: float, cutoff: float) -> Batch | None:

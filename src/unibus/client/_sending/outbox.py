@@ -93,13 +93,13 @@ class Outbox:
         self._reset_session = reset_session
         self._loop = asyncio.get_running_loop()
         self._timers = PauseAwareClock(self._loop)
-        self._queue = Batcher(self._loop)
         self._in_flight: _InFlight | None = None
         self._congestion = CongestionWindow()
         self._last_ack_at = -inf
         self._transient_error: UnibusError | None = None
         self._wake = asyncio.Event()
         self._progress = asyncio.Event()
+        self._queue = Batcher(self._loop, self._progress.set)
         self._connection: BrokerConnection | None = None
         self._task: asyncio.Task[None] | None = None
         self._watcher: asyncio.Task[None] | None = None

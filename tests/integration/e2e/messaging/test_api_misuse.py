@@ -213,7 +213,7 @@ async def test_identity_passed_as_state_file_is_preserved(endpoint: BusEndpoint,
     assert load_identity(key).user == dan.user
 
 
-async def test_cancelled_send_is_still_stored_once(endpoint: BusEndpoint) -> None:
+async def test_cancelled_send_is_withdrawn(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
@@ -224,7 +224,21 @@ async def test_cancelled_send_is_still_stored_once(endpoint: BusEndpoint) -> Non
         assert sender.cancelled()
         await room.flush()
         await room.send("after it")
-        assert [message.text async for message in room.messages("start", follow=False)] == ["given up", "after it"]
+        assert [message.text async for message in room.messages("start", follow=False)] == ["after it"]
+
+
+async def test_only_unpublished_messages_are_withdrawn(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap()
+    async with endpoint.connect_as("ada") as ada:
+        room = await ada.create_room("ops")
+        first, second, third, fourth = map(room.send_nowait, "abcd")
+        assert [first.withdraw(), third.withdraw(), third.withdraw()] == [True, True, True]
+        stored = {await second: "b", await fourth: "d"}
+        assert (second.withdraw(), third.withdraw()) == (False, True)
+        with pytest.raises(InvalidInputError, match="withdrawn"):
+            await third
+        await room.flush()
+        assert {message.position: message.text for message in await room.history()} == stored
 
 
 async def test_invalid_media_type_is_rejected_before_reading(endpoint: BusEndpoint) -> None:

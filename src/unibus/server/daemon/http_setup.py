@@ -11,9 +11,9 @@ from aiohttp import web
 from structlog.stdlib import BoundLogger
 
 from unibus import __version__
+from unibus._util.rate_limit import address_key
 from unibus.errors import InviteUnknownError, StartupError, UnibusError, UnknownUserError, describe_errno
 from unibus.model.api.health import Health
-from unibus.model.rate_limit import address_key
 from unibus.server.backup.export import BackupService
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.broker_setup import nats_endpoint

@@ -17,9 +17,9 @@ from aiohttp import StreamReader, hdrs, web
 from aiohttp.http_exceptions import BadHttpMessage, LineTooLong
 from aiohttp.typedefs import Handler
 
+from unibus._util.rate_limit import address_key
 from unibus._util.tasks import cancel_tasks
 from unibus.errors import HeadersTooLargeError, RateLimitedError, UriTooLongError
-from unibus.model.rate_limit import address_key
 from unibus.server.http.app import UNSUPPORTED_EXPECTATION, set_common_headers
 from unibus.server.http.connection_limit import Admission, ConnectionLimiter
 from unibus.server.http.limits import HttpLimits

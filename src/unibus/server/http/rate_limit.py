@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from aiohttp import web
 
+from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.errors import (
     BootstrapTokenError,
     InviteUnknownError,
@@ -22,7 +23,6 @@ from unibus.errors import (
     WrongBusError,
 )
 from unibus.model.addresses import RELAY_PATH
-from unibus.model.rate_limit import TokenBuckets, address_key
 from unibus.server.http.limits import BURST_SECONDS, HttpLimits
 from unibus.server.http.listener import HttpConnection
 

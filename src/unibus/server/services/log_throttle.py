@@ -6,7 +6,7 @@ because keys are free to generate. Memory use is bounded.
 
 from collections import OrderedDict
 
-from unibus.model.rate_limit import TokenBucket
+from unibus._util.rate_limit import TokenBucket
 
 ACTOR_BURST, ALL_USERS_BURST, UNKNOWN_CLIENTS_BURST = 60, 600, 120
 REFILL_INTERVAL = 3600.0

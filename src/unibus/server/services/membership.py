@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager
 from types import MappingProxyType
 from typing import Any
 
+from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import retrieve_exception
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
@@ -42,7 +43,6 @@ from unibus.model.bodies import (
 )
 from unibus.model.directory import Directory
 from unibus.model.directory.rules import get_usable_invite
-from unibus.model.rate_limit import TokenBuckets
 from unibus.model.records import DIRECTORY, Record, read_record, room_log
 from unibus.model.room import VerifiedRoom, check_recipients
 from unibus.server.services.audit import ANONYMOUS, AuditLog

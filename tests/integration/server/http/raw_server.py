@@ -15,7 +15,7 @@ import structlog
 from aiohttp import web
 from structlog.testing import LogCapture
 
-from unibus.model.rate_limit import address_key
+from unibus._util.rate_limit import address_key
 from unibus.server.http.app import create_app
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.listener import Listener, ListenerOptions

@@ -17,6 +17,7 @@ from tests.support.builders import fake_sealed_keys, identity
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
+from unibus._util.rate_limit import address_key
 from unibus.client._http.api import ControlApi
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import (
@@ -26,7 +27,6 @@ from unibus.errors import (
     NotFoundError,
     SignatureInvalidError,
 )
-from unibus.model.rate_limit import address_key
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.http.app import create_route
 from unibus.server.http.connection_limit import GRACE_SECONDS

@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
+from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.errors import LimitReachedError, RateLimitedError, UnibusError, UnknownUserError
-from unibus.model.rate_limit import TokenBuckets, address_key
 from unibus.server.broker.auth.callout_protocol import LoginAttempt, authenticate, requested_rooms, restore_login
 from unibus.server.broker.auth.login_log import LoginLog
 from unibus.server.broker.auth.permissions import ALLOW_ALL, Permissions, permissions_for

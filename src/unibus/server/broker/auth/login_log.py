@@ -5,8 +5,8 @@ from typing import Literal
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.rate_limit import address_key
 from unibus.errors import UnibusError
-from unibus.model.rate_limit import address_key
 from unibus.server.broker.auth.callout_protocol import LoginAttempt
 from unibus.server.services.interfaces import LoginHook
 from unibus.server.services.log_throttle import LogThrottle

@@ -16,13 +16,13 @@ from weakref import WeakValueDictionary
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError, NotFoundError, UnibusError
 from unibus.model import subjects
 from unibus.model.api.problem import to_error_reply
 from unibus.model.numbering import Numbering
-from unibus.model.rate_limit import TokenBuckets
 from unibus.server.broker.consumers import registry, seek
 from unibus.server.broker.consumers.listing import consumer_host, list_consumer_names
 from unibus.server.broker.process.status import fetch_leader

@@ -4,6 +4,7 @@ import hashlib
 import re
 from dataclasses import dataclass
 
+from unibus._util.rate_limit import TokenBuckets
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.errors import (
     BrokerUnavailableError,
@@ -13,7 +14,6 @@ from unibus.errors import (
     RateLimitedError,
     TooLargeError,
 )
-from unibus.model.rate_limit import TokenBuckets
 from unibus.model.subjects import inbox_prefix
 
 FRAME_RATE, FRAME_BURST = 1_500, 10_000

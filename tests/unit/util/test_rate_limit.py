@@ -4,7 +4,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from unibus.model.rate_limit import TokenBuckets, address_key
+from unibus._util.rate_limit import TokenBuckets, address_key
 
 STEPS = st.lists(st.tuples(st.floats(0, 5), st.integers(0, 3), st.integers(1, 9)), max_size=60)
 

@@ -35,6 +35,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     command = [
         *(sys.executable, str(Path(sysconfig.get_path("scripts")) / "unibus")),
         *(f"--url={testbed.url}", f"--identity={identity}", f"--state={state}", "gateway", f"--port={port}"),
+        "--rate=1000000",  # ntfy is exempt from its limit too
     ]
     async with AsyncExitStack() as stack:
         pid = await stack.enter_async_context(_run_server(command, port, directory / "gateway.log"))

@@ -4,11 +4,18 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
+import aiohttp
+
 from tests.support.cli import CliDaemon, CliUser
-from unibus import Identity, Room, connect, create_bus, new_identity
+from unibus import Identity, Profile, Room, connect, create_bus, new_identity
+from unibus.apps._web import serve
+from unibus.apps.gateway.push.devices import DeviceStore
+from unibus.apps.gateway.server import GatewayOptions, create_app
+from unibus.apps.gateway.tokens import TokenStore
 
 
 @dataclass(frozen=True)
@@ -16,6 +23,7 @@ class AppBus:
     url: str
     ada: Identity
     app: CliUser
+    nats_port: int = 0
 
     @asynccontextmanager
     async def room(self, name: str = "ops") -> AsyncIterator[Room]:
@@ -29,6 +37,7 @@ class AppBus:
 
 async def populate(url: str, data_dir: Path, directory: Path) -> AppBus:
     bus = AppBus(url, new_identity(directory / "ada.nk"), CliUser(directory / "app", url))
+    bus.app.environment["UNIBUS_IDENTITY"] = str(bus.app.identity)
     await create_bus(url, bus.ada, (data_dir / "bootstrap-token").read_text().strip(), "ada")
     async with connect(url, bus.ada) as client:
         await client.add_user("app", new_identity(bus.app.identity).card())
@@ -41,9 +50,26 @@ async def populate(url: str, data_dir: Path, directory: Path) -> AppBus:
 def run_bus(directory: Path) -> Iterator[AppBus]:
     daemon = CliDaemon(directory)
     try:
-        yield asyncio.run(populate(daemon.url, daemon.data_dir, directory))
+        (nats,) = (line.split()[1] for line in daemon.banner if line.startswith("  nats"))
+        bus = asyncio.run(populate(daemon.url, daemon.data_dir, directory))
+        yield replace(bus, nats_port=int(nats.rpartition(":")[2]))
     finally:
         daemon.stop()
+
+
+@asynccontextmanager
+async def serve_gateway(
+    bus: AppBus, token: str, *, url: str | None = None, timeout: float = 60, send_timeout: float = 60
+) -> AsyncIterator[aiohttp.ClientSession]:
+    """Run a gateway in this process, with the bus at `url`, and yield a session that uses `token`."""
+    profile = Profile("app", url or bus.url, bus.app.identity)
+    stores = TokenStore(Path(f"{profile.state_path}.gateway-tokens")), DeviceStore(bus.app.home / "no-devices")
+    open_client = partial(connect, profile=profile, send_timeout=send_timeout)
+    async with (
+        serve(create_app(GatewayOptions(open_client, *stores, timeout, 2**20, 0, None, ()))) as address,
+        aiohttp.ClientSession(address, headers={"Authorization": f"Bearer {token}"}) as session,
+    ):
+        yield session
 
 
 @contextmanager
@@ -58,4 +84,5 @@ def run_gateway(user: CliUser, *flags: str) -> Iterator[str]:
         result = user.finish(process)
         assert result.status == 0, result
         assert "tk_" not in result.err
+        assert "internal error" not in result.err
         assert "Error handling request" not in result.err

@@ -1,4 +1,4 @@
-"""The gateway with real clients: curl, Apprise and Alertmanager."""
+"""The gateway with real clients: curl, Apprise, Alertmanager, and ntfy and aiontfy from tests/install-clients."""
 
 import asyncio
 import json
@@ -7,13 +7,20 @@ import sys
 from collections.abc import Iterator
 from contextlib import aclosing
 from dataclasses import dataclass
+from importlib import import_module
 from pathlib import Path
+from typing import Any
 
+import aiohttp
 import pytest
+from yarl import URL
 
 from tests.support.gateway import AppBus, run_bus, run_gateway
+from tests.support.paths import ROOT
+from unibus._util.tasks import cancel_tasks
 from unibus.deploy.ports import free_ports
 
+CLIENTS = ROOT / "build" / "clients"
 CURL = ("curl", "--silent", "--fail-with-body")
 
 
@@ -51,7 +58,7 @@ async def test_curl(gateway: Gateway) -> None:
 
 
 async def test_apprise(gateway: Gateway) -> None:
-    url = gateway.url.replace("http://", f"ntfy://{gateway.token}@") + "/ops?priority=high&xtags=disk&rto=60"
+    url = gateway.url.replace("http://", f"ntfy://{gateway.token}@") + "/ops?priority=high&xtags=disk&rto=60&image=no"
     apprise = (Path(sys.executable).with_name("apprise"), "-v", "-t", "Backup", "-b", "failed", url)
     await run(gateway, *apprise)
     await run(gateway, *apprise, "--attach", gateway.bus.app.write("backup.log", "no space"))
@@ -91,6 +98,72 @@ async def test_alertmanager(gateway: Gateway, tmp_path: Path) -> None:
     finally:
         process.kill()
         await process.wait()
-    assert firing.text == "firing: /var is full (severity=critical)"
+    assert firing.text.startswith("firing: /var is full (severity=critical)\n\nexternalURL: http://")
     assert firing.headers == {"title": "[FIRING:1] DiskFull", "priority": "5", "tags": "firing"}
     assert resolved.headers == {"title": "[RESOLVED] DiskFull", "priority": "2", "tags": "resolved"}
+
+
+async def test_apprise_as_gotify(gateway: Gateway) -> None:
+    url = gateway.url.replace("http://", "gotify://") + f"/{gateway.token}?priority=emergency&format=markdown&rto=60"
+    await run(gateway, Path(sys.executable).with_name("apprise"), "-t", "Backup", "-b", "**failed**", url)
+    async with gateway.bus.room() as room:
+        (message,) = await room.history(1)
+    assert (message.headers, message.content_type) == ({"title": "Backup", "priority": "5"}, "text/markdown")
+
+
+async def test_ntfy(gateway: Gateway) -> None:
+    token, topic = gateway.bus.add_token("ntfy", "--read=ops", "--read=private", "--write=ops"), f"{gateway.url}/ops"
+    publish, subscribe = ((CLIENTS / "ntfy/bin/ntfy", verb, "--token", token) for verb in ("publish", "subscribe"))
+    start = json.loads(await run(gateway, *publish, topic, "start"))["id"]
+    options = ("--title=Größe", "--priority=high", "--tags=a,b", "--actions=view, Open, https://a.example")
+    await run(gateway, *publish, *options, topic, "disk full")
+    await run(gateway, *publish, topic, "x" * 65_000)
+    await run(gateway, *publish, "--file", gateway.bus.app.write("core.log", "dump"), topic)
+    alert, long, file = map(
+        json.loads, (await run(gateway, *subscribe, "--poll", "--since", start, topic)).splitlines()
+    )
+    assert (alert["title"], alert["message"], alert["priority"], alert["tags"]) == ("Größe", "disk full", 4, ["a", "b"])
+    assert alert["actions"][0]["url"] == "https://a.example"
+    assert await run(gateway, *CURL, "-u", f":{token}", long["message"].split()[-1]) == "x" * 65_000
+    assert await run(gateway, *CURL, "-u", f":{token}", file["attachment"]["url"]) == "dump"
+
+    follow = (*subscribe, "--since", long["id"], f"{topic},private")
+    process = await asyncio.create_subprocess_exec(*follow, stdout=subprocess.PIPE, env=gateway.bus.app.environment)
+    assert process.stdout is not None
+    try:
+        assert json.loads(await process.stdout.readline()) == file
+        async with gateway.bus.room("private") as room:
+            await room.send("live")
+        assert json.loads(await process.stdout.readline())["topic"] == "private"
+    finally:
+        process.kill()
+        await process.communicate()
+
+
+async def test_aiontfy(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The calls of Home Assistant's set-up, notify service and event entity."""
+    monkeypatch.syspath_prepend(CLIENTS / "python")
+    aiontfy, errors = import_module("aiontfy"), import_module("aiontfy.exceptions")
+    password = gateway.bus.add_token("home", "--read=ops", "--write=ops")
+    async with aiohttp.ClientSession() as session:
+        with pytest.raises(errors.NtfyUnauthorizedAuthenticationError):
+            await aiontfy.Ntfy(gateway.url, session).account()
+        ntfy = aiontfy.Ntfy(gateway.url, session, token=password)
+        assert (await ntfy.account()).username == "home"
+        assert (await ntfy.generate_token("Home Assistant")).token == password
+        with pytest.raises(errors.NtfyNotFoundPageError, match="not supported"):
+            await ntfy.version()
+        with pytest.raises(errors.NtfyForbiddenAccessError):
+            await ntfy.can_subscribe(["private"])
+        received: asyncio.Queue[Any] = asyncio.Queue()
+        subscriber = asyncio.create_task(ntfy.subscribe(["ops"], received.put_nowait, priority=[5]))
+        assert (await received.get()).event == "open"
+        action = aiontfy.ViewAction(label="Door's camera", url=URL("https://a.example"))
+        message = aiontfy.Message(topic="ops", message="door open", priority=5, actions=[action])
+        await ntfy.publish(aiontfy.Message(topic="ops", message="filtered"))
+        await ntfy.publish(message)
+        await ntfy.publish(message, attachment=b"\xff")
+        events = [await received.get(), await received.get()]
+        await cancel_tasks(subscriber)
+    assert [(event.message, event.actions) for event in events] == [("door open", [action])] * 2
+    assert events[1].attachment.size == 1

@@ -49,7 +49,7 @@ ANY, HIDDEN = "0.0.0.0", "127.0.0.9"  # noqa: S104 - dialled, not bound
 READ_TIMEOUT = 2
 """Seconds. It stands in for nginx's 60 in tests of slow operations."""
 LOCAL_COMMANDS = re.compile(
-    r"cluster (?!scale|remove)|demo|gateway token (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore"
+    r"cluster (?!scale|remove)|demo|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore"
 )
 """The commands that do not call a node's URL."""
 
@@ -201,6 +201,8 @@ def run_room_commands(ada: CliUser, cyd: CliUser) -> None:
 
 
 def run_apps(ada: CliUser) -> None:
+    ada.run_json("gateway", "init", "--room", "ops")
+    ada.run_ok("gateway", "push", "add", "phone", "--read", "ops", "--at", "https://alerts.example")
     token = ada.run_ok("gateway", "token", "add", "cron", "--write", "ops").strip()
     with run_gateway(ada) as url:
         assert curl(f"{url}/ops", token, "--data", "from cron")

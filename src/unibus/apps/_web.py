@@ -6,9 +6,10 @@ import logging
 import signal
 import ssl
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from typing import Any
 from weakref import WeakSet
 
 from aiohttp import web
@@ -26,18 +27,21 @@ _log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def serve(
-    app: web.Application, host: str = "127.0.0.1", port: int = 0, *, tls: ssl.SSLContext | None = None
+    app: web.Application, host: str = "127.0.0.1", port: int = 0, *, tls: ssl.SSLContext | None = None, **options: Any
 ) -> AsyncIterator[URL]:
     """Serve `app` for the duration of the block and yield its URL. Port 0 picks a free port.
 
     A handler is cancelled when its client disconnects. There is no access log, because URLs may contain tokens.
+    `options` are passed to `aiohttp.web.AppRunner`.
 
     Raises:
         StartupError: The address cannot be bound.
     """
     app[_STREAM_TASKS] = WeakSet()
     app.on_shutdown.append(_cancel_streams)
-    runner = web.AppRunner(app, access_log=None, handler_cancellation=True, shutdown_timeout=SHUTDOWN_TIMEOUT)
+    runner = web.AppRunner(
+        app, access_log=None, handler_cancellation=True, shutdown_timeout=SHUTDOWN_TIMEOUT, **options
+    )
     await runner.setup()
     try:
         try:
@@ -49,6 +53,12 @@ async def serve(
         yield URL.build(scheme="https" if tls else "http", host=host, port=runner.addresses[0][1])
     finally:
         await runner.cleanup()
+
+
+def cancel_on_shutdown(request: web.Request) -> None:
+    """Mark the current handler as endless, so that the server does not wait for it when it stops."""
+    if (task := asyncio.current_task()) and _STREAM_TASKS in request.config_dict:
+        request.config_dict[_STREAM_TASKS].add(task)
 
 
 async def _cancel_streams(app: web.Application) -> None:
@@ -82,8 +92,10 @@ def describe_validation_error(error: ValidationError) -> str:
 
 
 @web.middleware
-async def error_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Turn unibus, pydantic and aiohttp errors into an `error_response`."""
+async def error_middleware(
+    request: web.Request, handler: Handler, respond: Callable[[int, str, str], web.Response] = error_response
+) -> web.StreamResponse:
+    """Turn unibus, pydantic and aiohttp errors into a response. `respond` is called like `error_response`."""
     try:
         return await handler(request)
     except Exception as error:
@@ -98,13 +110,13 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
             if is_rollback(error):
                 _log.warning("%s", error.message)
                 status = 503  # callers should retry, because the request succeeds once the rollback is accepted
-            return error_response(status, error.code, error.message)
+            return respond(status, error.code, error.message)
         if isinstance(error, ValidationError):
-            return error_response(400, InvalidInputError.code, describe_validation_error(error))
+            return respond(400, InvalidInputError.code, describe_validation_error(error))
         if isinstance(error, web.RequestPayloadError):
-            return error_response(400, InvalidInputError.code, "the body does not match its declared encoding")
+            return respond(400, InvalidInputError.code, "the body does not match its declared encoding")
         if isinstance(error, web.HTTPError):
-            response = error_response(error.status, error.reason.lower().replace(" ", "-"), error.text or error.reason)
+            response = respond(error.status, error.reason.lower().replace(" ", "-"), error.text or error.reason)
             response.headers.extend((name, value) for name, value in error.headers.items() if name != "Content-Type")
             return response
         raise
@@ -133,8 +145,7 @@ async def stream_events(request: web.Request, events: AsyncGenerator[ServerSentE
         headers={"Content-Type": "text/event-stream", "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
     )
     await response.prepare(request)
-    if (task := asyncio.current_task()) and _STREAM_TASKS in request.config_dict:
-        request.config_dict[_STREAM_TASKS].add(task)
+    cancel_on_shutdown(request)
     keepalive = asyncio.create_task(_send_keepalives(response))
     with suppress(ConnectionError):
         try:

@@ -36,6 +36,7 @@ class CliContext:
 
     def __init__(self, options: dict[str, Any]) -> None:
         self._options = options
+        self._timeouts: dict[str, Any] = {}
 
     @property
     def json(self) -> bool:
@@ -76,6 +77,10 @@ class CliContext:
     def timeout(self) -> float:
         """The request timeout in seconds."""
         return timeout_for(self.url)
+
+    def wait_for_bus(self, seconds: float) -> None:
+        """Make later connections retry each request and each message for this long."""
+        self._timeouts = {"timeout": seconds, "send_timeout": seconds}
 
     def load_identity(self) -> "Identity":
         """Load the identity from its file."""
@@ -121,7 +126,7 @@ class CliContext:
 
         enable_wait_notice()
         async with unibus.connect(
-            profile=self.profile, timeout=self.timeout, on_first_contact=_report_first_contact
+            profile=self.profile, on_first_contact=_report_first_contact, **{"timeout": self.timeout} | self._timeouts
         ) as client:
             yield client
 

@@ -5,6 +5,7 @@ Untrusted text must be escaped so that it cannot control the terminal.
 """
 
 import base64
+import io
 import json
 import re
 import sys
@@ -89,6 +90,20 @@ def format_duration(seconds: float) -> str:
 def print_line(text: str) -> None:
     """Print a line to standard output."""
     click.echo(text)
+
+
+def print_qr(text: str) -> None:
+    """Print a QR code to standard output."""
+    import segno
+
+    code, buffer = segno.make_qr(text, error="m"), io.StringIO()
+    code.terminal(buffer, compact=True)
+    try:
+        buffer.getvalue().encode(sys.stdout.encoding)
+    except UnicodeEncodeError:  # no half-block characters: fall back to ANSI colours, at twice the size
+        buffer = io.StringIO()
+        code.terminal(buffer)
+    click.echo(buffer.getvalue().rstrip("\n"), color=True)
 
 
 def wants_json() -> bool:

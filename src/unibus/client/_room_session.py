@@ -15,11 +15,18 @@ from unibus.errors import BrokerUnavailableError, NotFoundError, UnibusError, Un
 class RoomSession:
     """Lives from the first use of a room until the client closes. Implements `RoomListener`."""
 
-    def __init__(self, context: ClientContext, room_id: str) -> None:
+    def __init__(self, context: ClientContext, room_id: str, send_timeout: float) -> None:
         self.log = context.room_log(room_id)
         self.readers: set[RoomReader] = set()
         self.sealer = FrameSealer(context, self.log)
-        self.outbox = Outbox(context.connections, room_id, context.user, self.sealer.prepare, self.sealer.reset_session)
+        self.outbox = Outbox(
+            context.connections,
+            room_id,
+            context.user,
+            self.sealer.prepare,
+            self.sealer.reset_session,
+            timeout=send_timeout,
+        )
         self.signals = RoomSignals(context, self.log)
 
     @property

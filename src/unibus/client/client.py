@@ -23,6 +23,7 @@ from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.listing import MissingRoomHandler
 from unibus.client._logs.naming import find_resolvable_by_name, find_user, pin_user
 from unibus.client._room_session import RoomSession
+from unibus.client._sending.outbox import SEND_TIMEOUT
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.identity_file import load_identity
 from unibus.client.profiles import Profile, resolve_profile
@@ -61,10 +62,17 @@ class Client:
         identity: The identity that this client acts as.
     """
 
-    def __init__(self, context: ClientContext, sessions: dict[str, RoomSession], ca: Path | str | None = None) -> None:
+    def __init__(
+        self,
+        context: ClientContext,
+        sessions: dict[str, RoomSession],
+        ca: Path | str | None = None,
+        send_timeout: float = SEND_TIMEOUT,
+    ) -> None:
         self.id = context.bus_id
         self.identity = context.identity
         self._ca = ca
+        self._send_timeout = send_timeout
         self._context = context
         self._sessions = sessions
         self._rooms: dict[str, Room] = {}
@@ -417,7 +425,7 @@ class Client:
 
     def _open_room(self, room_id: str) -> Room:
         if room_id not in self._rooms:
-            session = self._sessions[room_id] = RoomSession(self._context, room_id)
+            session = self._sessions[room_id] = RoomSession(self._context, room_id, self._send_timeout)
             self._rooms[room_id] = Room(self._context, session)
             self._context.connections.add_room(room_id)
         return self._rooms[room_id]
@@ -432,6 +440,7 @@ async def connect(
     bus: str | None = None,
     state: Path | str | None = None,
     timeout: float = DEFAULT_TIMEOUT,
+    send_timeout: float = SEND_TIMEOUT,
     on_first_contact: Callable[[str], None] | None = None,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
@@ -452,6 +461,8 @@ async def connect(
             identity file. An `Identity` object has no default: rollbacks and replays are then detected only within
             this connection.
         timeout: Seconds per control plane call, including retries.
+        send_timeout: Seconds before a message fails while the bus stores nothing. A published frame is retried for at
+            most five minutes.
         on_first_contact: Called with the bus id when it is trusted on first use.
         tls: A custom TLS context. Cannot be combined with `ca` or `client_cert`.
         ca: PEM file with the only CAs to trust. Defaults to the system's CAs.
@@ -508,7 +519,7 @@ async def connect(
                     "this identity is not on the bus: "
                     "ask an admin for an invite, or give them the output of `unibus identity show --card`"
                 )
-            yield Client(context, sessions, ca)
+            yield Client(context, sessions, ca, send_timeout)
         finally:
             close_task = asyncio.create_task(_close(context, sessions), name="close client")
             try:

@@ -112,18 +112,19 @@ def list_profiles() -> list[Profile]:
     return [load_profile(name) for name in names if HANDLE.fullmatch(name)]
 
 
-def save_profile(profile: Profile) -> None:
-    """Save a profile, replacing any with the same name. It becomes current if no other is.
+def save_profile(profile: Profile, *, select: bool = True) -> None:
+    """Save a profile, replacing any with the same name.
 
     Args:
         profile: The profile. Relative paths are made absolute.
+        select: Make it the current profile if no other is.
 
     Raises:
         InvalidInputError: Its name is invalid.
         KeyStoreError: The file cannot be written.
     """
     _write(_profile_path(profile.name), json.dumps(profile.to_dict(), indent=2) + "\n")
-    if _selected_name() is None:
+    if select and _selected_name() is None:
         use_profile(profile.name)
 
 

@@ -13,6 +13,7 @@ from typing import Any
 
 import aiohttp
 import pytest
+import requests
 
 from tests.support.daemon import Daemon, fork
 from tests.support.gateway import AppBus, populate, run_gateway
@@ -76,9 +77,78 @@ async def test_files_and_long_bodies_are_attached(http: aiohttp.ClientSession, o
         assert (tmp_path / str(number)).read_bytes() == content
 
 
-async def test_basic_authentication(http: aiohttp.ClientSession, gateway: Gateway) -> None:
-    credentials = base64.b64encode(f"anyone:{gateway.writer}".encode()).decode()
-    assert (await post(http, "/ops", data="x", headers={"Authorization": f"Basic {credentials}"}))[0] == 200
+async def test_ways_to_authenticate(gateway: Gateway) -> None:
+    basic = "Basic " + base64.b64encode(f"anyone:{gateway.writer}".encode()).decode()
+    encoded = base64.urlsafe_b64encode(basic.encode()).decode().rstrip("=")
+    async with aiohttp.ClientSession(gateway.url) as http:
+        assert (await post(http, "/ops", headers={"Authorization": basic}))[1]["message"] == "triggered"
+        assert (await post(http, f"/ops?token={gateway.writer}"))[0] == 200
+        async with http.get(f"/ops/publish?auth={encoded}&message=from+a+link") as response:
+            assert (await response.json())["message"] == "from a link"
+
+
+async def test_latin_1_title(gateway: Gateway, ops: Room) -> None:
+    headers = bearer(gateway.writer) | {"Title": "Größe"}
+    response = await asyncio.to_thread(requests.post, f"{gateway.url}/ops", data="x", headers=headers, timeout=60)
+    assert (response.status_code, (await ops.history(1))[0].headers) == (200, {"title": "Größe"})
+
+
+async def test_links_are_text_in_the_room_and_buttons_for_ntfy(http: aiohttp.ClientSession, ops: Room) -> None:
+    action = {"action": "view", "label": "Open", "url": "https://a.example/1"}
+    _, event = await post(http, "/", json={"topic": "ops", "message": "down", "actions": [action]})
+    assert (event["message"], event["actions"]) == ("down", [action | {"id": "0"}])
+    assert (await ops.history(1))[0].text == "down\n\nOpen: https://a.example/1"
+
+
+async def test_templates(http: aiohttp.ClientSession, ops: Room, tmp_path: Path) -> None:
+    grafana = {"title": "[FIRING:1] Disk", "message": "/var is full", "alerts": [{"status": "firing"}]}
+    _, event = await post(http, "/ops?template=grafana&priority=5", json=grafana)
+    assert (event["title"], event["message"], event["priority"]) == ("[FIRING:1] Disk", "/var is full", 5)
+    _, event = await post(
+        http, "/ops?tpl=yes&t={{.host}}&m={{ .error.text }}", json={"host": "db", "error": {"text": "x"}}
+    )
+    assert (event["title"], event["message"]) == ("db", "x")
+    github = {"action": "opened", "issue": {"number": 7, "title": "Crash", "html_url": "https://a.example/7"}}
+    _, event = await post(http, "/ops?template=github", json=github)
+    assert (event["title"], event["click"]) == ("issue opened #7 Crash", "https://a.example/7")
+    await ops.get_blob(event["attachment"]["id"], tmp_path / "payload")
+    assert json.loads((tmp_path / "payload").read_text()) == github
+
+
+async def test_long_alert_group_is_attached_whole(http: aiohttp.ClientSession, ops: Room, tmp_path: Path) -> None:
+    alerts = [{"status": "firing", "annotations": {"summary": f"{'x' * 50} {number}"}} for number in range(2000)]
+    _, event = await post(http, "/ops/alertmanager", json={"alerts": alerts})
+    await ops.get_blob(event["attachment"]["id"], tmp_path / "text")
+    assert (event["message"][:9], (tmp_path / "text").read_text().count("firing: ")) == ("firing: x", 2000)
+
+
+async def test_gotify(gateway: Gateway, app_bus: AppBus, ops: Room) -> None:
+    form = aiohttp.FormData({"title": "Backup", "message": "failed", "priority": "9"}, default_to_multipart=True)
+    fields = {"title": "Backup", "message": "failed", "priority": 9}
+    async with aiohttp.ClientSession(gateway.url, headers={"X-Gotify-Key": gateway.writer}) as http:
+        for options in ({"data": form}, {"data": fields}, {"json": fields}):
+            status, body = await post(http, "/message", **options)
+            (message,) = await ops.history(1)
+            assert (status, body["id"] // 10_000) == (200, message.position.sequence)
+            assert (message.text, message.headers) == ("failed", {"title": "Backup", "priority": "4"})
+        both = {"X-Gotify-Key": app_bus.add_token("both", "--write", "ops", "--write", "private")}
+        status, body = await post(http, "/message", json=fields, headers=both)
+        assert (status, body["errorCode"], "add /ROOM" in body["errorDescription"]) == (400, 400, True)
+        assert (await post(http, "/ops/message", json=fields, headers=both))[0] == 200
+        assert (await post(http, "/private/message", json=fields))[0] == 403
+
+
+async def test_rate_limits_spare_other_tokens(app_bus: AppBus, gateway: Gateway) -> None:
+    with run_gateway(app_bus.app, "--rate", "0.2") as url:
+        async with aiohttp.ClientSession(url) as http:
+
+            async def get(token: str) -> tuple[int, bool]:
+                async with http.get("/v1/account", headers=bearer(token)) as response:
+                    return response.status, "Retry-After" in response.headers
+
+            assert {await get(gateway.writer) for _ in range(10)} == {(200, False), (429, True)}
+            assert {await get("tk_wrong") for _ in range(50)} == {(401, False), (429, True)}
+            assert await get(gateway.reader) == (200, False)
 
 
 async def test_rejected_requests_say_why_and_store_nothing(
@@ -87,23 +157,30 @@ async def test_rejected_requests_say_why_and_store_nothing(
     before = await ops.history(1), await ops.blobs()
     gzipped = {"Content-Encoding": "gzip"}
     cases: list[tuple[str, bytes, dict[str, str], int, str]] = [
-        ("/ops", b"", {}, 400, "empty"),
         ("/ops?priority=9", b"\xff", {}, 400, "priority '9'"),
-        ("/ops?delay=1h", b"x", {}, 400, "delay"),
+        ("/ops?delay=1h", b"x", {}, 400, "systemd-run"),
         ("/ops?cache=no", b"x", {}, 400, "cache"),
         ("/ops?filename=../x", b"x", {}, 400, "name"),
         ("/ops", b"x", {"Title": "=?nothing?B?eA==?="}, 400, "title"),
         ("/ops", b"x", {"Content-Type": "multipart/form-data"}, 415, "curl -T"),
         ("/ops", bytes(600_000), {}, 413, "--max-upload"),
-        ("/ops", gzip.compress(bytes(5_000_000)), gzipped, 413, "--max-upload"),
-        ("/ops/slack", gzip.compress(bytes(5_000_000)), gzipped, 413, "size"),
+        ("/ops", gzip.compress(bytes(5_000_000)), gzipped, 415, "unencoded"),
+        ("/ops/slack", b'{"blocks":[' + b"1," * 500_000 + b"1]}", {}, 413, "100000 values"),
+        ("/ops/slack", b'{"text":' * 99 + b"1" + b"}" * 99, {}, 400, "nested"),
+        ("/ops/slack", b"payload=" + b"%" * 500_000, {}, 413, "escapes"),
+        ("/ops?template=nagios", b"{}", {}, 400, "grafana"),
+        ("/ops?template=grafana", b"{}", {}, 400, "no alerts"),
+        ("/ops?tpl=1&m={{range .a}}", b"{}", {}, 400, "only fields"),
+        ("/ops?actions=view,Open", b"x", {}, 400, "needs a url"),
+        ("/ops?up=1", b"x", {}, 400, "distributor"),
         ("/", b"disk full", {}, 400, "JSON"),
         ("/", b'{"message": "x"}', {}, 400, "topic"),
         ("/", b'{"topic": "private", "message": "x"}', {}, 403, "no write access"),
         ("/ops/slack", b"{}", {}, 400, "no text"),
         ("/ops/slack", b'{"text":' * 5000, {}, 400, "JSON"),
         ("/ops/alertmanager", b'{"alerts": [{}]}', {}, 400, "alerts.0.status"),
-        ("/ops/nothing", b"x", {}, 404, "Not Found"),
+        ("/ops/1/clear", b"", {}, 404, "sequence id"),
+        ("/v1/users", b"{}", {}, 404, "unibus gateway token"),
     ]
     valid = b'{"topic": "ops", "message": "x", "text": "x", "alerts": [{"status": "firing"}]}'
     for path in ("/", "/ops", "/ops/slack", "/ops/alertmanager"):
@@ -115,7 +192,8 @@ async def test_rejected_requests_say_why_and_store_nothing(
             cases.append((path, valid, {}, 403, "no write access"))
         for path, data, headers, expected, reason in cases:
             status, body = await post(http, path, data=data, headers=headers)
-            assert (status, reason in body["message"]) == (expected, True), (path, headers, body)
+            assert (status, reason in body["error"]) == (expected, True), (path, headers, body)
+            assert (set(body), body["http"], body["code"] // 100) == ({"code", "http", "error"}, status, status)
         assert await private.history() == []
     assert (await ops.history(1), await ops.blobs()) == before
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli import CliDaemon, CliUser, interrupt
+from tests.support.daemon import Daemon, fork
 from tests.support.processes import kill_nats_server, nats_server_pids
 
 
@@ -60,3 +61,23 @@ def test_audit_follow_resumes(daemon: CliDaemon, tmp_path: Path) -> None:
     assert "room.create" in follower.stdout.readline().decode()
     interrupt(follower)
     assert ada.finish(follower).status == 130
+
+
+@pytest.mark.system
+async def test_send_retry_waits_for_a_restart(tmp_path: Path) -> None:
+    first = CliDaemon(tmp_path)
+    ada = CliUser(tmp_path / "ada", first.url)
+    try:
+        ada.run_ok("init", "ada", "--token-file", str(first.data_dir / "bootstrap-token"))
+        ada.run_ok("room", "create", "ops")
+    finally:
+        first.stop()
+    patient = ada.start("send", "ops", "--retry", "1m", "waited")
+    assert first.url in ada.run_error("send", "ops", "--retry", "7s", "gave up")  # outlasts a send without --retry
+    second = Daemon(await fork(first.data_dir, "--http-bind", first.url.removeprefix("http://")), first.data_dir)
+    try:
+        assert ada.finish(patient).out.startswith("sent ")
+        (message,) = ada.run_json("tail", "ops", "--since", "start", "--no-follow")
+        assert message["text"] == "waited"
+    finally:
+        await second.stop()

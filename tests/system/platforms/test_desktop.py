@@ -23,7 +23,8 @@ PYTHON = CACHE / "python"
 UV = shutil.which("uv") or Path(sys.executable).with_name("uv")
 WINE_ENVIRONMENT = {"PATH": os.defpath, "LANG": "C.UTF-8", "WINEPREFIX": str(CACHE / "prefix"), "WINEDEBUG": "-all"}
 _COMMAND = "from unibus.cli.start import command; command()"
-_ONLY_WHEELS = ("--only-binary", ":all:", "--no-binary", "nkeys", "--no-binary", "unibus")  # both are pure Python
+_PURE_PYTHON = ("http-ece", "nkeys", "unibus")  # built from source
+_ONLY_WHEELS = ("--only-binary", ":all:", *(f"--no-binary={name}" for name in _PURE_PYTHON))
 
 
 def run(*command: str | Path, **environment: str) -> str:

@@ -1,53 +1,149 @@
-"""Conversion of ntfy, Slack and Alertmanager requests."""
+"""Conversion of ntfy, Gotify, Slack, Alertmanager, Grafana and GitHub requests."""
 
 import json
+import re
+from collections.abc import Callable
+from typing import Any
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from pydantic import ValidationError
 
-from unibus.apps.gateway.formats import (
-    Notification,
-    from_alertmanager,
-    from_ntfy,
-    from_slack,
-    parse_ntfy_json,
-    parse_ntfy_options,
-)
-from unibus.errors import InvalidInputError
+from unibus.apps.gateway.formats.alerts import from_alerts
+from unibus.apps.gateway.formats.github import summarize_github
+from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
+from unibus.apps.gateway.formats.ntfy import apply_options, fill_template, parse_json_message, parse_options
+from unibus.apps.gateway.formats.slack import from_slack
+from unibus.apps.gateway.notification import Notification
+from unibus.errors import InvalidInputError, TooLargeError
+
+Converter = Callable[[dict[str, Any]], Notification]
+EMPTY = Notification("")
+
+
+def from_ntfy_json(payload: dict[str, Any]) -> Notification:
+    return apply_options(parse_json_message(json.dumps({"topic": "ops"} | payload).encode())[1], EMPTY)
+
+
+def from_gotify_json(payload: dict[str, Any]) -> Notification:
+    return from_gotify(GotifyMessage.model_validate({"message": "x"} | payload))
 
 
 def test_ntfy_aliases_and_encoded_words() -> None:
     fields = {"t": "=?UTF-8?B?w6k=?=", "p": "URGENT", "Priority": "u=1, i", "m": r"a\nb", "X-Markdown": "yes"}
-    assert from_ntfy(parse_ntfy_options(fields.items())) == Notification("a\nb", "é", "5", content_type="text/markdown")
+    fields["ta"] = "a,=?UTF-8?Q?=C3=84pfel?=,\udce9"
+    expected = Notification("a\nb", "é", 5, "a,Äpfel,é", content_type="text/markdown")
+    assert apply_options(parse_options(fields.items()), EMPTY) == expected
 
 
-def test_ntfy_header_must_be_utf8() -> None:
-    with pytest.raises(InvalidInputError, match="title must be UTF-8"):
-        parse_ntfy_options([("Title", "\udce9")])
+def test_short_actions() -> None:
+    text = """view, Open, https://a.example/?a=b, clear=true; """
+    text += """action=HTTP, "Stop; now", url='https://b.example', headers.A=b;"""
+    assert json.loads(apply_options({"actions": text}, EMPTY).actions) == [
+        {"action": "view", "label": "Open", "url": "https://a.example/?a=b", "clear": True},
+        {"action": "http", "label": "Stop; now", "url": "https://b.example", "headers": {"A": "b"}},
+    ]
 
 
-def test_ntfy_json() -> None:
-    body = {"topic": "ops", "message": "x", "priority": 4, "tags": ["a", "b"], "attach": "https://a.example/b"}
-    topic, options = parse_ntfy_json(json.dumps(body).encode())
-    assert (topic, from_ntfy(options)) == ("ops", Notification("x\nhttps://a.example/b", priority="4", tags="a,b"))
+def test_template_cannot_multiply_its_input() -> None:
+    with pytest.raises(TooLargeError):
+        fill_template("{{.a}}" * 1000, {"a": "x" * 1000})
 
 
 @pytest.mark.parametrize(
     ("payload", "text"),
     [
         ({"text": "*a* `*b*` <https://a.example|c> &lt;d&gt;"}, "**a** `*b*` [c](https://a.example) <d>"),
-        ({"text": "fallback", "blocks": [{"text": {"text": "a"}}, {}, {"elements": [{"text": "b"}]}]}, "a\nb"),
+        ({"text": "a", "blocks": [{"text": {"text": "a"}}, {}, {"elements": [{"text": "b"}]}]}, "a\nb"),
         ({"text": "a", "attachments": [{"title": "b", "fields": [{"title": "c", "value": 1}]}]}, "a\n**b**\n**c**: 1"),
-        ({"attachments": [{"fallback": "a", "fields": None}]}, "a"),
+        ({"attachments": [{"fallback": "a", "fields": None, "color": "good"}]}, "a"),
+        (
+            {"blocks": [{"type": "rich_text_section", "elements": [{"text": "a "}, {"text": "b", "url": "c"}]}]},
+            "a [b](c)",
+        ),
     ],
 )
-def test_slack(payload: object, text: str) -> None:
-    assert from_slack(json.dumps(payload).encode()).text == text
+def test_slack(payload: dict[str, Any], text: str) -> None:
+    assert from_slack(payload).text == text
 
 
-def test_large_alert_group_is_summarized_with_firing_alerts_first() -> None:
+@pytest.mark.parametrize(("gotify", "ntfy"), [(0, 1), (1, 2), (3, 2), (5, 3), (8, 4), (10, 5), (None, None)])
+def test_gotify_priorities(gotify: int | None, ntfy: int | None) -> None:
+    assert from_gotify_json({"priority": gotify}).priority == ntfy
+
+
+def test_firing_alerts_come_first() -> None:
     resolved = [{"status": "resolved", "labels": {"alertname": f"Old{n}", "severity": "critical"}} for n in range(99)]
     firing = {"status": "firing", "labels": {"alertname": "New", "severity": "warning"}}
-    notification = from_alertmanager(json.dumps({"alerts": [*resolved, firing], "truncatedAlerts": 5}).encode())
+    notification = from_alerts({"alerts": [*resolved, firing], "truncatedAlerts": 5})
     assert notification.text.startswith("firing: New")
-    assert notification.text.endswith("and 55 more")
-    assert (notification.priority, len(notification.headers["title"])) == ("4", 200)
+    assert notification.text.endswith("resolved: Old98 (severity=critical)\n\nand 5 more")
+    assert (notification.priority, len(notification.headers["title"])) == (4, 200)
+
+
+def test_grafana_message_is_not_repeated() -> None:
+    alert = {"status": "firing", "labels": {"alertname": "Disk"}, "silenceURL": "https://s", "panelURL": "https://p"}
+    payload = {"title": "Disk", "message": "Silence: https://s\n", "alerts": [alert], "commonLabels": alert["labels"]}
+    assert from_alerts(payload).text == "Silence: https://s\n\npanelURL: https://p"
+
+
+ALERT = {
+    "status": "firing",
+    "labels": {"alertname": "@", "instance": "@"},
+    "annotations": {"summary": "@", "description": "@", "runbook_url": "@", "impact": "@"},
+    "generatorURL": "@",
+    "dashboardURL": "@",
+    "valueString": "@",
+}
+BLOCKS = [
+    {"type": "section", "text": {"text": "@"}, "accessory": {"type": "button", "text": {"text": "@"}, "url": "@"}},
+    {"type": "image", "title": {"text": "@"}, "image_url": "@", "alt_text": "@"},
+    {"type": "table", "rows": [[{"type": "raw_text", "text": "@"}]]},
+]
+ATTACHMENT = {
+    **dict.fromkeys(("fallback", "pretext", "author_name", "author_link", "title_link", "text", "footer"), "@"),
+    "fields": [{"title": "@", "value": "@"}, {"value": "@"}],
+    "actions": [{"type": "button", "text": "@", "url": "@"}],
+}
+
+
+@pytest.mark.parametrize(
+    ("convert", "payload"),
+    [
+        (from_ntfy_json, dict.fromkeys(("message", "title", "click", "attach", "filename", "text"), "@")),
+        (from_ntfy_json, {"title": "x" * 300 + "@", "actions": [{"action": "view", "label": "@", "url": "@"}]}),
+        (from_gotify_json, {"extras": {"client::notification": {"click": {"url": "@"}, "bigImageUrl": "@"}}, "a": "@"}),
+        (from_slack, {"text": "@", "username": "@", "blocks": BLOCKS, "attachments": [ATTACHMENT]}),
+        (from_alerts, {"alerts": [ALERT] * 60, "externalURL": "@", "commonAnnotations": {"note": "@"}}),
+        (from_alerts, {"alerts": [ALERT] * 2, "title": "@", "message": "@"}),
+        (from_alerts, {"title": "@", "ruleUrl": "@", "evalMatches": [{"metric": "@"}]}),
+    ],
+)
+def test_no_text_or_link_is_dropped(convert: Converter, payload: object) -> None:
+    """Each @ becomes a distinct marker, which a reader of the title and the text must see."""
+    text = re.sub("@", lambda match: f"[{match.start()}]", json.dumps(payload))
+    notification = convert(json.loads(text))
+    shown = notification.headers.get("title", "") + notification.body
+    assert [marker for marker in re.findall(r"\[\d+\]", text) if marker not in shown] == []
+
+
+NAMES = "alerts status labels text blocks type title actions action tags extras client::display issue commits sender"
+FIELDS = st.sampled_from([*NAMES.split(), "click", "priority", "username", "message"])
+VALUES = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.sampled_from(["", "firing", "view", "é"]),
+    lambda values: st.lists(values, max_size=3) | st.dictionaries(FIELDS, values, max_size=3),
+    max_leaves=8,
+)
+
+
+@given(st.dictionaries(FIELDS, VALUES, max_size=3), st.text("""view,;='"\\ .headers""", max_size=30))
+def test_any_input_is_converted_or_rejected(payload: dict[str, Any], actions: str) -> None:
+    converters: list[Converter] = [from_ntfy_json, from_gotify_json, from_slack, from_alerts]
+    converters += [lambda fields: summarize_github(fields, ""), lambda _: apply_options({"actions": actions}, EMPTY)]
+    for convert in converters:
+        try:
+            body = convert(json.loads(json.dumps(payload))).body
+        except (InvalidInputError, ValidationError):
+            continue
+        assert isinstance(body, str)

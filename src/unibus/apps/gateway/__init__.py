@@ -1,1 +1,1 @@
-"""The HTTP gateway: publishes webhooks into encrypted rooms and streams rooms as server-sent events."""
+"""The HTTP gateway: publishes alerts into encrypted rooms, and delivers rooms to ntfy clients and browsers."""

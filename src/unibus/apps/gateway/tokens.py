@@ -2,16 +2,13 @@
 
 import hashlib
 import secrets
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Literal
 
-from filelock import FileLock
-from pydantic import BaseModel, TypeAdapter, ValidationError
+from pydantic import BaseModel, TypeAdapter
 
-from unibus._util.files import replace
-from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, NotFoundError, describe_os_error
+from unibus.apps.gateway.json_file import JsonFile
+from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
 TOKEN_PREFIX = "tk_"  # noqa: S105 - ntfy clients recognize a token by this prefix
 Access = Literal["read", "write"]
@@ -42,56 +39,34 @@ class TokenStore:
     """The token file. Changes by other processes apply to the next lookup."""
 
     def __init__(self, path: Path) -> None:
-        self._path = path
-        self._version: tuple[int, int, int] | None = None
-        self._tokens: dict[str, Token] = {}
+        self._file = JsonFile(path, _TOKENS, "token file")
 
     def find(self, secret: str) -> Token | None:
         """Look up a token by its secret."""
-        return self._load().get(_hash(secret))
+        return self._file.load().get(hash_secret(secret))
 
     def list(self) -> list[Token]:
         """Return all tokens, oldest first."""
-        return list(self._load().values())
+        return list(self._file.load().values())
 
     def add(self, token: Token) -> str:
         """Save a new token and return its secret."""
         secret = TOKEN_PREFIX + secrets.token_hex(20)
-        with self._edit() as tokens:
+        with self._file.edit() as tokens:
             if any(other.name == token.name for other in tokens.values()):
                 raise InvalidInputError(f"a token called {token.name!r} exists: choose another name, or revoke it")
-            tokens[_hash(secret)] = token
+            tokens[hash_secret(secret)] = token
         return secret
 
     def revoke(self, name: str) -> None:
         """Delete a token."""
-        with self._edit() as tokens:
+        with self._file.edit() as tokens:
             hashes = {token.name: digest for digest, token in tokens.items()}
             if name not in hashes:
                 raise NotFoundError(f"there is no token called {name!r}: see unibus gateway token list")
             del tokens[hashes[name]]
 
-    @contextmanager
-    def _edit(self) -> Iterator[dict[str, Token]]:
-        with FileLock(f"{self._path}.lock", mode=0o600):  # a lost update could bring back a revoked token
-            tokens = dict(self._load())
-            yield tokens
-            replace(self._path, _TOKENS.dump_json(tokens, indent=2))
 
-    def _load(self) -> dict[str, Token]:
-        try:
-            status = self._path.stat()
-            version = (status.st_ino, status.st_mtime_ns, status.st_size)
-            if version != self._version:
-                self._tokens, self._version = _TOKENS.validate_json(self._path.read_bytes()), version
-        except FileNotFoundError:
-            return {}
-        except OSError as error:
-            raise KeyStoreError(f"cannot read the token file {self._path}: {describe_os_error(error)}") from error
-        except ValidationError as error:
-            raise KeyStoreError(f"{self._path} is not a token file: restore it, or remove it to start over") from error
-        return self._tokens
-
-
-def _hash(secret: str) -> str:
+def hash_secret(secret: str) -> str:
+    """Return the form in which a secret is saved."""
     return hashlib.sha256(secret.encode(errors="replace")).hexdigest()

@@ -1,38 +1,55 @@
-"""`unibus gateway`: publish to rooms over HTTP, and manage the tokens for it."""
+"""`unibus gateway`: publish to rooms over HTTP, and deliver them to phones."""
 
+import re
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+import unibus
 from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples, print_note, sanitize, with_global_options
-from unibus.errors import StartupError, describe_os_error
+from unibus.cli.output import examples, print_note, print_qr, sanitize, with_global_options
+from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, StartupError, describe_os_error
 from unibus.model.sizes import parse_size
 
 if TYPE_CHECKING:
     import ssl
+    from collections.abc import Iterable
 
-    from unibus import Client
+    from yarl import URL
+
+    from unibus import Client, Profile, Room
+    from unibus.apps.gateway.push.devices import DeviceStore
     from unibus.apps.gateway.tokens import TokenStore
 
+DEFAULT_NAME = "gateway"  # of the user and the profile
+DEFAULT_PORT = 8471
+FIRST_TOKEN = "default"  # noqa: S105 - a name
 _FILE = click.Path(path_type=Path, dir_okay=False)
+_NTFY_TOPIC = re.compile(r"[-_A-Za-z0-9]{1,64}")
+_at_option = click.option(
+    "--at", "url", metavar="URL", help="The gateway's address for the phone.  [default: as it was last started]"
+)
 
 
 @click.group(
     "gateway",
     invoke_without_command=True,
-    subcommand_metavar="[token ...]",
+    subcommand_metavar="[COMMAND ...]",
     epilog=examples(
-        "TOKEN=$(unibus gateway token add cron --write ops)",
+        "TOKEN=$(unibus gateway init --room ops)",
         "unibus gateway",
         'curl -H "Authorization: Bearer $TOKEN" -d "disk full" localhost:8471/ops',
     ),
 )
 @click.option("--host", default="127.0.0.1", show_default=True, help="Address to listen on.")
-@click.option("--port", type=click.IntRange(0, 65535), default=8471, show_default=True, help="Port to listen on.")
+@click.option(
+    "--port", type=click.IntRange(0, 65535), default=DEFAULT_PORT, show_default=True, help="Port to listen on."
+)
 @click.option("--tls-cert", type=_FILE, help="PEM certificate chain, to serve HTTPS.")
 @click.option("--tls-key", type=_FILE, help="PEM private key for --tls-cert.")
+@click.option("--public-url", metavar="URL", help="The address that phones use, for links and QR codes.")
 @click.option(
     "--timeout",
     type=click.FloatRange(0, 600, min_open=True),
@@ -41,26 +58,123 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
     show_default=True,
     help="How long to wait for the bus before responding with 503.",
 )
-@click.option("--max-upload", metavar="SIZE", default="100M", show_default=True, help="Largest file to accept.")
+@click.option(
+    "--max-upload", metavar="SIZE", default="100M", show_default=True, help="Largest file to accept or serve."
+)
+@click.option(
+    "--rate",
+    type=click.FloatRange(0, 1e9),
+    metavar="N",
+    default=100,
+    show_default=True,
+    help="Requests per second for each token, in bursts of ten times as many. 0 is unlimited.",
+)
+@click.option("--push-service", metavar="URL", multiple=True, help="Allow a push service on a private network.")
 @pass_cli
 def command(
-    cli: CliContext, host: str, port: int, tls_cert: Path | None, tls_key: Path | None, timeout: float, max_upload: str
+    cli: CliContext,
+    host: str,
+    port: int,
+    tls_cert: Path | None,
+    tls_key: Path | None,
+    public_url: str | None,
+    timeout: float,
+    max_upload: str,
+    rate: float,
+    push_service: tuple[str, ...],
 ) -> None:
-    """Accept messages from curl, ntfy clients, Slack webhooks and Alertmanager.
+    """Accept alerts from curl, webhooks, and ntfy and Gotify clients, and deliver them to phones.
 
-    The gateway encrypts them and sends them as your identity. Run it on a machine that you trust with plaintext.
+    The gateway has its own user, in the profile `gateway` unless you name another. It decrypts that user's rooms, so
+    run it on a machine that you trust with plaintext.
     """
     if click.get_current_context().invoked_subcommand is not None:
         return
     from unibus.apps.gateway.server import GatewayOptions, run_gateway
 
     tls = _load_tls(tls_cert, tls_key)
-    options = GatewayOptions(cli.connect, _open_tokens(cli), timeout, parse_size(max_upload))
-    if not options.tokens.list():
+    public = _parse_url(public_url, "--public-url") if public_url else None
+    services = [_parse_url(url, "--push-service", ("https",)) for url in push_service]
+    _select_gateway(cli)
+    options = GatewayOptions(
+        cli.connect, _open_tokens(cli), _open_devices(cli), timeout, parse_size(max_upload), rate, public, services
+    )
+    if not (options.tokens.list() or options.devices.devices()):
         print_note(with_global_options("there are no tokens yet: run unibus gateway token add NAME --write ROOM"))
     if tls is None and host not in {"127.0.0.1", "::1", "localhost"}:
         print_note(f"warning: tokens and messages sent to {host} are not encrypted: use --tls-cert and --tls-key")
-    run(run_gateway(options, host, port, tls, lambda url: cli.print_result({"url": url}, f"listening on {url}")))
+
+    def on_ready(url: str) -> None:
+        with suppress(OSError):  # it is only the default of --at
+            _url_path(cli).write_text(public_url or url)
+        cli.print_result({"url": url}, f"listening on {url}")
+
+    run(run_gateway(options, host, port, tls, on_ready))
+
+
+@command.command("init", epilog=examples("TOKEN=$(unibus gateway init --room ops)"))
+@click.option("--room", "rooms", metavar="ROOM", multiple=True, required=True, help="A room for alerts. Repeatable.")
+@click.option("--name", default=DEFAULT_NAME, show_default=True, help="The gateway's handle and profile.")
+@pass_cli
+def init(cli: CliContext, rooms: tuple[str, ...], name: str) -> None:
+    """Create the gateway's user and profile, and print a token that may publish to the rooms.
+
+    Requires an admin who owns the rooms. Missing rooms are created. Run it again to add rooms.
+    """
+    from unibus.apps.gateway.tokens import Token
+
+    unibus.check_handle(name)
+    is_default = name == DEFAULT_NAME and not _names_identity(cli)
+    gateway = "unibus gateway" if is_default else f"unibus --profile {name} gateway"
+    cli.profile, ids = cli.run_with_client(lambda client: _enroll(client, cli.profile, name, rooms))
+    tokens = _open_tokens(cli)
+    secret = None if tokens.list() else tokens.add(Token(name=FIRST_TOKEN, write=ids))
+    cli.print_result({"profile": name, "rooms": ids, "token": secret}, *([secret] if secret else []))
+    if not cli.json:
+        step = f"start it with: {gateway}" if secret else f"for a token, run: {gateway} token add NAME --write ROOM"
+        print_note(f"the user {name} is in {sanitize(', '.join(ids))}; {step}")
+
+
+async def _enroll(
+    client: "Client", own: "Profile", name: str, rooms: "Iterable[str]"
+) -> "tuple[Profile, dict[str, str]]":
+    """Check everything first, then take the steps that an earlier run has not taken."""
+    from dataclasses import replace
+
+    saved = {profile.name: profile for profile in unibus.list_profiles()}
+    profile = saved.get(name) or replace(
+        own, name=name, identity=own.identity.with_name(f"{name}.nk"), state=None, bus=client.id
+    )
+    identity = unibus.load_identity(profile.identity) if profile.identity.exists() else None
+    users = {user.handle: user for user in await client.users()}
+    expected = users[name].user if name in users else None
+    actual = identity.user if identity and (expected or client.directory.users.get(identity.user)) else None
+    if actual != expected or actual == client.user or (profile.bus or profile.pinned_bus() or client.id) != client.id:
+        raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
+    if expected is None and client.find_user(client.user).role != "admin":
+        raise ForbiddenError(
+            f"only an admin can create the gateway's user: ask for an invite, and run unibus --profile {name} join"
+        )
+    found: dict[str, Room | None] = {}
+    for room in rooms:
+        try:
+            target = found[room] = await client.room(room)
+        except NotFoundError:
+            if any(other.name == room for other in await client.rooms()):
+                raise
+            found[room] = None
+            continue
+        if name not in target.members and target.members[client.directory.handle_of(client.user)] != "owner":
+            raise ForbiddenError(f"only an owner of {room} can add the gateway to it: ask one, or choose another room")
+    opened = {room: target or await client.create_room(room) for room, target in found.items()}
+    identity = identity or unibus.new_identity(profile.identity)
+    unibus.save_profile(profile, select=False)
+    if expected is None:
+        await client.add_user(name, identity.card())
+    for target in opened.values():
+        if name not in target.members:
+            await target.add(name)
+    return profile, {room: target.id for room, target in opened.items()}
 
 
 @command.group("token")
@@ -68,33 +182,50 @@ def token_group() -> None:
     """Manage access tokens. Changes apply without a restart."""
 
 
-@token_group.command("add", epilog=examples("unibus gateway token add dashboard --read ops --read builds"))
+@token_group.command(
+    "add",
+    epilog=examples("unibus gateway token add cron --write ops", "unibus gateway token add pixel --read ops --qr"),
+)
 @click.argument("name")
-@click.option("--read", metavar="ROOM", multiple=True, help="A room that the token may stream. Repeatable.")
+@click.option("--read", metavar="ROOM", multiple=True, help="A room that the token may subscribe to. Repeatable.")
 @click.option("--write", metavar="ROOM", multiple=True, help="A room that the token may publish to. Repeatable.")
+@click.option("--qr", is_flag=True, help="Also show QR codes for the ntfy Android app.")
+@_at_option
 @pass_cli
-def add_token(cli: CliContext, name: str, read: tuple[str, ...], write: tuple[str, ...]) -> None:
+def add_token(
+    cli: CliContext, name: str, read: tuple[str, ...], write: tuple[str, ...], qr: bool, url: str | None
+) -> None:
     """Create a token and print it. It cannot be shown again."""
     from unibus.apps.gateway.tokens import Token
 
     if not (read or write):
         raise click.UsageError("a token needs at least one --read ROOM or --write ROOM")
-    if not (name and name.isprintable()):
-        raise click.UsageError(f"invalid token name {name!r}: use printable characters")
-
-    async def resolve(client: "Client") -> Token:
-        ids = {room: (await client.room(room)).id for room in (*read, *write)}
-        return Token(name=name, read={room: ids[room] for room in read}, write={room: ids[room] for room in write})
-
-    token = cli.run_with_client(resolve)
+    if qr and not read:
+        raise click.UsageError("--qr subscribes a phone, so it needs --read ROOM")
+    _check_name(name, "token")
+    _select_gateway(cli)
+    address = _phone_url(cli, url) if qr else None
+    if address is not None and address.path != "/":
+        raise InvalidInputError(f"the app's links cannot have a path: omit --qr, and enter {address} in the app")
+    ids = _resolve_rooms(cli, (*read, *write))
+    token = Token(name=name, read={room: ids[room] for room in read}, write={room: ids[room] for room in write})
     secret = _open_tokens(cli).add(token)
-    cli.print_result({**token.model_dump(), "token": secret}, secret)
+    links = {} if address is None else {room: _ntfy_link(address, room, ids[room]) for room in read}
+    cli.print_result({**token.model_dump(), "token": secret} | ({"links": links} if qr else {}), secret)
+    if address is not None and not cli.json:
+        click.echo(f"\n1. In the ntfy app, open Settings, Manage users, and add a user for {str(address).rstrip('/')}.")
+        click.echo("   Any user name works. The password is the token, which you can copy from this code:")
+        print_qr(secret)
+        for step, (room, link) in enumerate(links.items(), 2):
+            click.echo(f"{step}. Scan this code to subscribe to {sanitize(room)}: {link}")
+            print_qr(link)
 
 
 @token_group.command("list", epilog=examples("unibus gateway token list"))
 @pass_cli
 def list_tokens(cli: CliContext) -> None:
     """List the tokens and their rooms."""
+    _select_gateway(cli)
     tokens = _open_tokens(cli).list()
     rows = [(token.name, ", ".join(token.read) or "-", ", ".join(token.write) or "-") for token in tokens]
     cli.print_table((token.model_dump() for token in tokens), ("NAME", "READ", "WRITE"), rows)
@@ -105,14 +236,149 @@ def list_tokens(cli: CliContext) -> None:
 @pass_cli
 def revoke_token(cli: CliContext, name: str) -> None:
     """Revoke a token. Its open streams receive no more messages."""
+    _select_gateway(cli)
     _open_tokens(cli).revoke(name)
     cli.print_result({"revoked": name}, f"revoked token {sanitize(name)}")
+
+
+@command.group("push")
+def push_group() -> None:
+    """Manage the phones and browsers that get Web Push notifications."""
+
+
+@push_group.command("add", epilog=examples("unibus gateway push add iphone --read ops --min-priority high"))
+@click.argument("name")
+@click.option("--read", metavar="ROOM", multiple=True, required=True, help="A room to push. Repeatable.")
+@click.option(
+    "--min-priority", metavar="PRIORITY", default="1", help="Push only from this priority: 1 to 5, or a name."
+)
+@_at_option
+@pass_cli
+def add_device(cli: CliContext, name: str, read: tuple[str, ...], min_priority: str, url: str | None) -> None:
+    """Show a QR code and a one-time code that pair a device."""
+    from unibus.apps.gateway.notification import parse_priority
+    from unibus.apps.gateway.push.devices import CODE_LIFETIME
+
+    _check_name(name, "device")
+    priority = parse_priority(min_priority)
+    _select_gateway(cli)
+    page = str(_phone_url(cli, url)).rstrip("/") + "/"
+    code = _open_devices(cli).add(name, _resolve_rooms(cli, read), priority)
+    if not cli.json:
+        print_qr(f"{page}#{code}")
+    cli.print_result(
+        {"name": name, "url": f"{page}#{code}", "code": code, "seconds": CODE_LIFETIME},
+        f"scan the code, or open {page} and enter {code}",
+        f"it works once, within {CODE_LIFETIME // 60} minutes",
+    )
+
+
+@push_group.command("list", epilog=examples("unibus gateway push list"))
+@pass_cli
+def list_devices(cli: CliContext) -> None:
+    """List the devices. Each is waiting, active, failing or expired."""
+    _select_gateway(cli)
+    devices = _open_devices(cli).devices().items()
+    values = (
+        {"name": name, "state": device.state, **device.model_dump(include={"read", "min_priority", "problem"})}
+        for name, device in devices
+    )
+    rows = [
+        (
+            name,
+            ", ".join(device.read),
+            str(device.min_priority),
+            ": ".join(filter(None, (device.state, device.problem))),
+        )
+        for name, device in devices
+    ]
+    cli.print_table(values, ("NAME", "READ", "MIN PRIORITY", "STATE"), rows)
+
+
+@push_group.command("revoke", epilog=examples("unibus gateway push revoke iphone"))
+@click.argument("name")
+@pass_cli
+def revoke_device(cli: CliContext, name: str) -> None:
+    """Stop pushing to a device, or cancel its code."""
+    _select_gateway(cli)
+    _open_devices(cli).revoke(name)
+    cli.print_result({"revoked": name}, f"revoked device {sanitize(name)}")
+
+
+def _names_identity(cli: CliContext) -> bool:
+    return bool(cli.profile_name or cli.overrides["identity"])
+
+
+def _select_gateway(cli: CliContext) -> None:
+    """Use the gateway's profile. With the user's own, any token could command bots in their name."""
+    if _names_identity(cli):
+        return
+    try:
+        cli.profile = unibus.resolve_profile(DEFAULT_NAME, **cli.overrides)
+    except NotFoundError as error:
+        raise NotFoundError(
+            "the gateway needs its own user: run unibus gateway init --room ROOM, or name one with --profile"
+        ) from error
+
+
+def _check_name(name: str, kind: str) -> None:
+    if not (name and name.isprintable()):
+        raise click.UsageError(f"invalid {kind} name {name!r}: use printable characters")
+
+
+def _resolve_rooms(cli: CliContext, rooms: "Iterable[str]") -> dict[str, str]:
+    async def resolve(client: "Client") -> dict[str, str]:
+        return {room: (await client.room(room)).id for room in rooms}
+
+    return cli.run_with_client(resolve)
 
 
 def _open_tokens(cli: CliContext) -> "TokenStore":
     from unibus.apps.gateway.tokens import TokenStore
 
     return TokenStore(Path(f"{cli.state_path}.gateway-tokens"))
+
+
+def _open_devices(cli: CliContext) -> "DeviceStore":
+    from unibus.apps.gateway.push.devices import DeviceStore
+
+    return DeviceStore(Path(f"{cli.state_path}.gateway-devices"))
+
+
+def _url_path(cli: CliContext) -> Path:
+    return Path(f"{cli.state_path}.gateway-url")
+
+
+def _parse_url(text: str, option: str, schemes: tuple[str, ...] = ("https", "http")) -> "URL":
+    from yarl import URL
+
+    with suppress(ValueError):
+        url = URL(text)
+        if url.scheme in schemes and url.host and not (url.user or url.query_string or url.fragment):
+            return url
+    raise InvalidInputError(f"invalid {option} {text!r}: expected a URL such as https://alerts.example.com")
+
+
+def _phone_url(cli: CliContext, given: str | None) -> "URL":
+    from unibus.formats import is_local
+
+    last = f"http://127.0.0.1:{DEFAULT_PORT}"
+    with suppress(OSError, ValueError):
+        last = _url_path(cli).read_text()
+    url = _parse_url(given or last, "--at")
+    if url.scheme != "https" or is_local(url):
+        print_note(
+            f"a phone needs a reachable https address, not {url}: start the gateway with --public-url, or use --at"
+        )
+    return url
+
+
+def _ntfy_link(address: "URL", room: str, room_id: str) -> str:
+    """Return the link that subscribes the Android app: https://docs.ntfy.sh/subscribe/phone/#ntfy-links."""
+    query = {} if address.scheme == "https" else {"secure": "false"}
+    if not _NTFY_TOPIC.fullmatch(room):
+        room, query = room_id, query | {"display": room}
+    return "ntfy://" + str((address / room).with_query(query)).partition("://")[2]
 
 
 def _load_tls(certificate: Path | None, key: Path | None) -> "ssl.SSLContext | None":

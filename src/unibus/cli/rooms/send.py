@@ -22,6 +22,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
 from unibus.cli.output import examples, print_json, print_line, print_note, sanitize
 from unibus.cli.text_arguments import TextCommand
+from unibus.cli.users.invite import parse_duration
 from unibus.errors import TooLargeError, UnibusError
 
 if TYPE_CHECKING:
@@ -42,20 +43,38 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
         "tail -f app.log | unibus send ops",
         "df -h | unibus send ops --whole",
         'unibus send ops --file report.pdf "the report"',
+        'unibus send ops --retry 5m --title "Backup failed" --priority high --tag db1 "no space"',
     ),
 )
 @click.argument("room")
 @click.argument("text", nargs=-1)
 @click.option("--whole", is_flag=True, help="Send all of standard input as one message.")
 @click.option("--file", metavar="PATH", help="Upload this file and attach it. TEXT is then optional.")
+@click.option("--title", help="Send an alert with this title.")
+@click.option("--priority", metavar="PRIORITY", help="The alert's priority: 1 to 5, min, low, default, high or urgent.")
+@click.option("--tag", "tags", metavar="TAG", multiple=True, help="A tag for the alert. Repeatable.")
+@click.option("--retry", metavar="DURATION", help="Wait out an outage of the bus for this long, such as 30s or 5m.")
 @pass_cli
-def command(cli: CliContext, room: str, text: tuple[str, ...], whole: bool, file: str | None) -> None:
+def command(
+    cli: CliContext,
+    room: str,
+    text: tuple[str, ...],
+    whole: bool,
+    file: str | None,
+    title: str | None,
+    priority: str | None,
+    tags: tuple[str, ...],
+    retry: str | None,
+) -> None:
     """Send TEXT to ROOM. Without TEXT, send each line of standard input.
 
     Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first failure.
     """
     if whole and text:
         raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
+    headers = _alert_headers(title, priority, tags)
+    if retry is not None:
+        cli.wait_for_bus(parse_duration(retry))
 
     async def send(client: "Client") -> "tuple[int, Receipt | None]":
         target = await client.room(room)
@@ -66,7 +85,7 @@ def command(cli: CliContext, room: str, text: tuple[str, ...], whole: bool, file
         else:
             messages = _read_lines(sys.stdin.fileno())
         attachment = None if file is None else await _upload(cli, target, Path(file))
-        return await send_all(target, messages, lambda: _diagnose_stall(cli, client), attachment)
+        return await send_all(target, messages, lambda: _diagnose_stall(cli, client), attachment, headers)
 
     count, position = cli.run_with_client(send)
     if cli.json:
@@ -77,6 +96,15 @@ def command(cli: CliContext, room: str, text: tuple[str, ...], whole: bool, file
         print_line(f"sent {position}")
     else:
         print_line(f"sent {count} messages, the last at {position}" if count else "nothing to send")
+
+
+def _alert_headers(title: str | None, priority: str | None, tags: tuple[str, ...]) -> dict[str, str]:
+    headers = {"title": title, "tags": ",".join(tags)}
+    if priority is not None:
+        from unibus.apps.gateway.notification import parse_priority
+
+        headers["priority"] = str(parse_priority(priority))
+    return {name: value for name, value in headers.items() if value}
 
 
 async def _upload(cli: CliContext, room: "Room", path: Path) -> "Blob":
@@ -101,6 +129,7 @@ async def send_all(
     messages: AsyncIterator[bytes],
     diagnose: Callable[[], Awaitable[str]],
     attachment: "Blob | None" = None,
+    headers: dict[str, str] | None = None,
 ) -> "tuple[int, Receipt | None]":
     """Send messages in order, stopping at the first failure.
 
@@ -109,6 +138,7 @@ async def send_all(
         messages: The payloads.
         diagnose: Returns the reason to print when sending stalls.
         attachment: A file to attach to each message.
+        headers: The headers of each message.
 
     Returns:
         The number of stored messages and the receipt of the last one.
@@ -117,7 +147,9 @@ async def send_all(
     position: Receipt | None = None
     pending: deque[PublishFuture] = deque()
     changed = asyncio.Event()  # an asyncio.Queue would double the cost per message
-    publish = room.send_nowait if attachment is None else partial(room.send_nowait, attachment=attachment)
+    publish = (
+        partial(room.send_nowait, attachment=attachment, headers=headers) if attachment or headers else room.send_nowait
+    )
 
     async def publish_all() -> None:
         async for message in messages:

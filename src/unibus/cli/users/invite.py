@@ -1,21 +1,19 @@
 """`unibus user invite|invites|withdraw`."""
 
-import io
 import re
-import sys
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import click
 
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, local_time, print_json, print_line, print_note
+from unibus.cli.output import examples, local_time, print_json, print_line, print_note, print_qr
 from unibus.errors import InvalidInputError
 
 if TYPE_CHECKING:
     from unibus import Client, Role
 
-_UNITS = {"m": 60, "h": 3600, "d": 86400}
+_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _MAX_QR_BYTES = 2331  # version 40 with error correction level M
 
 
@@ -25,9 +23,9 @@ def parse_duration(text: str) -> int:
     Raises:
         InvalidInputError: The text is not a duration.
     """
-    match = re.fullmatch(r"([1-9][0-9]{0,5})([mhd])", text)
+    match = re.fullmatch(r"([1-9][0-9]{0,5})([smhd])", text)
     if match is None:
-        raise InvalidInputError(f"invalid duration {text!r}: expected a number followed by m, h or d, such as 30m")
+        raise InvalidInputError(f"invalid duration {text!r}: expected a number followed by s, m, h or d, such as 30m")
     return int(match[1]) * _UNITS[match[2]]
 
 
@@ -74,17 +72,7 @@ def invite(
     if qr and len(token.text) > _MAX_QR_BYTES:
         print_note("the token is too long for a QR code: send it as text")
     elif qr:
-        import segno
-
-        code = segno.make(token.text, error="m")
-        buffer = io.StringIO()
-        code.terminal(buffer, compact=True)
-        try:
-            buffer.getvalue().encode(sys.stdout.encoding)
-        except UnicodeEncodeError:  # no half-block characters: fall back to ANSI colours, at twice the size
-            buffer = io.StringIO()
-            code.terminal(buffer)
-        click.echo(buffer.getvalue().rstrip("\n"), color=True)
+        print_qr(token.text)
     if all(map(is_local, parse_urls(token.url))):
         scheme = token.url.partition(":")[0]
         print_note(f"the invite points to {token.url}, which works only on this machine: use --at {scheme}://HOST:PORT")

@@ -231,3 +231,10 @@ def test_full_disk_is_one_line_error(ada: CliUser) -> None:
     finally:
         os.close(full)
     assert (result.status, result.err) == (74, "unibus: no space left on device\n")
+
+
+def test_alert_options(ada: CliUser, room: str) -> None:
+    assert "invalid priority 'loud'" in ada.run_error("send", room, "--priority", "loud", "x")
+    ada.run_ok("send", room, "--title", "Größe", "--priority", "urgent", "--tag", "a", "--tag", "b", "disk full")
+    (message,) = ada.run_json("tail", room, "--since", "start", "--no-follow")
+    assert (message["text"], message["headers"]) == ("disk full", {"title": "Größe", "priority": "5", "tags": "a,b"})

@@ -178,6 +178,7 @@ async def test_running_programs_continue_after_acceptance(bus: Scenario, caplog:
     from mcp import Client as Agent
     from mcp import StdioServerParameters
 
+    bus.app.environment["UNIBUS_IDENTITY"] = str(bus.app.identity)
     token = (await asyncio.to_thread(bus.app.run_ok, "gateway", "token", "add", "ci", "--write", "ops")).strip()
     await bus.ada.backup(bus.directory / "backup")
     await bus.ops.remove("eve")
@@ -269,6 +270,7 @@ async def test_programs_that_start_after_a_rollback_wait_for_confirmation(
             command = [str(UNIBUS), "rollback", "accept"]
             return subprocess.run(command, env=bus.app.environment, stdin=file, timeout=TIMEOUT, check=False).returncode
 
+    bus.app.environment["UNIBUS_IDENTITY"] = str(bus.app.identity)
     async with bus.run_bot("bot") as handled, bus.run_command("gateway", "--port", "0") as expect:
         await expect(COMMAND)
         await expect("listening")

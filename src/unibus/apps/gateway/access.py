@@ -1,0 +1,132 @@
+"""Authenticates requests, and limits what each token may cost."""
+
+import asyncio
+import base64
+import math
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+
+from aiohttp import hdrs, web
+from aiohttp.typedefs import Handler
+
+from unibus._util.rate_limit import TokenBuckets, address_key
+from unibus.apps.gateway.tokens import Token, TokenStore
+from unibus.errors import RequestTimeoutError
+
+BURST_SECONDS = 10
+BYTES_PER_REQUEST = 2048  # of text or JSON, which count as one more request
+READ_RATE, READ_BURST = 1, 100  # rooms per second; all tokens share the gateway's allowance on the server
+FAILURE_RATE, FAILURE_BURST = 0.2, 30  # per second and address
+MAX_LOAD = 256  # per token, in requests in flight
+STREAM_LOAD, FILE_LOAD = 4, 48  # per room that is read, and per file that is transferred
+BODY_TIMEOUT = 30.0  # seconds without data
+_MAX_BUCKETS = 10_000
+TokenHandler = Callable[[web.Request, Token], Awaitable[web.StreamResponse]]
+
+
+class AccessControl:
+    """Checks tokens, each of which may make `rate` requests per second."""
+
+    def __init__(self, tokens: TokenStore, rate: float) -> None:
+        self._tokens = tokens
+        self._requests = TokenBuckets(rate, max(1, rate * BURST_SECONDS), _MAX_BUCKETS)
+        self._reads = TokenBuckets(READ_RATE if rate else 0, READ_BURST, _MAX_BUCKETS)
+        self._failures = TokenBuckets(FAILURE_RATE, FAILURE_BURST, _MAX_BUCKETS)
+        self._load: Counter[str] = Counter()
+
+    def protect(self, handler: TokenHandler) -> Handler:
+        """Wrap a handler so that it runs only for a valid token within its limits, before the body is read."""
+
+        async def protected(request: web.Request) -> web.StreamResponse:
+            token = self.authenticate(request)
+            if delay := self._requests.acquire_or_delay(token.name, time.monotonic()):
+                raise _too_many(f"token {token.name!r} exceeds the gateway's --rate", delay)
+            if request.headers.get(hdrs.CONTENT_ENCODING, "identity") != "identity":
+                raise web.HTTPUnsupportedMediaType(text="Content-Encoding is not supported: send the body unencoded")
+            with self.reserve(token, 1):
+                return await handler(request, token)
+
+        return protected
+
+    def authenticate(self, request: web.Request) -> Token:
+        """Return the request's token. Long requests call this again, to notice a revocation."""
+        if (token := self._tokens.find(read_secret(request))) is None:
+            raise self.reject(
+                request, "missing or unknown token: send 'Authorization: Bearer TOKEN' (see unibus gateway token add)"
+            )
+        return token
+
+    def reject(self, request: web.Request, reason: str) -> web.HTTPError:
+        """Count a failed login and return its error.
+
+        Valid secrets are never blocked by this limit: they are too long to guess, and behind a proxy a stranger shares
+        an address with every phone.
+        """
+        if delay := self._failures.acquire_or_delay(address_key(request.remote) or "", time.monotonic()):
+            return _too_many(f"too many failed logins from this address ({reason})", delay)
+        # No Basic challenge: a browser would cache the answer and attach it to requests from other sites.
+        return web.HTTPUnauthorized(text=reason, headers={hdrs.WWW_AUTHENTICATE: "Bearer"})
+
+    @contextmanager
+    def reserve(self, token: Token, load: int) -> Iterator[None]:
+        """Count `load` against the token's work in flight."""
+        if self._load[token.name] + load > MAX_LOAD:
+            raise _too_many(f"token {token.name!r} has too many requests, subscriptions or transfers in flight", 1)
+        self._load[token.name] += load
+        try:
+            yield
+        finally:
+            self._load[token.name] -= load
+
+    def charge_reads(self, token: Token, rooms: int) -> None:
+        """Count the rooms that a request starts to read."""
+        if delay := self._reads.acquire_or_delay(token.name, time.monotonic(), rooms):
+            raise _too_many(f"token {token.name!r} polls too often: keep a subscription open instead", delay)
+
+    def charge_pairing(self, device: str) -> None:
+        """Count an attempt to pair, which makes the gateway post to a URL of the caller's choice."""
+        if delay := self._failures.acquire_or_delay(f"device {device}", time.monotonic()):
+            raise _too_many("too many attempts with this code", delay)
+
+    async def read_body(self, request: web.Request, token: Token, limit: int) -> bytes:
+        """Read until the body ends or exceeds `limit` bytes, no faster than the token's rate allows."""
+        body = bytearray()
+        while len(body) <= limit and (chunk := await read_chunk(request)):
+            cost = (len(body) + len(chunk)) // BYTES_PER_REQUEST - len(body) // BYTES_PER_REQUEST
+            body += chunk
+            while cost and (delay := self._requests.acquire_or_delay(token.name, time.monotonic(), cost)):  # noqa: ASYNC110
+                await asyncio.sleep(delay)
+        return bytes(body)
+
+
+async def read_chunk(request: web.Request) -> bytes:
+    """Return the next part of the body, or nothing at its end."""
+    if request.content.is_eof():
+        return request.content.read_nowait()
+    try:
+        async with asyncio.timeout(BODY_TIMEOUT):
+            return await request.content.readany()
+    except TimeoutError as error:
+        raise RequestTimeoutError(f"the body stalled for {BODY_TIMEOUT:g} s: send the request again") from error
+
+
+def read_secret(request: web.Request) -> str:
+    """Return the token from any of the places in which ntfy and Gotify clients send it."""
+    authorization = request.headers.get(hdrs.AUTHORIZATION, "")
+    with suppress(ValueError):
+        if not authorization and (encoded := request.query.get("auth") or request.query.get("authorization")):
+            authorization = base64.urlsafe_b64decode(encoded + "==").decode()
+        scheme, _, credentials = authorization.strip().partition(" ")
+        if scheme.lower() == "bearer":
+            return credentials.strip()
+        if scheme.lower() == "basic":
+            user, _, password = base64.b64decode(credentials).partition(b":")
+            return (password or user).decode()
+    return request.headers.get("X-Gotify-Key") or request.query.get("token", "")
+
+
+def _too_many(reason: str, delay: float) -> web.HTTPTooManyRequests:
+    seconds = str(math.ceil(delay))
+    return web.HTTPTooManyRequests(text=f"{reason}; retry in {seconds} s", headers={hdrs.RETRY_AFTER: seconds})

@@ -1,0 +1,68 @@
+"""The gateway's connection to the bus, which is opened when it is first needed."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from typing import TypeVar
+
+from unibus import Client, Room
+from unibus.errors import UnibusError, UnreachableError, is_rollback
+
+_UNAVAILABLE_STATUSES = {401, 408, 503, 504}  # from the bus; callers do not retry a 4xx, and it is not their fault
+_log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+
+class Bus:
+    """Calls wait at most `timeout` seconds. They raise `UnreachableError` if the HTTP client should retry."""
+
+    def __init__(self, connect: Callable[[], AbstractAsyncContextManager[Client]], timeout: float) -> None:
+        self._open_client = connect
+        self._timeout = timeout
+        self._stack = AsyncExitStack()
+        self._connecting = asyncio.Lock()
+        self._client: Client | None = None
+        self._rooms: dict[str, Room] = {}
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Connect for the duration of the block, which is entered even if the bus is unreachable."""
+        async with self._stack:
+            try:
+                await self.client()
+            except UnibusError as error:
+                if not (isinstance(error, UnreachableError) or is_rollback(error)):
+                    raise
+                _log.warning("%s; responding with 503 until the bus is reachable", error.message)
+            yield
+
+    async def client(self) -> Client:
+        """Return the connected client."""
+        if self._client is not None:
+            return self._client
+        return await self.call(self._connect())
+
+    async def room(self, room_id: str) -> Room:
+        """Open a room by its id."""
+        if room_id not in self._rooms:
+            self._rooms[room_id] = await self.call((await self.client()).room(room_id))
+        return self._rooms[room_id]
+
+    async def call(self, call: Awaitable[T]) -> T:
+        """Await an operation of the client."""
+        try:
+            async with asyncio.timeout(self._timeout):
+                return await call
+        except TimeoutError as error:
+            raise UnreachableError(f"the bus did not respond within {self._timeout:g} s; run unibus health") from error
+        except UnibusError as error:
+            if error.status in _UNAVAILABLE_STATUSES:
+                raise UnreachableError(error.message) from error
+            raise
+
+    async def _connect(self) -> Client:
+        async with self._connecting:
+            if self._client is None:
+                self._client = await self._stack.enter_async_context(self._open_client())
+            return self._client

@@ -1,0 +1,144 @@
+"""Describes messages in ntfy's JSON format: https://docs.ntfy.sh/subscribe/api/#json-message-format."""
+
+import base64
+import json
+import mimetypes
+import re
+import time
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime
+from typing import Any, Literal
+
+from yarl import URL
+
+from unibus import START, Attachment, Blob, Message, Position, parse_position
+from unibus.apps.gateway.formats.ntfy import split_list
+from unibus.apps.gateway.notification import (
+    DEFAULT_PRIORITY,
+    parse_priority,
+    read_actions,
+    read_priority,
+    shorten,
+    strip_links,
+)
+from unibus.errors import InvalidInputError
+
+Event = dict[str, Any]
+Since = Position | datetime | Literal["none", "latest", "all"]
+_NAMED_STARTS: dict[str, Since] = {"none": "none", "now": "none", "latest": "latest", "all": "all", "start": START}
+_DURATION_PART = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?(ms|[smhd])[a-z]*+")
+_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
+_MAX_TIME = 2**33
+
+
+def format_id(position: Position) -> str:
+    """Return a message's ntfy id. Only this function, `parse_id` and `gotify_id` know what an id is."""
+    return str(position)
+
+
+def parse_id(text: str) -> Position | None:
+    """Return the position of an ntfy id, or None if `text` is not one."""
+    try:
+        return parse_position(text)
+    except InvalidInputError:
+        return None
+
+
+def gotify_id(position: Position) -> int:
+    """Return a message's Gotify id, which must be a number."""
+    return position.sequence * 10_000 + position.offset
+
+
+def parse_since(text: str) -> Since:
+    """Parse where a subscription starts."""
+    if (since := _NAMED_STARTS.get(text) or parse_id(text)) is not None:
+        return since
+    if re.fullmatch(r"[0-9]{1,16}", text):
+        return datetime.fromtimestamp(min(int(text), _MAX_TIME), UTC)
+    if text and not _DURATION_PART.sub("", text):
+        seconds = sum(float(number) * _SECONDS[unit] for number, unit in _DURATION_PART.findall(text))
+        return datetime.fromtimestamp(max(0, time.time() - seconds), UTC)
+    raise InvalidInputError(
+        f"invalid since {text!r:.40}: expected a message id, a Unix time, a duration such as 10m, all or latest"
+    )
+
+
+def parse_filter(options: Mapping[str, str]) -> Callable[[Event], bool]:
+    """Return a test for a subscription's filters."""
+    exact = {name: options[name] for name in ("id", "message", "title") if options.get(name)}
+    priorities = set(map(parse_priority, split_list(options.get("priority", ""))))
+    tags = set(split_list(options.get("tags", "")))
+    return lambda event: (
+        all(event.get(name) == value for name, value in exact.items())
+        and (not priorities or event.get("priority", DEFAULT_PRIORITY) in priorities)
+        and tags <= set(event.get("tags", ()))
+    )
+
+
+def describe_event(kind: str, topic: str, position: Position, at: float) -> Event:
+    """Return the fields that all events have."""
+    return {"id": format_id(position), "time": int(at), "event": kind, "topic": topic}
+
+
+def describe_content(body: str, headers: Mapping[str, str], content_type: str | None) -> Event:
+    """Describe text and headers. Any member can set any header, so only those that clients can parse are copied."""
+    event: Event = {"message": strip_links(body, headers)}
+    if content_type:
+        event["content_type"] = content_type
+    for name, value in headers.items():
+        if name in {"title", "sequence-id"} or (name in {"click", "icon"} and _is_url(value)):
+            event[name.replace("-", "_")] = value
+        elif name == "tags":
+            event[name] = split_list(value)
+        elif name == "priority":
+            event[name] = read_priority(headers)
+        elif name == "attach" and _is_url(value):
+            event["attachment"] = {"name": headers.get("filename") or URL(value).name or "attachment", "url": value}
+        elif name == "actions":
+            event[name] = [
+                action.model_dump(exclude_none=True) | {"id": str(number)}
+                for number, action in enumerate(read_actions(headers))
+                if _is_url(action.url or "")
+            ]
+    return event
+
+
+def describe_file(file: Attachment | Blob, files_url: URL) -> Event:
+    """Describe an attachment that is served under `files_url`."""
+    media_type = mimetypes.guess_type(file.name)[0] or "application/octet-stream"
+    return {"id": file.id, "name": file.name, "size": file.size, "type": media_type, "url": str(files_url / file.id)}
+
+
+def describe_message(topic: str, message: Message, files_url: URL) -> Event:
+    """Describe a message, with its verified `handle` and `sender`."""
+    event = describe_event("message", topic, message.position, message.sent_at.timestamp())
+    event |= describe_content(message.text, message.headers, message.content_type)
+    event |= {"handle": message.handle, "sender": message.sender}
+    if message.text.encode() != message.data:
+        event |= {"message": base64.b64encode(message.data).decode(), "encoding": "base64"}
+    if message.attachment is not None:
+        event["attachment"] = describe_file(message.attachment, files_url)
+    return event
+
+
+def encode_event(event: Event, max_bytes: int, files_url: Callable[[], URL]) -> bytes:
+    """Return a line of JSON. To fit in `max_bytes`, the text is cut and ends with the URL of the whole message."""
+    line = json.dumps(event).encode() + b"\n"
+    if len(line) <= max_bytes or "message" not in event:
+        return line
+    text = "" if "encoding" in event else event["message"][:max_bytes]
+    link = f"\n\n{files_url() / event['id']}"
+    event = {name: value for name, value in event.items() if name != "encoding"}
+    while True:
+        text = shorten(text, len(text) * 3 // 4) if len(text) > 1 else ""
+        line = json.dumps(event | {"message": text + link}).encode() + b"\n"
+        if len(line) <= max_bytes or not text:
+            return line
+
+
+def _is_url(text: str) -> bool:
+    try:
+        URL(text)
+    except ValueError:
+        return False
+    return True

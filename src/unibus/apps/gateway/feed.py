@@ -1,0 +1,105 @@
+"""Reads several rooms as one sequence, in the order of their positions.
+
+ntfy clients resume all their topics from one message id. Positions are bus-wide, so that loses nothing, provided that
+no message is delivered before an earlier one in another room.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, aclosing
+from dataclasses import dataclass
+from datetime import datetime
+
+from unibus import START, Message, Position, RejectedFrame, Room
+from unibus._util.tasks import cancel_tasks
+from unibus.apps.gateway.events import Since
+
+MAX_BACKLOG = 100  # messages per room for `since=all`
+PASS_INTERVAL = 0.2  # seconds per room between passes; the server limits how often a user may start reading
+OnRejected = Callable[[RejectedFrame], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Feed:
+    """Where to start in each room, and the latest position in any of them when the feed was opened."""
+
+    starts: Mapping[Room, Position | datetime]
+    end: Position
+
+    async def messages(self, on_rejected: OnRejected, *, follow: bool) -> AsyncGenerator[Message, None]:
+        """Yield the messages up to `end`, and with `follow` all later ones."""
+        if len(self.starts) == 1:
+            ((room, start),) = self.starts.items()
+            source = room.messages(start, follow=follow, on_rejected=on_rejected)
+        else:
+            source = self._follow(on_rejected) if follow else _merge(self.starts, self.end, on_rejected)
+        async with aclosing(source) as messages:
+            async for message in messages:
+                yield message
+
+    async def _follow(self, on_rejected: OnRejected) -> AsyncGenerator[Message, None]:
+        """Live readers can overtake each other, so they only report how far the next ordered pass may read."""
+        starts, latest, changed = self.starts, self.end, asyncio.Event()
+
+        async def watch(room: Room) -> None:
+            nonlocal latest
+            try:
+                async with aclosing(room.messages(self.end, on_rejected=lambda _: None)) as messages:
+                    async for message in messages:
+                        latest = max(latest, message.position)
+                        changed.set()
+            finally:
+                changed.set()
+
+        watchers = [asyncio.create_task(watch(room), name="watch room") for room in starts]
+        try:
+            end = self.end
+            while True:
+                async with aclosing(_merge(starts, end, on_rejected)) as messages:
+                    async for message in messages:
+                        yield message
+                await asyncio.gather(changed.wait(), asyncio.sleep(PASS_INTERVAL * len(starts)))
+                changed.clear()
+                for watcher in watchers:
+                    if watcher.done():
+                        watcher.result()
+                starts, end = dict.fromkeys(starts, end), latest
+        finally:
+            await cancel_tasks(*watchers)
+
+
+async def open_feed(rooms: Sequence[Room], since: Since) -> Feed:
+    """Fix where a subscription starts. This also proves that the rooms can be read."""
+    limit = MAX_BACKLOG + 1 if since == "all" else 2 if since == "latest" else 1
+    starts: dict[Room, Position | datetime] = {}
+    end = START
+    for room in rooms:
+        page = [message.position for message in await room.history(limit, on_rejected=lambda _: None)]
+        end = max([end, *page])
+        starts[room] = page[0] if len(page) == limit else START
+    if not isinstance(since, str):
+        # An id beyond the end is from another room or bus, and the reader would reject it.
+        starts = dict.fromkeys(rooms, min(since, end) if isinstance(since, Position) else since)
+    return Feed(starts, end)
+
+
+async def _merge(
+    starts: Mapping[Room, Position | datetime], end: Position, on_rejected: OnRejected
+) -> AsyncGenerator[Message, None]:
+    """Yield the messages up to `end`. They were all stored before this call, so no reader can miss one."""
+    async with AsyncExitStack() as stack:
+        heads: dict[AsyncGenerator[Message, None], Message] = {}
+
+        async def advance(reader: AsyncGenerator[Message, None]) -> None:
+            message = await anext(reader, None)
+            if message is not None and message.position <= end:
+                heads[reader] = message
+
+        for room, start in starts.items():
+            if start != end:
+                reader = room.messages(start, follow=False, on_rejected=on_rejected)
+                await advance(await stack.enter_async_context(aclosing(reader)))
+        while heads:
+            reader = min(heads, key=lambda reader: heads[reader].position)
+            yield heads.pop(reader)
+            await advance(reader)

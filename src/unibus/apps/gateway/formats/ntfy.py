@@ -1,0 +1,203 @@
+"""ntfy's publish format: https://docs.ntfy.sh/publish/."""
+
+import json
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from email.errors import MessageError
+from email.header import decode_header, make_header
+from typing import Annotated, Any
+
+from pydantic import BaseModel, Field
+
+from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields, parse_json, parse_object
+from unibus.apps.gateway.notification import ACTIONS, MARKDOWN, Notification, join, parse_priority
+from unibus.errors import InvalidInputError, TooLargeError
+
+MAX_ACTIONS = 3
+MAX_ACTIONS_LENGTH = 8192
+_OPTIONS = {
+    prefix + alias: names[0]
+    for names in (
+        ("message", "m"),
+        ("title", "ti", "t"),
+        ("priority", "prio", "p"),
+        ("tags", "tag", "ta"),
+        ("markdown", "md"),
+        ("filename", "file", "f"),
+        ("attach", "a"),
+        ("click",),
+        ("icon",),
+        ("actions", "action"),
+        ("sequence_id", "sequence-id", "sid"),
+        ("template", "tpl"),
+        ("cache",),
+        ("delay", "at", "in"),
+        ("email", "e-mail", "mail", "e"),
+        ("call",),
+        ("unifiedpush", "up"),
+        ("since", "si"),
+        ("poll", "po"),
+        ("id",),
+    )
+    for alias in names
+    for prefix in ("", "x-")
+}
+_UNSUPPORTED = {  # ignoring these would report a false success
+    "delay": "schedule the request itself, with at or systemd-run",
+    "email": "send e-mail from a bot that reads the room, or with Apprise",
+    "call": "send it with priority 5, which the ntfy app can repeat until it is dismissed",
+    "unifiedpush": "use another UnifiedPush distributor",
+}
+_HTTP_PRIORITY = re.compile(r"u=\d(, *i)?|i")  # RFC 9218, added by browsers and proxies
+_ENCODED_WORDS = re.compile(r"=\?[^?\s]+\?[bBqQ]\?[^?]*\?=(?:\s+=\?[^?\s]+\?[bBqQ]\?[^?]*\?=)*")  # RFC 2047
+_ACTION_TERM = re.compile(
+    r"""\s*+(?:(?P<key>[-.\w]++)\s*+=\s*+)?"""
+    r"""(?:(?P<quote>["'])(?P<quoted>(?:\\.|[^\\])*?)(?P=quote)\s*+|(?P<bare>[^,;]*))(?P<end>[,;]|\Z)""",
+    re.DOTALL,
+)
+_PLACEHOLDER = re.compile(r"\{\{\s*+((?:\.\w++)++)\s*+\}\}")
+
+
+class _JsonMessage(BaseModel, extra="allow", coerce_numbers_to_str=True):
+    topic: str
+    message: str | None = None
+    title: str | None = None
+    priority: str | None = None
+    tags: Annotated[list[str], Field(fail_fast=True)] | None = None
+    actions: list[Any] | None = None
+
+
+def is_true(value: str) -> bool:
+    """Parse a boolean option as ntfy does."""
+    return value.lower() in {"1", "yes", "true"}
+
+
+def split_list(value: str) -> list[str]:
+    """Parse a comma-separated option."""
+    return [item for item in map(str.strip, value.split(",")) if item]
+
+
+def parse_options(fields: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Collect options from headers or query parameters, whose invalid UTF-8 is escaped as surrogates."""
+    options = {}
+    for field, value in fields:
+        name = _OPTIONS.get(field.lower())
+        if name and not (name == "priority" and _HTTP_PRIORITY.fullmatch(value)):
+            options[name] = _decode_option(name, value)
+    if "message" in options:
+        options["message"] = options["message"].replace("\\n", "\n")
+    return options
+
+
+def _decode_option(name: str, value: str) -> str:
+    data = value.encode(errors="surrogateescape")
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        text = data.decode("latin-1")  # how Python's requests and Node's fetch encode headers
+    try:
+        text = _ENCODED_WORDS.sub(lambda words: str(make_header(decode_header(words[0]))), text)
+        text.encode()
+    except (ValueError, LookupError, MessageError) as error:
+        raise InvalidInputError(f"{name} is not validly encoded as in RFC 2047: send it as UTF-8") from error
+    return text
+
+
+def parse_json_message(body: bytes) -> tuple[str, dict[str, str]]:
+    """Return the topic and options of ntfy's JSON format. Unknown fields are appended to the message."""
+    request = _JsonMessage.model_validate(parse_object(body))
+    extra = request.model_extra or {}
+    known = {name: value for name, value in extra.items() if name in _OPTIONS.values() and name != "id"}
+    fields = known | {
+        "message": join((request.message, *list_fields(extra, skip={*known, "firebase"}))),
+        "title": request.title,
+        "priority": request.priority != "0" and request.priority,
+        "tags": ",".join(request.tags or ()),
+        "actions": request.actions and json.dumps(request.actions, ensure_ascii=False),
+    }
+    return request.topic, {name: str(value) for name, value in fields.items() if value}
+
+
+def apply_options(options: Mapping[str, str], base: Notification) -> Notification:
+    """Add ntfy's options to the notification that the request's body describes."""
+    if not options:
+        return base
+    for name, alternative in _UNSUPPORTED.items():
+        if options.get(name, "").lower() not in {"", "0", "no", "false"}:
+            raise InvalidInputError(f"ntfy's {name} option is not supported: {alternative}")
+    if not is_true(options.get("cache") or "yes"):
+        raise InvalidInputError("cache: no is not supported, because every message is stored: use unibus signal")
+    title, click = options.get("title"), options.get("click")
+    return replace(
+        base,
+        text=join((title and base.title, base.text, options.get("message"), click and base.click)),
+        title=title or base.title,
+        priority=parse_priority(options["priority"]) if options.get("priority") else base.priority,
+        tags=",".join(split_list(f"{base.tags},{options.get('tags', '')}")),
+        click=click or base.click,
+        icon=options.get("icon") or base.icon,
+        actions=_parse_actions(options["actions"]) if options.get("actions") else "",
+        attach=options.get("attach", ""),
+        filename=options.get("filename", "") if options.get("attach") else "",
+        sequence_id=options.get("sequence_id", ""),
+        content_type=MARKDOWN if is_true(options.get("markdown", "")) else base.content_type,
+    )
+
+
+def _parse_actions(text: str) -> str:
+    if len(text) > MAX_ACTIONS_LENGTH:
+        raise TooLargeError(f"actions are at most {MAX_ACTIONS_LENGTH} characters: put the links in the message")
+    actions = parse_json(text) if text.lstrip().startswith("[") else _parse_short_actions(text.strip())
+    if len(actions) > MAX_ACTIONS:
+        raise InvalidInputError(f"a message has at most {MAX_ACTIONS} actions: put further links in its text")
+    for action in actions:
+        if isinstance(action, dict) and isinstance(action.get("action"), str):
+            action["action"] = action["action"].lower()
+    return ACTIONS.dump_json(ACTIONS.validate_python(actions), exclude_none=True).decode() if actions else ""
+
+
+def _parse_short_actions(text: str) -> list[dict[str, Any]]:
+    """Parse `view, Open, https://example.com, clear=true; http, ...`."""
+    actions: list[dict[str, Any]] = []
+    index = 0  # of the term within its action
+    for term in _ACTION_TERM.finditer(text):
+        if not term[0]:
+            break
+        if index == 0:
+            actions.append({})
+        action, quote = actions[-1], term["quote"]
+        value = term["quoted"].replace(f"\\{quote}", quote) if quote else term["bare"].strip()
+        positional = ("action", "label", "value" if action.get("action") == "copy" else "url")
+        key = term["key"] or (positional[index] if index < len(positional) else "")
+        if not key or key in {"headers", "extras"}:
+            raise InvalidInputError(f"unexpected {value!r:.40} in actions: quote values that contain , or ;")
+        group, dot, name = key.partition(".")
+        if dot and group in {"headers", "extras"}:
+            action.setdefault(group, {})[name] = value
+        else:
+            action[key.lower()] = value
+        index = index + 1 if term["end"] == "," else 0
+    return actions
+
+
+def fill_template(template: str, payload: Mapping[str, Any]) -> str:
+    """Replace each `{{.a.b}}`, the only part of Go's template language that is supported."""
+    if "{{" in _PLACEHOLDER.sub("", template):
+        raise InvalidInputError(
+            "only fields such as {{.a.b}} are supported in templates: "
+            "use template=grafana, alertmanager or github, or format the message before sending it"
+        )
+    size = 0
+
+    def look_up(match: re.Match[str]) -> str:
+        nonlocal size
+        value: object = payload
+        for key in match[1].split(".")[1:]:
+            value = value.get(key) if isinstance(value, dict) else None
+        text = "<no value>" if value is None else value if isinstance(value, str) else json.dumps(value)
+        if (size := size + len(text)) > MAX_TEXT_BYTES:
+            raise TooLargeError(f"the template's result exceeds {MAX_TEXT_BYTES} characters: use fewer fields")
+        return text
+
+    return _PLACEHOLDER.sub(look_up, template)

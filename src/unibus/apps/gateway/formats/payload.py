@@ -1,0 +1,67 @@
+"""Parses JSON payloads at a bounded cost, and lists the fields that no format knows."""
+
+from collections.abc import Collection, Mapping
+from typing import Any
+from urllib.parse import parse_qsl
+
+from pydantic_core import from_json
+
+from unibus.errors import InvalidInputError, TooLargeError
+
+MAX_TEXT_BYTES = 64 * 1024  # longer text becomes an attachment
+MAX_JSON_BYTES = 4 * 2**20
+MAX_JSON_VALUES = 100_000  # time and memory grow with values, not with bytes
+MAX_FORM_FIELDS = 16
+MAX_FORM_ESCAPES = 50_000  # urllib needs about 200 bytes for each
+_MAX_LABEL_LENGTH = 64  # a field's name is repeated for each item of a list
+
+
+def parse_json(text: bytes | str) -> Any:
+    """Parse JSON that has at most `MAX_JSON_VALUES` values. Commas and brackets in strings count too."""
+    data = text.encode() if isinstance(text, str) else text
+    if sum(map(data.count, (b",", b"[", b"{"))) > MAX_JSON_VALUES:
+        raise TooLargeError(f"the JSON has more than {MAX_JSON_VALUES} values: split it, or send it as a file")
+    try:
+        return from_json(data, allow_inf_nan=False)
+    except ValueError as error:
+        raise InvalidInputError(f"invalid JSON: {error}") from error
+
+
+def parse_form(body: bytes) -> dict[str, str]:
+    """Parse `application/x-www-form-urlencoded`."""
+    if body.count(b"%") > MAX_FORM_ESCAPES:
+        raise TooLargeError(f"the form has more than {MAX_FORM_ESCAPES} percent escapes: send JSON instead")
+    try:
+        return dict(parse_qsl(body.decode(), errors="strict", strict_parsing=True, max_num_fields=MAX_FORM_FIELDS))
+    except ValueError as error:
+        raise InvalidInputError(f"expected JSON, or a UTF-8 form with at most {MAX_FORM_FIELDS} fields") from error
+
+
+def parse_object(body: bytes) -> dict[str, Any]:
+    """Parse a JSON object, or a form that has one in `payload`, as Slack and GitHub allow."""
+    if body.startswith(b"payload="):
+        form = parse_form(body)
+        payload = parse_json(form.pop("payload", ""))
+    else:
+        form, payload = {}, parse_json(body)
+    if not isinstance(payload, dict):
+        raise InvalidInputError("invalid JSON: expected an object")
+    return form | payload
+
+
+def list_fields(fields: Mapping[str, object], skip: Collection[str] = ()) -> list[str]:
+    """Return a `name: value` line for each string and number in `fields`, except those under the names in `skip`."""
+    lines: list[str] = []
+
+    def visit(name: str, value: object) -> None:
+        if isinstance(value, dict):
+            for key, item in value.items():
+                visit(key, item)
+        elif isinstance(value, list):
+            for item in value:
+                visit(name, item)
+        elif value is not None and value != "":
+            lines.append(f"{name[:_MAX_LABEL_LENGTH]}: {value}")
+
+    visit("", {name: value for name, value in fields.items() if name not in skip})
+    return lines

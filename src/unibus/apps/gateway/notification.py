@@ -1,0 +1,121 @@
+"""An alert, and how it is stored as a message with headers."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Literal, Self
+
+from pydantic import BaseModel, Field, TypeAdapter, ValidationError, model_validator
+
+from unibus.errors import InvalidInputError
+
+MARKDOWN = "text/markdown"
+MAX_TITLE_LENGTH = 200
+DEFAULT_PRIORITY, URGENT = 3, 5
+_PRIORITIES = {"min": 1, "low": 2, "default": 3, "high": 4, "max": 5, "urgent": 5} | {str(n): n for n in range(1, 6)}
+
+
+class Action(BaseModel, extra="forbid", coerce_numbers_to_str=True):
+    """A button on a notification: https://docs.ntfy.sh/publish/#action-buttons."""
+
+    id: str | None = Field(default=None, exclude=True)
+    action: Literal["view", "http", "broadcast", "copy"]
+    label: str
+    clear: bool | None = None
+    url: str | None = None
+    method: str | None = None
+    headers: dict[str, str] | None = None
+    body: str | None = None
+    intent: str | None = None
+    extras: dict[str, str] | None = None
+    value: str | None = None
+
+    @model_validator(mode="after")
+    def _require_url(self) -> Self:
+        if self.action in {"view", "http"} and not self.url:
+            raise ValueError(f"the {self.action} action needs a url")
+        return self
+
+
+ACTIONS = TypeAdapter(list[Action])
+
+
+@dataclass(frozen=True, slots=True)
+class Notification:
+    """A message to send. `attach` is the URL of a file called `filename`, and `actions` is JSON."""
+
+    text: str
+    title: str = ""
+    priority: int | None = None
+    tags: str = ""
+    click: str = ""
+    icon: str = ""
+    actions: str = ""
+    attach: str = ""
+    filename: str = ""
+    sequence_id: str = ""
+    content_type: str | None = None
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The message headers, without empty ones."""
+        fields = {
+            "title": shorten(self.title, MAX_TITLE_LENGTH),
+            "priority": str(self.priority or ""),
+            "tags": self.tags,
+            "click": self.click,
+            "icon": self.icon,
+            "actions": self.actions,
+            "attach": self.attach,
+            "filename": self.filename,
+            "sequence-id": self.sequence_id,
+        }
+        return {name: value for name, value in fields.items() if value}
+
+    @property
+    def body(self) -> str:
+        """The payload. It ends with the links, for readers that show no headers, and repeats a shortened title."""
+        long_title = self.title if len(self.title) > MAX_TITLE_LENGTH else ""
+        return join((long_title, self.text, _list_links(self.headers)), "\n\n")
+
+
+def strip_links(body: str, headers: Mapping[str, str]) -> str:
+    """Remove the links that `Notification.body` appended, for readers that show the headers."""
+    links = _list_links(headers)
+    return body.removesuffix(f"\n\n{links}") if links else body
+
+
+def _list_links(headers: Mapping[str, str]) -> str:
+    if headers.keys().isdisjoint(("click", "attach", "actions")):
+        return ""
+    views = (f"{action.label}: {action.url}" for action in read_actions(headers) if action.action == "view")
+    return join((headers.get("click"), join((headers.get("filename"), headers.get("attach")), ": "), *views))
+
+
+def read_actions(headers: Mapping[str, str]) -> list[Action]:
+    """Return a message's actions, or none if the header is invalid: any member can set it."""
+    try:
+        return ACTIONS.validate_json(headers["actions"]) if "actions" in headers else []
+    except ValidationError:
+        return []
+
+
+def read_priority(headers: Mapping[str, str]) -> int:
+    """Return a message's priority, from 1 to 5."""
+    return _PRIORITIES.get(headers.get("priority", ""), DEFAULT_PRIORITY)
+
+
+def parse_priority(text: str) -> int:
+    """Parse a priority given as a number or by its ntfy name."""
+    if (priority := _PRIORITIES.get(text.strip().lower())) is None:
+        raise InvalidInputError(f"invalid priority {text!r:.40}: expected 1 to 5, min, low, default, high or urgent")
+    return priority
+
+
+def join(parts: Iterable[str | None], separator: str = "\n") -> str:
+    """Join the parts that are not empty."""
+    return separator.join(filter(None, parts))
+
+
+def shorten(text: str, length: int) -> str:
+    """Cut `text` to `length` characters, ending in an ellipsis."""
+    return text if len(text) <= length else text[: max(0, length - 1)] + "…"

@@ -1,0 +1,1 @@
+"""Web Push: delivers the messages of rooms to paired browsers."""

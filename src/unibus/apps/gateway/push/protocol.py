@@ -1,0 +1,144 @@
+"""Sends a push message (RFC 8030), encrypted (RFC 8291) and signed (RFC 8292).
+
+A browser chooses its endpoint, so the sender connects only to public addresses and follows no redirects.
+"""
+
+import base64
+import errno
+import json
+import re
+import socket
+import time
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager, suppress
+from ipaddress import IPv6Address, ip_address, ip_network
+
+import aiohttp
+import http_ece
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from yarl import URL
+
+from unibus.apps.gateway.push.devices import DeviceStore, Subscription, decode_key
+from unibus.apps.gateway.push.notices import Notice
+from unibus.errors import InvalidInputError, NotFoundError, UnreachableError
+
+TIMEOUT = 10.0  # seconds
+TIME_TO_LIVE = 7 * 86400  # seconds for which a push service keeps a message for a device that is offline
+TOKEN_LIFETIME = 12 * 3600  # seconds; at most a day
+_URGENCIES = {1: "low", 2: "low", 3: "normal", 4: "high", 5: "high"}
+_ENDPOINT = re.compile(r"https://[-.:\[\]a-z0-9]+/[\x21-\x7e]*")
+_NAT64 = ip_network("64:ff9b::/96")
+_GLOBAL_UNICAST = ip_network("2000::/3")
+
+
+class PushSender:
+    """Posts to push services. Those whose origins are in `trusted` may have any address and port."""
+
+    _sessions: dict[bool, aiohttp.ClientSession]  # by whether they may reach private addresses
+
+    def __init__(self, devices: DeviceStore, trusted: Collection[URL]) -> None:
+        self._devices = devices
+        self._trusted = {url.origin() for url in trusted}
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Keep connections open for the duration of the block."""
+        async with _open_session(None) as trusted, _open_session(_open_public_socket) as public:
+            self._sessions = {True: trusted, False: public}
+            yield
+
+    async def send(self, subscription: Subscription, notice: Notice, page: str) -> None:
+        """Hand a notice to the subscription's push service. `page` is also the gateway's contact address.
+
+        Raises:
+            InvalidInputError: The endpoint is not allowed.
+            NotFoundError: The subscription has expired.
+            UnreachableError: The service did not accept the message. `extra` has `retry_after`, in seconds.
+        """
+        url = self._check_endpoint(subscription.endpoint)
+        body = http_ece.encrypt(
+            notice.encode(page),
+            private_key=ec.generate_private_key(ec.SECP256R1()),
+            dh=decode_key(subscription.keys.p256dh),
+            auth_secret=decode_key(subscription.keys.auth),
+        )
+        headers = {
+            "Authorization": _authorize(self._devices.vapid_key(), url, page),
+            "Content-Encoding": "aes128gcm",
+            "TTL": str(TIME_TO_LIVE),
+            "Urgency": _URGENCIES[notice.priority],
+        }
+        session = self._sessions[url.origin() in self._trusted]
+        try:
+            async with session.post(url, data=body, headers=headers, allow_redirects=False) as response:
+                status, retry_after = response.status, response.headers.get("Retry-After", "")
+        except (aiohttp.ClientError, TimeoutError, UnicodeError) as error:
+            if isinstance(error, aiohttp.ClientConnectorError) and error.errno == errno.EACCES:
+                raise _not_allowed(url.origin()) from error
+            raise UnreachableError(f"cannot reach the push service {url.origin()}: {type(error).__name__}") from error
+        if status in {404, 410}:
+            raise NotFoundError(f"the push service {url.origin()} does not know the subscription")
+        if not 200 <= status < 300:
+            seconds = float(retry_after) if retry_after.isdecimal() else 0
+            raise UnreachableError(f"the push service {url.origin()} responded with {status}", retry_after=seconds)
+
+    def _check_endpoint(self, endpoint: str) -> URL:
+        with suppress(ValueError):
+            url = URL(endpoint, encoded=True)
+            if _ENDPOINT.fullmatch(endpoint) and (url.port == 443 or url.origin() in self._trusted):
+                return url
+        raise _not_allowed(f"{endpoint!r:.80}")
+
+
+def public_key(key: ec.EllipticCurvePrivateKey) -> str:
+    """Return the `applicationServerKey` that a browser subscribes with."""
+    return _encode(key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint))
+
+
+def is_public(host: str) -> bool:
+    """Return whether an IP address is a unicast address on the internet."""
+    address = ip_address(host)
+    if isinstance(address, IPv6Address):
+        if address in _NAT64:
+            return is_public(str(ip_address(address.packed[-4:])))
+        if address not in _GLOBAL_UNICAST or address.sixtofour:  # the others can embed a private IPv4 address
+            return False
+    return address.is_global and not address.is_multicast
+
+
+def _open_public_socket(address: aiohttp.AddrInfoType) -> socket.socket:
+    """Check the address that is really used: a name can resolve differently each time."""
+    family, kind, protocol, _, (host, *_) = address
+    if not is_public(str(host)):
+        raise PermissionError(errno.EACCES, "not a public address")
+    return socket.socket(family, kind, protocol)
+
+
+def _open_session(socket_factory: aiohttp.SocketFactoryType | None) -> aiohttp.ClientSession:
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(socket_factory=socket_factory),
+        timeout=aiohttp.ClientTimeout(total=TIMEOUT),
+        cookie_jar=aiohttp.DummyCookieJar(),
+        auto_decompress=False,
+    )
+
+
+def _not_allowed(endpoint: object) -> InvalidInputError:
+    return InvalidInputError(
+        f"the push endpoint {endpoint} is not allowed: it needs HTTPS on port 443 of a public address, "
+        "unless the gateway runs with --push-service"
+    )
+
+
+def _authorize(key: ec.EllipticCurvePrivateKey, endpoint: URL, contact: str) -> str:
+    claims = {"aud": str(endpoint.origin()), "exp": int(time.time()) + TOKEN_LIFETIME, "sub": contact}
+    signed = ".".join(_encode(json.dumps(part).encode()) for part in ({"typ": "JWT", "alg": "ES256"}, claims))
+    r, s = decode_dss_signature(key.sign(signed.encode(), ec.ECDSA(hashes.SHA256())))
+    return f"vapid t={signed}.{_encode(r.to_bytes(32) + s.to_bytes(32))}, k={public_key(key)}"
+
+
+def _encode(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

@@ -1,0 +1,55 @@
+"""The account API that ntfy clients use during set-up, and explanations for the paths that are not supported."""
+
+import re
+
+from aiohttp import web
+
+from unibus.apps.gateway.access import AccessControl, read_secret
+from unibus.apps.gateway.tokens import Token
+from unibus.errors import NotFoundError
+
+_COUNTERS = ("messages", "emails", "calls", "reservations", "attachment_total_size")
+_ALTERNATIVES = {
+    r"/v1/(account|users|tiers).*|/(application|client|user|current)(/.*)?": "manage access with unibus gateway token",
+    r"/v1/webpush": "pair a browser with unibus gateway push add",
+    r"/v1/.*|/(metrics|version|health)": "use GET /v1/health for the gateway, and unibus health for the bus",
+    r"/_matrix/.*": "use another Matrix push gateway",
+    r"/(message|stream)(/.*)?": "Gotify clients can only POST /message; read with the ntfy app or GET /ROOM/json",
+    r"/[^/]+/[^/]+/(clear|read|delete)": "to replace a notification, publish again with the same sequence id",
+    r".*": "publish with POST /ROOM, read with GET /ROOM/json, or browse rooms with unibus ui",
+}
+
+
+def account_routes(access: AccessControl) -> list[web.RouteDef]:
+    """Return the routes under `/v1`."""
+    return [
+        web.get("/v1/health", _report_health),
+        web.get("/v1/account", access.protect(_describe_account)),
+        web.post("/v1/account/token", access.protect(_return_token)),
+        web.route("*", "/v1/{path:.*}", explain_unsupported),
+    ]
+
+
+async def _report_health(_request: web.Request) -> web.Response:
+    return web.json_response({"healthy": True})
+
+
+async def _describe_account(_request: web.Request, token: Token) -> web.Response:
+    stats = {name + suffix: 0 for name in _COUNTERS for suffix in ("", "_remaining")}  # required, but not counted
+    return web.json_response({"username": token.name, "role": "user", "stats": stats})
+
+
+async def _return_token(request: web.Request, token: Token) -> web.Response:
+    """Clients such as Home Assistant exchange their password for a token. Here the password is one already."""
+    return web.json_response(
+        {"token": read_secret(request), "label": token.name}, headers={"Cache-Control": "no-store"}
+    )
+
+
+async def explain_unsupported(request: web.Request) -> web.Response:
+    """Answer a CORS preflight, or raise an error that names the alternative to the request."""
+    if request.method == "OPTIONS":
+        allowed = {"Access-Control-Allow-Methods": "GET, PUT, POST", "Access-Control-Allow-Headers": "Authorization, *"}
+        return web.Response(headers=allowed)
+    alternative = next(text for path, text in _ALTERNATIVES.items() if re.fullmatch(path, request.path, re.DOTALL))
+    raise NotFoundError(f"{request.method} {request.path:.80} is not supported by the unibus gateway: {alternative}")

@@ -1,0 +1,219 @@
+"""Handlers that publish. A 200 means that the bus has stored the message."""
+
+import asyncio
+import hashlib
+import io
+import mimetypes
+import tempfile
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any
+
+from aiohttp import BodyPartReader, web
+from aiohttp.http_exceptions import HttpProcessingError
+
+from unibus.apps.gateway import events
+from unibus.apps.gateway.access import BODY_TIMEOUT, FILE_LOAD, AccessControl, read_chunk
+from unibus.apps.gateway.formats import ntfy, payload
+from unibus.apps.gateway.formats.alerts import from_alerts
+from unibus.apps.gateway.formats.github import summarize_github
+from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
+from unibus.apps.gateway.formats.payload import MAX_FORM_FIELDS, MAX_JSON_BYTES, MAX_TEXT_BYTES
+from unibus.apps.gateway.formats.slack import from_slack
+from unibus.apps.gateway.notification import MARKDOWN, Notification, shorten
+from unibus.apps.gateway.publisher import Draft, Publisher, Receipt, Upload
+from unibus.apps.gateway.routes.request import files_url, read_options
+from unibus.apps.gateway.tokens import Token
+from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError, describe_os_error
+
+PREVIEW_LENGTH = 1000  # characters of a text that is attached as a file
+MAX_RECEIPT_BYTES = 4096  # ntfy's command line reads no more
+_JSON = "application/json"
+_LATIN_1 = {"iso-8859-1", "latin1", "latin-1"}
+
+
+class PublishRoutes:
+    """Accepts ntfy's and Gotify's messages, and webhooks."""
+
+    def __init__(self, access: AccessControl, publisher: Publisher, max_upload_bytes: int) -> None:
+        self._access = access
+        self._publisher = publisher
+        self._max_upload_bytes = max_upload_bytes
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes, in the order in which they must be tried."""
+        handlers = {
+            "/{topic}": self._publish,
+            "/": self._publish_json,
+            "/message": self._publish_gotify,
+            "/{topic}/message": self._publish_gotify,
+            "/{topic}/slack": self._publish_slack,
+            "/{topic}/{template:alertmanager|grafana|github}": self._publish,
+            "/{topic}/{verb:publish|send|trigger}": self._publish,
+            "/{topic}/{sequence_id}": self._publish,
+        }
+        protect = self._access.protect
+        return [
+            *(route(path, protect(handler)) for path, handler in handlers.items() for route in (web.post, web.put)),
+            web.get("/{topic}/{verb:publish|send|trigger}", protect(self._publish), allow_head=False),
+        ]
+
+    async def _publish(self, request: web.Request, token: Token) -> web.Response:
+        topic = request.match_info.get("topic", "message")
+        token.authorize("write", topic)
+        if request.content_type == "multipart/form-data":
+            raise web.HTTPUnsupportedMediaType(text="send the file as the body: curl -T FILE -H 'Filename: FILE'")
+        options = read_options(request)
+        if options.get("template", "").lower() not in {"", "0", "no", "false"}:
+            return await self._publish_template(request, token, topic, options)
+        head = await self._access.read_body(request, token, MAX_TEXT_BYTES)
+        is_file = head and options.get("filename") and not options.get("attach")
+        text = None if is_file else _decode_text(head, request.charset)
+        if text is not None:
+            content_type = request.content_type if request.content_type in {MARKDOWN, _JSON} else None
+            notification = ntfy.apply_options(options, Notification(text, content_type=content_type))
+            return await self._respond(request, token, topic, notification)
+        name = options.get("filename") or f"attachment{mimetypes.guess_extension(request.content_type) or ''}"
+        notification = ntfy.apply_options({"message": name} | options, Notification(""))  # validate before uploading
+        try:
+            with self._access.reserve(token, FILE_LOAD), tempfile.TemporaryFile() as file:
+                digest, chunk = hashlib.sha256(), head
+                while chunk:
+                    if max(file.tell() + len(chunk), request.content_length or 0) > self._max_upload_bytes:
+                        raise TooLargeError(
+                            f"the file exceeds the gateway's --max-upload of {self._max_upload_bytes} bytes"
+                        )
+                    digest.update(chunk)
+                    await asyncio.to_thread(file.write, chunk)
+                    chunk = await read_chunk(request)
+                file.seek(0)
+                return await self._respond(request, token, topic, notification, Upload(name, file, digest.hexdigest()))
+        except OSError as error:
+            raise StorageUnavailableError(f"cannot buffer the upload: {describe_os_error(error)}") from error
+
+    async def _publish_template(
+        self, request: web.Request, token: Token, topic: str, options: dict[str, str]
+    ) -> web.Response:
+        template, upload = options["template"].lower(), None
+        if not (ntfy.is_true(template) or template in {"alertmanager", "grafana", "github"}):
+            raise InvalidInputError(f"unknown template {template!r:.40}: use alertmanager, grafana, github or yes")
+        body = await self._read_json(request, token)
+        fields = payload.parse_object(body)
+        if template == "github":
+            notification = summarize_github(fields, request.headers.get("X-GitHub-Event", ""))
+            upload = _upload_bytes("github.txt" if body.startswith(b"payload=") else "github.json", body)
+        elif ntfy.is_true(template):
+            for name in options.keys() & {"title", "message", "priority"}:
+                options[name] = ntfy.fill_template(options[name], fields)
+            notification = Notification("" if options.get("message") else "\n".join(payload.list_fields(fields)))
+        else:
+            notification = from_alerts(fields)
+            if not (notification.text or notification.title):
+                raise InvalidInputError("the webhook has no alerts: send the payload of Alertmanager or Grafana")
+        return await self._respond(request, token, topic, ntfy.apply_options(options, notification), upload)
+
+    async def _publish_json(self, request: web.Request, token: Token) -> web.Response:
+        topic, fields = ntfy.parse_json_message(await self._read_json(request, token))
+        notification = ntfy.apply_options(read_options(request) | fields, Notification(""))
+        return await self._respond(request, token, topic, notification)
+
+    async def _publish_slack(self, request: web.Request, token: Token) -> web.Response:
+        topic = request.match_info["topic"]
+        token.authorize("write", topic)
+        notification = from_slack(payload.parse_object(await self._read_json(request, token)))
+        await self._send(request, token, topic, ntfy.apply_options(read_options(request), notification))
+        return web.Response(text="ok")  # Slack clients check for this body
+
+    async def _publish_gotify(self, request: web.Request, token: Token) -> web.Response:
+        if "topic" in request.match_info:
+            topic = request.match_info["topic"]
+        elif "message" in token.write:
+            return await self._publish(request, token)
+        elif len(token.write) > 1:
+            raise InvalidInputError(f"token {token.name!r} writes to several rooms: add /ROOM to the server's URL")
+        else:
+            topic = next(iter(token.write), "any room")
+        token.authorize("write", topic)
+        fields: Mapping[str, Any]
+        if request.content_type == "multipart/form-data":
+            fields = await _read_multipart(request)
+        else:
+            body = await self._read_json(request, token)
+            fields = payload.parse_object(body) if body.lstrip().startswith(b"{") else payload.parse_form(body)
+        query = {name: value for name, value in request.query.items() if name in GotifyMessage.model_fields}
+        message = GotifyMessage.model_validate({**query, **fields})
+        _, receipt = await self._send(request, token, topic, from_gotify(message))
+        stored = {"id": events.gotify_id(receipt.position), "appid": 1, "date": datetime.now(UTC).isoformat()}
+        content = {"message": message.message, "title": message.title or token.name, "priority": message.priority or 0}
+        return web.json_response(stored | content)
+
+    async def _read_json(self, request: web.Request, token: Token) -> bytes:
+        if (request.content_length or 0) <= MAX_JSON_BYTES:
+            body = await self._access.read_body(request, token, MAX_JSON_BYTES)
+            if len(body) <= MAX_JSON_BYTES:
+                return body
+        raise TooLargeError(
+            f"the body exceeds the size limit of {MAX_JSON_BYTES} bytes: split it, or send it as a file"
+        )
+
+    async def _respond(
+        self, request: web.Request, token: Token, topic: str, notification: Notification, upload: Upload | None = None
+    ) -> web.Response:
+        draft, receipt = await self._send(request, token, topic, notification, upload)
+        event = events.describe_event("message", topic, receipt.position, time.time())
+        event |= events.describe_content(draft.body, draft.headers, draft.content_type)
+        files = partial(files_url, request, draft.room_id)
+        if receipt.attachment is not None:
+            event["attachment"] = events.describe_file(receipt.attachment, files())
+        return web.Response(body=events.encode_event(event, MAX_RECEIPT_BYTES, files), content_type=_JSON)
+
+    async def _send(
+        self, request: web.Request, token: Token, topic: str, notification: Notification, upload: Upload | None = None
+    ) -> tuple[Draft, Receipt]:
+        room_id, body = token.authorize("write", topic), notification.body
+        if upload is None and len(notification.text) + len(notification.title) > MAX_TEXT_BYTES:
+            upload = _upload_bytes("message.txt", body.encode())
+            text, title = shorten(notification.text, PREVIEW_LENGTH), notification.headers.get("title", "")
+            body = replace(notification, text=text, title=title).body
+        content_type = notification.content_type
+        if content_type == _JSON and body != notification.text:
+            content_type = None
+        if not (body or notification.title):
+            body = "triggered"  # as in ntfy, for webhooks that send nothing
+        key = request.headers.get("Idempotency-Key", "")
+        draft = Draft(token.name, key, room_id, body, content_type, notification.headers, upload)
+        # A caller can hold back the body until after a revocation.
+        return draft, await self._publisher.publish(draft, partial(self._access.authenticate, request))
+
+
+def _upload_bytes(name: str, data: bytes) -> Upload:
+    return Upload(name, io.BytesIO(data), hashlib.sha256(data).hexdigest())
+
+
+def _decode_text(body: bytes, charset: str | None) -> str | None:
+    if len(body) > MAX_TEXT_BYTES:
+        return None
+    try:
+        return body.decode()
+    except UnicodeDecodeError:
+        return body.decode("latin-1") if (charset or "").lower() in _LATIN_1 else None
+
+
+async def _read_multipart(request: web.Request) -> dict[str, str]:
+    if request.content_length is None or request.content_length > MAX_TEXT_BYTES:
+        raise TooLargeError(f"a multipart form needs a Content-Length of at most {MAX_TEXT_BYTES}: send JSON instead")
+    fields: dict[str, str] = {}
+    try:
+        async with asyncio.timeout(BODY_TIMEOUT):
+            async for part in await request.multipart():
+                if not isinstance(part, BodyPartReader) or part.name in fields or len(fields) == MAX_FORM_FIELDS:
+                    break
+                fields[(part.name or "").encode().decode()] = (await part.read()).decode()
+            else:
+                return fields
+    except (ValueError, AssertionError, RuntimeError, HttpProcessingError, TimeoutError) as error:
+        raise InvalidInputError("the multipart form is malformed or not UTF-8: send JSON instead") from error
+    raise InvalidInputError(f"a form has at most {MAX_FORM_FIELDS} distinct text fields: send JSON instead")

@@ -1,0 +1,34 @@
+"""Reads ntfy's options and the gateway's own URL from a request."""
+
+from urllib.parse import parse_qsl
+
+from aiohttp import hdrs, web
+from yarl import URL
+
+from unibus.apps.gateway.formats.ntfy import parse_options
+from unibus.errors import InvalidInputError
+
+PUBLIC_URL = web.AppKey("public_url", URL)
+
+
+def read_options(request: web.Request) -> dict[str, str]:
+    """Return ntfy's options from the query, the headers and the path."""
+    query = request.rel_url.raw_query_string
+    fields = parse_qsl(query, errors="surrogateescape") if query else ()
+    return parse_options((*fields, *request.headers.items(), *request.match_info.items()))
+
+
+def base_url(request: web.Request) -> URL:
+    """Return the gateway's URL as the client sees it. Its headers are trusted, because only it gets the result."""
+    if PUBLIC_URL in request.app:
+        return request.app[PUBLIC_URL]
+    scheme = "https" if request.secure or request.headers.get(hdrs.X_FORWARDED_PROTO) == "https" else "http"
+    try:
+        return URL(f"{scheme}://{request.host}").origin()
+    except ValueError as error:
+        raise InvalidInputError(f"invalid Host header {request.host!r:.80}") from error
+
+
+def files_url(request: web.Request, room_id: str) -> URL:
+    """Return the URL under which a room's attachments and long messages are served."""
+    return base_url(request) / "file" / room_id

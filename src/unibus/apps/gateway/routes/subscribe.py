@@ -1,0 +1,224 @@
+"""ntfy's subscribe API (https://docs.ntfy.sh/subscribe/api/), and the files that its messages refer to."""
+
+import asyncio
+import json
+import logging
+import tempfile
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import quote
+
+from aiohttp import WSCloseCode, hdrs, web
+
+from unibus import Position, RejectedFrame
+from unibus._util.tasks import wait_first
+from unibus.apps._web import ServerSentEvent, cancel_on_shutdown
+from unibus.apps.gateway import events
+from unibus.apps.gateway.access import FILE_LOAD, STREAM_LOAD, AccessControl
+from unibus.apps.gateway.bus import Bus
+from unibus.apps.gateway.events import Event
+from unibus.apps.gateway.feed import Feed, open_feed
+from unibus.apps.gateway.formats.ntfy import is_true
+from unibus.apps.gateway.routes.request import files_url, read_options
+from unibus.apps.gateway.tokens import Token
+from unibus.errors import (
+    ForbiddenError,
+    InvalidInputError,
+    NotFoundError,
+    StorageUnavailableError,
+    TooLargeError,
+    UnibusError,
+    describe_os_error,
+)
+
+KEEPALIVE_INTERVAL = 45.0  # seconds; the Android app gives up after 77, and proxies after 60
+MAX_TOPICS = 50
+MAX_LINE_BYTES = 60_000  # ntfy's command line stops at a line of 64 KiB
+MAX_PENDING_WARNINGS = 100
+_CONTENT_TYPES = {"json": "application/x-ndjson", "sse": "text/event-stream", "raw": "text/plain"}
+_FILE_HEADERS = {"Cache-Control": "no-store", "Content-Security-Policy": "sandbox", "X-Content-Type-Options": "nosniff"}
+_log = logging.getLogger(__name__)
+Send = Callable[[Event], Awaitable[None]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Subscription:
+    """One request's stream. `topics` maps room ids to the names in its URL."""
+
+    request: web.Request
+    topics: Mapping[str, str]
+    feed: Feed
+    matches: Callable[[Event], bool]
+    follow: bool
+    starts_now: bool
+
+    def status(self, kind: str) -> Event:
+        return events.describe_event(kind, self.request.match_info["topics"], self.feed.end, time.time())
+
+    async def send_messages(self, send: Send) -> None:
+        rejections: deque[RejectedFrame] = deque(maxlen=MAX_PENDING_WARNINGS)
+        files = {room_id: files_url(self.request, room_id) for room_id in self.topics}
+
+        def on_rejected(rejection: RejectedFrame) -> None:
+            _log.warning("%s in %s: %s", rejection.summary, self.topics[rejection.room], rejection.error.message)
+            rejections.append(rejection)
+
+        async with aclosing(self.feed.messages(on_rejected, follow=self.follow)) as messages:
+            async for message in messages:
+                while rejections:
+                    rejection = rejections.popleft()
+                    await send(self.status("warning") | {"error": rejection.error.code, "message": rejection.summary})
+                event = events.describe_message(self.topics[message.room], message, files[message.room])
+                if self.matches(event):
+                    await send(event)
+                await asyncio.sleep(0)  # a frame can hold thousands of messages
+
+    async def send_keepalives(self, send: Send) -> None:
+        while True:
+            await asyncio.sleep(KEEPALIVE_INTERVAL)
+            await send(self.status("keepalive"))
+
+
+class SubscribeRoutes:
+    """Streams rooms as JSON lines, server-sent events, plain text or over a WebSocket."""
+
+    def __init__(self, access: AccessControl, bus: Bus, max_file_bytes: int) -> None:
+        self._access = access
+        self._bus = bus
+        self._max_file_bytes = max_file_bytes
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes."""
+        protect = self._access.protect
+        return [
+            web.get("/{topics}/{format:json|sse|raw|ws}", protect(self._subscribe), allow_head=False),
+            web.get("/{topics}/auth", protect(self._check_access)),
+            web.get("/file/{topic}/{name}", protect(self._download)),
+        ]
+
+    async def _check_access(self, request: web.Request, token: Token) -> web.Response:
+        _authorize_topics(request, token)
+        return web.json_response({"success": True})
+
+    async def _subscribe(self, request: web.Request, token: Token) -> web.StreamResponse:
+        topics, options = _authorize_topics(request, token), read_options(request)
+        follow, matches = not is_true(options.get("poll", "")), events.parse_filter(options)
+        since = events.parse_since(
+            request.headers.get(hdrs.LAST_EVENT_ID) or options.get("since") or ("none" if follow else "all")
+        )
+        self._access.charge_reads(token, len(topics))
+        with self._access.reserve(token, STREAM_LOAD * len(topics)):
+            rooms = [await self._bus.room(room_id) for room_id in topics]
+            feed = await self._bus.call(open_feed(rooms, since))
+            subscription = _Subscription(request, topics, feed, matches, follow, since == "none")
+            cancel_on_shutdown(request)
+            if request.match_info["format"] == "ws":
+                return await self._stream_websocket(subscription)
+            return await self._stream_http(subscription)
+
+    async def _stream_http(self, subscription: _Subscription) -> web.StreamResponse:
+        request, kind = subscription.request, subscription.request.match_info["format"]
+        content_type = f"{_CONTENT_TYPES[kind]}; charset=utf-8"
+        response = web.StreamResponse(
+            headers={"Content-Type": content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+        )
+        room_ids = {topic: room_id for room_id, topic in subscription.topics.items()}
+
+        async def send(event: Event) -> None:
+            name = event["event"]
+            if kind == "sse":
+                resumable = name == "message" or (name == "open" and subscription.starts_now)
+                data = ServerSentEvent(event, None if name == "message" else name, event["id"] if resumable else None)
+                await response.write(data.encode())
+            elif kind == "raw" and name != "warning":
+                await response.write(" ".join(event.get("message", "").splitlines()).encode() + b"\n")
+            elif name != "warning":  # ntfy clients fail on events that they do not know
+                await response.write(
+                    events.encode_event(event, MAX_LINE_BYTES, lambda: files_url(request, room_ids[event["topic"]]))
+                )
+
+        await response.prepare(request)
+        with suppress(ConnectionError):
+            try:
+                await self._stream(subscription, send)
+            except UnibusError as error:
+                if kind != "sse":
+                    raise  # aborts the connection, so that a poll does not look complete
+                await response.write(ServerSentEvent({"error": error.code, "message": error.message}, "error").encode())
+        return response
+
+    async def _stream_websocket(self, subscription: _Subscription) -> web.StreamResponse:
+        socket = web.WebSocketResponse(compress=False, max_msg_size=1024)
+        if not socket.can_prepare(subscription.request):
+            raise InvalidInputError("this path needs a WebSocket client: use /json or /sse for plain HTTP")
+
+        async def send(event: Event) -> None:
+            if event["event"] != "warning":
+                await socket.send_str(json.dumps(event))
+
+        async def answer_pings() -> None:
+            async for _ in socket:
+                pass
+
+        await socket.prepare(subscription.request)
+        with suppress(ConnectionError):
+            try:
+                await wait_first(self._stream(subscription, send), answer_pings())
+            except UnibusError as error:
+                await socket.close(code=WSCloseCode.POLICY_VIOLATION, message=error.code.encode())
+        return socket
+
+    async def _stream(self, subscription: _Subscription, send: Send) -> None:
+        async def send_checked(event: Event) -> None:
+            try:
+                self._access.authenticate(subscription.request)
+            except web.HTTPError as error:
+                raise ForbiddenError("the token was revoked: ask the gateway's operator for a new one") from error
+            await send(event)
+
+        if subscription.follow:
+            await send_checked(subscription.status("open"))
+        await wait_first(subscription.send_messages(send_checked), subscription.send_keepalives(send_checked))
+
+    async def _download(self, request: web.Request, token: Token) -> web.StreamResponse:
+        room = await self._bus.room(token.authorize("read", request.match_info["topic"]))
+        self._access.charge_reads(token, 1)
+        name = request.match_info["name"]
+        if position := events.parse_id(name):
+            page = await self._bus.call(room.history(1, before=Position(position.sequence, position.offset + 1)))
+            if not page or page[0].position != position:
+                raise NotFoundError(f"the room has no message {name}: it may have expired")
+            return web.Response(body=page[0].data, content_type="text/plain", charset="utf-8", headers=_FILE_HEADERS)
+        blob = await self._bus.call(room.blob(name))
+        if blob.size > self._max_file_bytes:
+            raise TooLargeError("the file exceeds the gateway's --max-upload: download it with unibus blob get")
+        headers = _FILE_HEADERS | {
+            "Content-Type": events.describe_file(blob, request.url)["type"],
+            "Content-Disposition": f"attachment; filename*=UTF-8''{quote(blob.name)}",
+            "Content-Length": str(blob.size),
+        }
+        response = web.StreamResponse(headers=headers)
+        if request.method == hdrs.METH_HEAD:
+            return response
+        try:
+            with self._access.reserve(token, FILE_LOAD), tempfile.TemporaryDirectory() as directory:
+                await room.get_blob(blob, path := Path(directory, "file"))
+                await response.prepare(request)
+                with await asyncio.to_thread(path.open, "rb") as file, suppress(ConnectionError):
+                    while chunk := await asyncio.to_thread(file.read, 2**18):
+                        await response.write(chunk)
+        except OSError as error:
+            raise StorageUnavailableError(f"cannot buffer the download: {describe_os_error(error)}") from error
+        return response
+
+
+def _authorize_topics(request: web.Request, token: Token) -> dict[str, str]:
+    names = request.match_info["topics"]
+    topics = {token.authorize("read", name): name for name in ([names] if names in token.read else names.split(","))}
+    if len(topics) > MAX_TOPICS:
+        raise InvalidInputError(f"a subscription has at most {MAX_TOPICS} topics, got {len(topics)}: split it")
+    return topics

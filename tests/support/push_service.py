@@ -1,0 +1,133 @@
+"""A push service on loopback (RFC 8030) that checks VAPID (RFC 8292).
+
+Its subscribers are either made up by `subscribe`, or Firefox, which connects to `socket_url` with Mozilla's protocol.
+"""
+
+import asyncio
+import base64
+import json
+import re
+import secrets
+import ssl
+import time
+import uuid
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import http_ece
+from aiohttp import web
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from joserfc import jwt
+from joserfc.errors import JoseError
+from joserfc.jwk import ECKey
+
+from tests.support.pki import LocalCA
+from unibus.apps._web import cancel_on_shutdown, serve
+
+
+def encode(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+
+
+@dataclass
+class Subscriber:
+    """A made-up browser."""
+
+    endpoint: str
+    key: ec.EllipticCurvePrivateKey = field(default_factory=lambda: ec.generate_private_key(ec.SECP256R1()))
+    secret: bytes = field(default_factory=lambda: secrets.token_bytes(16))
+    inbox: asyncio.Queue[bytes] = field(default_factory=asyncio.Queue)
+
+    def to_json(self) -> dict[str, Any]:
+        public = self.key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
+        return {"endpoint": self.endpoint, "keys": {"p256dh": encode(public), "auth": encode(self.secret)}}
+
+    async def receive(self) -> Any:
+        """Wait for the next notification."""
+        data = http_ece.decrypt(await self.inbox.get(), private_key=self.key, auth_secret=self.secret)
+        return json.loads(data)["notification"]
+
+
+class PushService:
+    """While `status` is set, pushes get that response and are counted in `refused`. `sizes` has those of the others."""
+
+    def __init__(self, authority: LocalCA) -> None:
+        self.ca = authority.ca
+        self.url = self.socket_url = ""
+        self.status: int | None = None
+        self.refused = asyncio.Event()
+        self.sizes: set[int] = set()
+        self._server_keys: dict[str, str] = {}
+        self._subscribers: dict[str, Subscriber | web.WebSocketResponse] = {}
+
+    def subscribe(self, server_key: str) -> Subscriber:
+        channel = str(uuid.uuid4())
+        subscriber = self._subscribers[channel] = Subscriber(f"{self.url}/push/{channel}")
+        self._server_keys[channel] = server_key
+        return subscriber
+
+    async def accept_push(self, request: web.Request) -> web.Response:
+        channel, body = request.match_info["channel"], await request.read()
+        if self.status is not None:
+            self.refused.set()
+            return web.Response(status=self.status, headers={"Location": str(request.url)})
+        if channel not in self._subscribers:
+            return web.Response(status=410)
+        if not self._is_authorized(request.headers.get("Authorization", ""), self._server_keys[channel]):
+            return web.Response(status=403)
+        if request.headers.get("Content-Encoding") != "aes128gcm" or not request.headers.get("TTL", "").isdecimal():
+            return web.Response(status=400)
+        self.sizes.add(len(body))
+        if isinstance(subscriber := self._subscribers[channel], Subscriber):
+            subscriber.inbox.put_nowait(body)
+        else:
+            message = {"messageType": "notification", "channelID": channel, "version": secrets.token_hex(8)}
+            await subscriber.send_json(message | {"data": encode(body), "headers": {"encoding": "aes128gcm"}})
+        return web.Response(status=201)
+
+    def _is_authorized(self, header: str, server_key: str) -> bool:
+        match = re.fullmatch(r"vapid t=(\S+), ?k=(\S+)", header)
+        if match is None or match[2] != server_key.rstrip("="):
+            return False
+        point = base64.urlsafe_b64decode(match[2] + "==")
+        key = ECKey.import_key({"kty": "EC", "crv": "P-256", "x": encode(point[1:33]), "y": encode(point[33:])})
+        try:
+            claims = jwt.decode(match[1], key, ["ES256"]).claims
+        except JoseError:
+            return False
+        return bool(claims["aud"] == self.url and 0 < claims["exp"] - time.time() <= 86400 and claims["sub"])
+
+    async def serve_firefox(self, request: web.Request) -> web.WebSocketResponse:
+        socket = web.WebSocketResponse(protocols=["push-notification"])
+        await socket.prepare(request)
+        cancel_on_shutdown(request)
+        async for frame in socket:
+            message = frame.json()
+            kind, channel = message.get("messageType"), message.get("channelID")
+            reply = {"messageType": kind, "status": 200, "channelID": channel}
+            if kind == "hello":
+                await socket.send_json(reply | {"uaid": message.get("uaid") or "0" * 32, "use_webpush": True})
+            elif kind == "register":
+                self._subscribers[channel], self._server_keys[channel] = socket, message["key"]
+                await socket.send_json(reply | {"pushEndpoint": f"{self.url}/push/{channel}"})
+            elif kind == "unregister":
+                self._subscribers.pop(channel, None)
+                await socket.send_json(reply)
+        return socket
+
+
+@asynccontextmanager
+async def run_push_service(directory: Path) -> AsyncIterator[PushService]:
+    authority = LocalCA(directory)
+    service, tls = PushService(authority), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    tls.load_cert_chain(*authority.server())
+    pushes, sockets = web.Application(), web.Application()
+    pushes.router.add_post("/push/{channel}", service.accept_push)
+    sockets.router.add_get("/", service.serve_firefox)
+    async with serve(pushes, tls=tls) as url, serve(sockets) as socket_url:
+        service.url, service.socket_url = str(url), str(socket_url.with_scheme("ws")) + "/"
+        yield service

@@ -19,5 +19,7 @@ self.addEventListener("notificationclick", (event) => {
 
 self.addEventListener("pushsubscriptionchange", (event) => {
   const body = "The subscription has expired. Pair this device again.";
-  event.waitUntil(notify({ title: "unibus notifications have stopped", body, navigate: page, requireInteraction: true }));
+  event.waitUntil(
+    notify({ title: "unibus notifications have stopped", body, navigate: page, requireInteraction: true }),
+  );
 });

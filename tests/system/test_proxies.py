@@ -260,6 +260,7 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     assert "bob" in asyncio.run(list_rooms_over_mcp(ada))
     assert "ends at the proxy; cleartext from there, on loopback" in ada.run_ok("health")
     assert " proxy " in ada.run_ok("posture", site.url)
+    assert "nothing was rolled back" in ada.run_ok("rollback", "accept")
     assert problems(bob) == {}
 
     tls = ssl.create_default_context(cafile=site.authority.ca)

@@ -27,7 +27,8 @@ from unibus.model.bodies import (
     UserJoin,
     UserRole,
 )
-from unibus.model.records import DIRECTORY, room_log, write_record
+from unibus.model.records import DIRECTORY, read_record, room_log, write_record
+from unibus.model.room import VerifiedRoom
 
 
 def change_vectors() -> Json:
@@ -73,8 +74,22 @@ def change_vectors() -> Json:
             room_case(live, _live_rejections(live)),
             room_case(archived, _archived_rejections(archived)),
             room_case(ownerless, []),
+            _invalid_names(dir_builder),
         ],
     }
+
+
+def _invalid_names(dir_builder: DirectoryBuilder) -> Json:
+    """Describe a room without records, and first records that would be valid but for the name."""
+    room = RoomBuilder(dir_builder, name="unnamed")
+    body = read_record(room.created.raw).body
+    room.records, room.state = [], VerifiedRoom(dir_builder.bus, room.id)
+    names = {"a name with a line break": "a\nb", "a name that ends with a space": "a "}
+    rejections: list[Rejection] = [
+        (comment, _sign(room, "ada", body.model_copy(update={"name": name})).raw, ConstraintError)
+        for comment, name in names.items()
+    ]
+    return room_case(room, rejections)
 
 
 def _later_changes(dir_builder: DirectoryBuilder) -> None:
@@ -91,17 +106,24 @@ def _later_changes(dir_builder: DirectoryBuilder) -> None:
     dir_builder.apply(dir_builder.sign("fay", _invitation("of who steps down")))
     dir_builder.revoke("dan")
     dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("fay"), role="member")))
-    for name in ("late", "too late"):
+    for name in ("replaced", "late"):
         dir_builder.apply(dir_builder.sign("ada", _invitation(name, "robert")))
     dir_builder.apply(_join_record(dir_builder, "late", "xan", handle="robert", at=SIGNED_AT + 3600))
+    dir_builder.apply(dir_builder.sign("ada", _invitation("overtaken", "hal")))
+    dir_builder.admit("hal")
+    for name, handle in (("lapsed", "ivy"), ("stale", "jon")):
+        dir_builder.apply(dir_builder.sign("ada", _invitation(name, handle, seconds=1)))
+    dir_builder.at = SIGNED_AT + 2  # another admin may take over an expired reservation
+    dir_builder.apply(dir_builder.sign("bob", _invitation("renewed", "ivy")))
+    dir_builder.at = SIGNED_AT
 
 
 def _key(name: str) -> SigningKey:
     return SigningKey.from_seed(f"invite {name}".encode().ljust(32, b"."))
 
 
-def _invitation(name: str, handle: str | None = None) -> InviteCreate:
-    return InviteCreate(invite=_key(name).public, role="member", expires=SIGNED_AT + 3600, handle=handle)
+def _invitation(name: str, handle: str | None = None, seconds: int = 3600) -> InviteCreate:
+    return InviteCreate(invite=_key(name).public, role="member", expires=SIGNED_AT + seconds, handle=handle)
 
 
 def _join_record(
@@ -148,9 +170,13 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
         join("an all-zero proof", ForbiddenError, "open", proof=b64u(bytes(64))),
         join("a card that belongs to another signer", ForbiddenError, "open", by="eve"),
         join("another handle than the invite's", ConstraintError, "named", handle="yanna"),
-        join("the invite's handle, which another user has taken since", ConstraintError, "too late", handle="robert"),
+        join("an invite that a later one replaced", InviteRevokedError, "replaced", handle="robert"),
+        join("an invite whose handle was given to a card", InviteRevokedError, "overtaken", handle="hal"),
+        join("an expired invite that another admin replaced", InviteRevokedError, "lapsed", handle="ivy"),
+        join("a handle that another invite reserves", ConstraintError, "open"),
+        join("a handle that an expired invite reserves", ConstraintError, "open", handle="jon", at=SIGNED_AT + 400),
         join("a handle that is taken", ConstraintError, "open", handle="zoe"),
-        join("a handle that was another user's, which the invite does not give", ConstraintError, "open", handle="gus"),
+        join("a revoked user's handle", ConstraintError, "open", handle="gus"),
         (
             "a user who is already on the bus",
             _join_record(dir_builder, "open", "bob", handle="bobby"),
@@ -162,6 +188,10 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
         by("ada", "an invite whose key has another checksum", mistyped, MalformedRecordError),
         by("ada", "an invite that expires at its creation time", expired, ConstraintError),
         by("ada", "an invite for a handle that is taken", _invitation("another", "zoe"), ConstraintError),
+        by("ada", "an invite for a revoked user's handle", _invitation("another", "gus"), ConstraintError),
+        by("bob", "an invite for a handle that another admin reserved", _invitation("another", "yan"), ConstraintError),
+        ("a card gets a revoked user's handle", dir_builder.sign_admit("eve", handle="gus"), ConstraintError),
+        ("a card gets a handle that another admin reserved", dir_builder.sign_admit("ivy"), ConstraintError),
         by("cyd", "a member withdraws an invite", InviteWithdraw(invite=_key("open").public), ForbiddenError),
         by("ada", "a used invite is withdrawn", InviteWithdraw(invite=_key("used").public), InviteUsedError),
         by("ada", "an unknown user is made an admin", UserRole(user=user("eve"), role="admin"), ConstraintError),

@@ -76,10 +76,10 @@ def room_case(room: RoomBuilder, rejections: Sequence[Rejection]) -> Json:
     """Describe a room's log, its resulting state, and invalid next records."""
     return {
         "room": room.id,
-        "history": room.state.history,
+        "history": room.state.history if room.records else None,
         "records": valid_cases(room.records),
         "roles": dict(sorted(room.state.roles.items())),
-        "epoch": room.state.epoch.number,
+        "epoch": len(room.state.epochs),
         "holders": sorted(room.state.holders()),
         "invalid": invalid_cases(rejections),
     }

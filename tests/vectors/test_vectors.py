@@ -150,8 +150,8 @@ def test_rooms(name: str, room: Case) -> None:
     users = directory(name)
     records = [read_record(case["record"].encode()) for case in room["records"]]
     state = reduce_room(users.bus or "", room["room"], records, users)
-    assert (state.history, state.roles) == (room["history"], room["roles"])
-    assert (state.epoch.number, sorted(state.holders())) == (room["epoch"], room["holders"])
+    assert (state.history if state.epochs else None, state.roles) == (room["history"], room["roles"])
+    assert (len(state.epochs), sorted(state.holders())) == (room["epoch"], room["holders"])
     assert [record.head.hash for record in records] == [case["head"]["hash"] for case in room["records"]]
     for case in room["invalid"]:
         with pytest.raises(UnibusError) as caught:

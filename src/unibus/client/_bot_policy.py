@@ -30,10 +30,8 @@ class AllowList:
 
     def check_handles(self, directory: DirectoryState) -> None:
         """Raise `InvalidInputError` for a handle that anyone who joins later could take."""
-        taken = {user.handle for user in directory.users.values()}
-        reserved = {invite.handle for invite in directory.invites.values() if not invite.withdrawn}
         for entry in self.entries or ():
-            if entry not in _ROLES and entry not in taken and entry not in reserved:
+            if entry not in _ROLES and not directory.owner_of(entry) and not directory.reservation(entry):
                 raise InvalidInputError(
                     f"allow names {entry!r}, who is not a user: correct it, or run unibus user invite --handle {entry}"
                 )

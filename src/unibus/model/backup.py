@@ -23,7 +23,7 @@ from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
 from unibus.model.bodies import Digest, StrictModel, UserText
 from unibus.model.numbering import Numbering
 
-FORMAT_VERSION: Final = 2
+FORMAT_VERSION: Final = 3
 TAR_BLOCK_BYTES = 512
 """Tar members are padded to a multiple of this size (POSIX.1-1988, ustar)."""
 TAR_TRAILER = bytes(2 * TAR_BLOCK_BYTES)
@@ -42,7 +42,7 @@ class BackupHeader(StrictModel):
     """The manifest's first line. `at` is the backup's start time in Unix seconds, by the clock of `node`."""
 
     kind: Literal["backup"] = "backup"
-    version: Literal[2] = FORMAT_VERSION
+    version: Literal[3] = FORMAT_VERSION
     bus: Digest
     at: Count
     node: Annotated[str, Field(max_length=256)]

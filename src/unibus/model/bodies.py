@@ -61,7 +61,7 @@ class UserAdmit(StrictModel):
 
 
 class UserRevoke(StrictModel):
-    """An admin, or the user, permanently revokes an identity. Its handle can be reassigned."""
+    """An admin, or the user, permanently revokes an identity. Its handle is never reused."""
 
     user: UserId
 

@@ -26,7 +26,7 @@ from unibus.server.store.interface import Store
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 
-FORMAT_FILE = "format-2"
+FORMAT_FILE = "format-3"
 """An empty file whose name is the version of the directory's layout and contents. It is created before any data."""
 TOKEN_FILE = "bootstrap-token"  # noqa: S105 - a file's name
 STORE_FILE, BLOBS_DIR, MESSAGES_DIR = "unibus.sqlite3", "blobs", "nats"

@@ -70,10 +70,11 @@ for (const file of ["records", "changes"]) {
       const [room] = await result;
       const heads = vector.records.map(({ head }) => head.hash);
       assert.deepEqual(
-        [room.history, Object.fromEntries(room.state.roles), room.hashes],
+        [room.history, Object.fromEntries(room.state?.roles ?? []), room.hashes],
         [vector.history, vector.roles, heads],
       );
-      assert.deepEqual([room.epochs.length, [...room.epochs.at(-1).holders].sort()], [vector.epoch, vector.holders]);
+      const holders = [...(room.epochs.at(-1)?.holders ?? [])];
+      assert.deepEqual([room.epochs.length, holders.sort()], [vector.epoch, vector.holders]);
     });
     for (const { comment, record, error } of vector.invalid) {
       test(`${file} rooms ${vector.room} invalid: ${comment}`, async () => {

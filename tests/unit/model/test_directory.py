@@ -142,12 +142,10 @@ def test_rejected_record_changes_nothing(
     assert vars(dir_builder.directory) == before
 
 
-def test_handle_can_be_reassigned_after_self_revocation(dir_builder: DirectoryBuilder) -> None:
+def test_handle_is_not_reassigned_after_self_revocation(dir_builder: DirectoryBuilder) -> None:
     dir_builder.apply(dir_builder.sign_revoke("bob", by="bob"))
-    dir_builder.apply(dir_builder.sign_admit("eve", handle="bob"))
-    owner = dir_builder.directory.by_handle("bob")
-    assert owner is not None
-    assert owner.user == user("eve")
+    with pytest.raises(ConstraintError, match="never reused"):
+        dir_builder.apply(dir_builder.sign_admit("eve", handle="bob"))
 
 
 def test_admin_can_leave_unless_last(dir_builder: DirectoryBuilder) -> None:

@@ -45,7 +45,7 @@ role_option = click.option(
     ),
 )
 @role_option
-@click.option("--handle", help="Require the new user to take this handle.")
+@click.option("--handle", help="Reserve this handle for the new user.")
 @click.option("--expires", default="1h", show_default=True, metavar="DURATION", help="Lifetime, such as 30m, 1h or 7d.")
 @click.option("--at", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]")
 @click.option("--no-ca", is_flag=True, help="Omit your CA, because the --at address has a public certificate.")

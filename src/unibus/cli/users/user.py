@@ -73,7 +73,7 @@ def list_users(cli: CliContext) -> None:
 def revoke(cli: CliContext, handle: str) -> None:
     """Permanently revoke a user.
 
-    The user is disconnected immediately. Admins can reassign the handle.
+    The user is disconnected immediately. The handle can never be used again.
     """
     cli.run_with_client(lambda client: client.revoke_user(handle))
     cli.print_result(

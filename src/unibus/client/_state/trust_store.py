@@ -249,7 +249,7 @@ class TrustStore:
 
     def _serialize(self) -> bytes:
         document = {
-            "version": 3,
+            "version": 4,
             "bus": self.bus,
             "generation": self.generation,
             "heads": {log: [head.sequence, head.hash] for log, head in self.heads.items()},
@@ -360,7 +360,7 @@ def _parse(path: Path, content: bytes | None) -> _State:
             f"{path} is damaged or not a state file; check the path, or move it away to reset the client state"
         ) from error
     match data:
-        case {"version": 3, "bus": str(bus), "heads": dict(heads), **more}:
+        case {"version": 4, "bus": str(bus), "heads": dict(heads), **more}:
             try:
                 return _State(
                     bus,

@@ -2,8 +2,7 @@
 
 The first record creates the bus and its first admin. Only active admins add, invite and revoke others or change roles;
 users may revoke themselves. An invitee signs their own join record. An identity can be added only once, a
-handle belongs to at most one active user, and one admin always remains. Only admins can reassign a handle that another
-user had, because it would allow impersonating that user.
+handle belongs to one user forever, an invite reserves its handle, and one admin always remains.
 """
 
 from collections.abc import Iterable
@@ -55,6 +54,7 @@ class Directory(DirectoryState):
                 self.bus = record.head.hash
                 self._add_user(record.new_user, body.handle, "admin", record.sequence)
             case UserAdmit() as body:
+                self._withdraw_reservation(body.handle)
                 self._add_user(record.new_user, body.handle, body.role, record.sequence)
             case UserJoin() as body:
                 invite = self.invites[body.invite]
@@ -70,6 +70,9 @@ class Directory(DirectoryState):
                 self.changed_roles[user] = role
                 self._withdraw_invites_by(user)
             case InviteCreate() as body:
+                if body.handle is not None:
+                    self._withdraw_reservation(body.handle)
+                    self._reservations[body.handle] = body.invite
                 self.invites[body.invite] = Invite(
                     body.invite, body.role, body.expires, body.handle, inviter=record.signer, created_at=record.at
                 )
@@ -83,6 +86,10 @@ class Directory(DirectoryState):
         """Withdraw the invites created by `user`. They stay withdrawn even if the user becomes an admin again."""
         invites = {key: invite for key, invite in self.invites.items() if invite.inviter == user}
         self.invites |= {key: replace(invite, withdrawn=True) for key, invite in invites.items()}
+
+    def _withdraw_reservation(self, handle: str) -> None:
+        if invite := self.reservation(handle):
+            self.invites[invite.invite] = replace(invite, withdrawn=True)
 
     def _add_user(self, card: PublicKeyBundle, handle: str, role: Role, sequence: int) -> None:
         self.users[card.user] = User(card.user, handle, role, card.sealing, sequence)

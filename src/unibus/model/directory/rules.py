@@ -64,14 +64,18 @@ def _require_active(state: DirectoryState, user: str) -> None:
 
 
 def _require_free_handle(state: DirectoryState, handle: str) -> None:
-    if state.by_handle(handle):
-        raise ConstraintError(f"the handle {handle} is taken: choose another")
+    if owner := state.owner_of(handle):
+        status = "is taken" if owner.revoked is None else "belonged to a revoked user, and handles are never reused"
+        raise ConstraintError(f"the handle {handle} {status}: choose another")
 
 
-def _require_no_previous_owner(state: DirectoryState, handle: str, user: str) -> None:
-    if state.had_other_owner(handle, user):
+def _require_assignable_handle(state: DirectoryState, record: Record, handle: str) -> None:
+    _require_free_handle(state, handle)
+    invite = state.reservation(handle)
+    if invite is not None and invite.inviter != record.signer and record.at <= invite.expires:
         raise ConstraintError(
-            f"the handle {handle} belonged to another user: choose another, or ask an admin to assign it"
+            f"the handle {handle} is reserved by an invite from {state.handle_of(invite.inviter)}: "
+            f"choose another, or run `unibus user withdraw {invite.invite}`"
         )
 
 
@@ -94,7 +98,7 @@ def _check_create(_state: DirectoryState, record: Record, _body: BusCreate) -> N
 def _check_admit(state: DirectoryState, record: Record, body: UserAdmit) -> None:
     _require_admin(state, record, "add users")
     _require_new_identity(state, record.new_user.user)
-    _require_free_handle(state, body.handle)
+    _require_assignable_handle(state, record, body.handle)
 
 
 def _check_revoke(state: DirectoryState, record: Record, body: UserRevoke) -> None:
@@ -121,7 +125,7 @@ def _check_invite(state: DirectoryState, record: Record, body: InviteCreate) -> 
     if body.expires <= record.at:
         raise ConstraintError("an invite must expire after its creation time")
     if body.handle is not None:
-        _require_free_handle(state, body.handle)
+        _require_assignable_handle(state, record, body.handle)
 
 
 def _check_withdraw(state: DirectoryState, record: Record, body: InviteWithdraw) -> None:
@@ -140,8 +144,9 @@ def _check_join(state: DirectoryState, record: Record, body: UserJoin) -> None:
         raise ConstraintError(f"this invite is for the handle {invite.handle}: join with that handle")
     _require_new_identity(state, user)
     _require_free_handle(state, body.handle)
-    if invite.handle is None:
-        _require_no_previous_owner(state, body.handle, user)
+    # Expiry does not end the reservation here, because the invitee chooses `at`.
+    if invite.handle is None and state.reservation(body.handle):
+        raise ConstraintError(f"the handle {body.handle} is reserved by another invite: choose another")
 
 
 RULES: Mapping[type[StrictModel], Callable[[DirectoryState, Record, Any], None]] = {

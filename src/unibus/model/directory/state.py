@@ -42,7 +42,7 @@ class User:
 class Invite:
     """An invite. Times are in Unix seconds, and `used_by` is the user who redeemed it.
 
-    It is withdrawn automatically when its inviter stops being an active admin.
+    It is withdrawn automatically when its inviter stops being an active admin, or its handle is assigned again.
     """
 
     invite: str
@@ -70,7 +70,8 @@ class DirectoryState:
         self.latest_admin_time = 0
         """The latest timestamp in an admin's record, in Unix seconds. Other users' clocks are not trusted."""
         self._heads = LogHeads()
-        self._handles: dict[str, str] = {}  # handle -> current or most recent owner
+        self._handles: dict[str, str] = {}  # handle -> user
+        self._reservations: dict[str, str] = {}  # handle -> the latest invite that names it
 
     @property
     def head(self) -> Head:
@@ -112,12 +113,17 @@ class DirectoryState:
 
     def by_handle(self, handle: str) -> User | None:
         """Return the active user with this handle, if any."""
-        entry = self.users.get(self._handles.get(handle, ""))
-        return entry if entry is not None and entry.handle == handle and entry.revoked is None else None
+        entry = self.owner_of(handle)
+        return entry if entry is not None and entry.revoked is None else None
 
-    def had_other_owner(self, handle: str, user: str) -> bool:
-        """Return whether the most recent owner of `handle` is someone other than `user`."""
-        return self._handles.get(handle, user) != user
+    def owner_of(self, handle: str) -> User | None:
+        """Return the only user who has ever had this handle, even if revoked, or None."""
+        return self.users.get(self._handles.get(handle, ""))
+
+    def reservation(self, handle: str) -> Invite | None:
+        """Return the invite that names this handle and is neither used nor withdrawn, even if it has expired."""
+        invite = self.invites.get(self._reservations.get(handle, ""))
+        return invite if invite is not None and invite.used_by is None and not invite.withdrawn else None
 
     def handle_of(self, user: str) -> str:
         """Return the user's handle, or an abbreviated key for an unknown user."""

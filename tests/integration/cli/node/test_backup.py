@@ -62,7 +62,7 @@ def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
     assert output[0] == f"restored bus {backup['bus']}"
     assert "by ada" in output[1]
     assert "unibus-membershipd --data-dir again" in output[-1]
-    assert list_names(ada.home / "again") == ["blobs", "format-2", "lock", "nats", "unibus.sqlite3"]
+    assert list_names(ada.home / "again") == ["blobs", "format-3", "lock", "nats", "unibus.sqlite3"]
     assert "already contains a bus" in ada.run_error("restore", "bus.backup", "--data-dir", "again")
     (restored,) = ada.run_json("restore", "bus.backup", "--data-dir", str(tmp_path / "third"))
     assert (restored["bus"], restored["handle"]) == (backup["bus"], "ada")
@@ -122,9 +122,9 @@ def test_killed_restore_can_be_retried(ada: CliUser) -> None:
         time.sleep(0.001)
     process.kill()
     ada.finish(process)
-    assert set(list_names(ada.home / "killed")) <= {"format-2", "lock", "restoring"}
+    assert set(list_names(ada.home / "killed")) <= {"format-3", "lock", "restoring"}
     ada.run_ok("restore", "killed.backup", "--data-dir", "killed")
-    assert list_names(ada.home / "killed") == ["blobs", "format-2", "lock", "nats", "unibus.sqlite3"]
+    assert list_names(ada.home / "killed") == ["blobs", "format-3", "lock", "nats", "unibus.sqlite3"]
 
 
 @contextmanager

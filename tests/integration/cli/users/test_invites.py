@@ -1,4 +1,4 @@
-"""Tests for invites, `unibus join`, and changing a user's role or handle."""
+"""Tests for invites, `unibus join`, and changing a user's role."""
 
 import asyncio
 from datetime import datetime

@@ -12,7 +12,6 @@ from tests.integration.client.fake_control_plane import FakeControlPlane, Handle
 from tests.support.builders import SIGNED_AT, identity, user
 from unibus import connect
 from unibus.client._logs.changes import SignedChange
-from unibus.client._logs.naming import find_user
 from unibus.client.join import join_bus
 from unibus.client.room import Room
 from unibus.crypto.encoding import b64u, unb64u
@@ -105,17 +104,6 @@ async def test_room_id_never_resolves_as_name(
         with pytest.raises(NotFoundError):
             await client.room(room_id)
         assert (await client.room(trap)).name == room_id
-
-
-async def test_reused_handle_resolves_to_active_user(server: FakeControlPlane, room_id: str) -> None:
-    world = server.world
-    world.revoke("bob")
-    world.append(world.sign_add_user("bob", identity("bob again")))
-    world.add(room_id, "bob again")
-    async with connect(server.url, ADA) as client:
-        room = await client.room(room_id)
-        assert find_user(client.directory, "bob", among=room.state.roles).user == user("bob again")
-        assert find_user(client.directory, user("bob"), among=room.state.roles).user == user("bob")
 
 
 async def test_endless_room_listing_is_rejected(server: FakeControlPlane, room_id: str) -> None:

@@ -83,7 +83,7 @@ async def test_valid_backup_is_restored(backup: Path, target: Path) -> None:
     after = dict(snapshot(target) or [])
     assert after | dict(before) == after
     top = {str(Path(name).relative_to(target)).partition("/")[0] for name in after}
-    assert top - {"notes"} == {"blobs", "format-2", "lock", "nats", "unibus.sqlite3"}
+    assert top - {"notes"} == {"blobs", "format-3", "lock", "nats", "unibus.sqlite3"}
 
 
 async def test_flipped_bit_is_detected(backup_bytes: bytes, tmp_path: Path) -> None:
@@ -148,8 +148,8 @@ def append_member(extra: bytes) -> Callable[[bytes], bytes]:
         (symbolic_link, "expected the tar header of store.sqlite3"),
         (lambda data: member_header(MANIFEST, 2**40) + data[TAR_BLOCK_BYTES:], "truncated"),
         (lambda data: data.replace(b'"kind":"backup"', b'"kind":"backuq"'), "malformed or unsupported line"),
-        (lambda data: data.replace(b'"version":2', b'"version":1'), "format version 1, but this unibus reads only"),
-        (lambda data: data.replace(b'"version":2', b'"version":3'), "format version 3, but this unibus reads only"),
+        (lambda data: data.replace(b'"version":3', b'"version":2'), "format version 2, but this unibus reads only"),
+        (lambda data: data.replace(b'"version":3', b'"version":4'), "format version 4, but this unibus reads only"),
         (lambda data: data.replace(b'"node":"here"', b'"node":"hers"'), "do not match the signature"),
         (
             lambda data: data[: data.index(SIGNATURE.encode() + b"\0")] + TAR_TRAILER,

@@ -16,7 +16,6 @@ export class Directory {
     this.hashes = []; // of the records, in order
     this.users = new Map(); // user → {user, handle, role, sealingKey, since, until, revokedAt}
     this.invites = new Map(); // invite → {creator, role, handle, expires, used, withdrawn}
-    this.handles = new Map(); // handle → the user who has it, or had it last
     this.latestAdminTime = 0; // the latest timestamp that an admin has signed
   }
 
@@ -66,13 +65,23 @@ export class Directory {
     const self = body.user === signer && type === "user.revoke";
     check(admin || self, "only an admin may do this", "forbidden");
     switch (type) {
-      case "user.admit":
-        return this.#validateNewUser(record, body.role);
-      case "invite.create":
+      case "user.admit": {
+        const addUser = await this.#validateNewUser(record, body.role);
+        const release = this.#validateAssignment(record);
+        return () => {
+          release();
+          addUser();
+        };
+      }
+      case "invite.create": {
         check(!this.invites.has(body.invite) && !this.users.has(body.invite), "the key was used before");
         check(body.expires > record.at, "the invite expires before its creation");
-        if (body.handle != null) this.#checkHandleFree(body.handle);
-        return () => this.invites.set(body.invite, { ...body, creator: signer, used: false, withdrawn: false });
+        const release = this.#validateAssignment(record);
+        return () => {
+          release();
+          this.invites.set(body.invite, { ...body, creator: signer, used: false, withdrawn: false });
+        };
+      }
       case "invite.withdraw":
         this.#checkInviteOpen(body.invite, 0);
         return () => (this.invites.get(body.invite).withdrawn = true);
@@ -103,7 +112,7 @@ export class Directory {
     const signedData = transcript("unibus invite proof v1", this.bus, invite, record.signer);
     check(verify(invite, signedData, unb64u(proof, 64)), "invalid invite proof", "forbidden");
     check((entry.handle ?? handle) === handle, "the invite is for another handle");
-    if (entry.handle == null) this.#checkHandleNotReused(handle, record.signer);
+    if (entry.handle == null) check(!this.#reservation(handle), "the handle is reserved");
     const addUser = await this.#validateNewUser(record, entry.role);
     return () => {
       addUser();
@@ -119,7 +128,6 @@ export class Directory {
     const { handle } = record.body;
     return () => {
       this.users.set(user, { user, handle, role, sealingKey, since: record.seq, until: null, revokedAt: null });
-      this.handles.set(handle, user);
     };
   }
 
@@ -141,15 +149,20 @@ export class Directory {
   }
 
   #checkHandleFree(handle) {
-    check(
-      ![...this.users.values()].some((user) => user.until === null && user.handle === handle),
-      "the handle is taken",
-    );
+    check(![...this.users.values()].some((user) => user.handle === handle), "the handle is taken");
   }
 
-  /** Only an admin may assign a handle that another user once had. */
-  #checkHandleNotReused(handle, user) {
-    check((this.handles.get(handle) ?? user) === user, "the handle belonged to another user");
+  #reservation(handle) {
+    return [...this.invites.values()].find((entry) => entry.handle === handle && !entry.used && !entry.withdrawn);
+  }
+
+  /** Check that an admin may assign the record's handle, and return a function that withdraws its earlier invite. */
+  #validateAssignment({ body: { handle }, signer, at }) {
+    if (handle == null) return () => {};
+    this.#checkHandleFree(handle);
+    const earlier = this.#reservation(handle);
+    check(!earlier || earlier.creator === signer || earlier.expires < at, "the handle is reserved");
+    return () => earlier && (earlier.withdrawn = true);
   }
 
   #hasOtherAdmin(user) {

@@ -1,0 +1,42 @@
+"""Nobody can hold another person's handle at the moment when it is added to a room."""
+
+import pytest
+
+from tests.support.builders import identity, user
+from tests.support.clients import BusEndpoint
+from unibus import join_bus
+from unibus.errors import ConstraintError, NotFoundError
+
+
+async def test_invited_handle_cannot_be_taken(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("eve")
+    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("eve") as eve:
+        await ada.set_role("eve", "admin")
+        board = await ada.create_room("board")
+        invite = await ada.invite(handle="carol")
+        with pytest.raises(ConstraintError, match="reserved"):
+            await join_bus(await ada.invite(), identity("mallory"), "carol")
+        with pytest.raises(ConstraintError, match="reserved by an invite from ada"):
+            await eve.add_user("carol", identity("mallory").card())
+        with pytest.raises(ConstraintError, match="reserved by an invite from ada"):
+            await eve.invite(handle="carol")
+        with pytest.raises(NotFoundError):
+            await board.add("carol")
+        await join_bus(invite, identity("carol"), None)
+        await board.add("carol")
+        assert set(board.state.roles) == {user("ada"), user("carol")}
+
+
+async def test_admin_cannot_move_a_handle_to_another_key(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob", "cyd")
+    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("cyd") as cyd:
+        board = await cyd.create_room("board")
+        await ada.revoke_user("bob")
+        with pytest.raises(ConstraintError, match="never reused"):
+            await ada.add_user("bob", identity("mallory").card())
+        with pytest.raises(ConstraintError, match="never reused"):
+            await ada.invite(handle="bob")
+        with pytest.raises(ConstraintError, match="never reused"):
+            await join_bus(await ada.invite(), identity("mallory"), "bob")
+        with pytest.raises(NotFoundError):
+            await board.add("bob")

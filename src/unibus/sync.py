@@ -153,6 +153,8 @@ class Room:
 
     send = _blocking(unibus.Room.send)
     history = _blocking(unibus.Room.history)
+    frame_messages = _blocking(unibus.Room.frame_messages)
+    delete_message = _blocking(unibus.Room.delete_message)
     request = _blocking(unibus.Room.request)
     add = _blocking(unibus.Room.add)
     remove = _blocking(unibus.Room.remove)

@@ -39,6 +39,7 @@ _SECTIONS = {
     "Messages and files": {
         "send": ("unibus.cli.rooms.send", "Send messages to a room."),
         "tail": ("unibus.cli.rooms.tail", "Read a room's messages."),
+        "delete": ("unibus.cli.rooms.delete", "Delete a message for everyone."),
         "ask": ("unibus.cli.rooms.ask", "Send a request to a room member and print the reply."),
         "signal": ("unibus.cli.rooms.signal", "Send a message that is not stored."),
         "blob": ("unibus.cli.rooms.blob", "Upload and download encrypted files."),

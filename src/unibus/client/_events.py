@@ -15,6 +15,7 @@ from unibus.model.bodies import (
     RoomAdd,
     RoomArchive,
     RoomCreate,
+    RoomDelete,
     RoomLeave,
     RoomRemove,
     RoomSetRole,
@@ -24,7 +25,7 @@ from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
 
-EventKind = Literal["added", "removed", "role_changed", "archived"]
+EventKind = Literal["added", "removed", "role_changed", "archived", "deleted"]
 MAX_ANNOUNCED_ROOMS = 64
 """New rooms to fetch one by one. Beyond that, all rooms are listed instead."""
 
@@ -41,6 +42,8 @@ class Event:
             concerns the room.
         handle: That member's handle.
         actor: The handle of the user who made the change.
+        message_id: For the kind "deleted", the id of the deleted message, which `user` sent. If a whole frame was
+            deleted, this is the part before the hyphen, which all its messages share. See also `Message.deleted`.
     """
 
     kind: EventKind
@@ -48,6 +51,7 @@ class Event:
     user: str | None
     handle: str | None
     actor: str
+    message_id: str | None = None
 
 
 def _changes(record: Record) -> Iterator[tuple[EventKind, str | None]]:
@@ -64,6 +68,8 @@ def _changes(record: Record) -> Iterator[tuple[EventKind, str | None]]:
             yield "removed", record.signer
         case RoomSetRole(user=user):
             yield "role_changed", user
+        case RoomDelete(sender=sender):
+            yield "deleted", sender
         case RoomArchive():
             yield "archived", None
 
@@ -142,6 +148,9 @@ class EventStream:
 
     def _emit(self, room_id: str, record: Record) -> None:
         handle_of = self._context.directory.handle_of
+        message_id = record.body.message_id if isinstance(record.body, RoomDelete) else None
         for kind, user in _changes(record):
-            self._events.append(Event(kind, room_id, user, user and handle_of(user), handle_of(record.signer)))
+            self._events.append(
+                Event(kind, room_id, user, user and handle_of(user), handle_of(record.signer), message_id)
+            )
             self._wake.set()

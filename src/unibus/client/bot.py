@@ -210,7 +210,7 @@ class Bot:
         on_ready()
         async with aclosing(self.client.events()) as events:
             async for event in events:
-                if event.user == self.client.user:
+                if event.user == self.client.user and event.kind != "deleted":
                     await self._start_workers()
 
     async def _start_workers(self) -> list[Room]:

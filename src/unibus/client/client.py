@@ -284,7 +284,7 @@ class Client:
         return self._open_room((await self._context.resolver.resolve(name)).id)
 
     def events(self) -> AsyncGenerator[Event, None]:
-        """Follow changes to this identity's rooms and their members, including being added to a new room.
+        """Follow changes to this identity's rooms and their members, including new rooms and deleted messages.
 
         The server pushes the changes, and those made during an outage are reported after it. To miss no room, call
         `rooms` first: every room that this client has not seen by then is reported as "added".

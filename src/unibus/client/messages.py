@@ -2,9 +2,10 @@
 
 import logging
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol, Self, TypedDict, Unpack
 
 from pydantic import BaseModel
@@ -15,6 +16,7 @@ from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.errors import FrameMissingError, HistoryUnreadableError, InvalidInputError, UnibusError
 from unibus.model.headers import MESSAGE_ID, Attachment, HeaderBlock, add_headers, split_headers
 from unibus.model.numbering import MAX_NUMBER
+from unibus.model.room.state import RoomState
 
 Payload = str | bytes | dict[str, Any] | list[Any] | BaseModel
 """What `Room.send` accepts. Text is sent as UTF-8; a dict, a list or a pydantic model as JSON."""
@@ -176,13 +178,21 @@ class MessageRoom(Protocol):
     async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
         """Send a message."""
 
+    async def delete_message(self, message: "Message", *, whole_frame: bool = False) -> int:
+        """Delete a message."""
+
+    @property
+    def state(self) -> RoomState:
+        """The verified state of the room's log."""
+
 
 class FrameInfo(NamedTuple):
-    """What the messages of one frame share."""
+    """What the messages of one frame share. `size` is their number."""
 
     id: str = ""
     envelope: Envelope = Envelope(0, "", b"", 0)
     checkpoint: Checkpoint = NO_CHECKPOINT
+    size: int = 0
 
 
 @dataclass(slots=True, unsafe_hash=True)  # a frozen dataclass takes several times as long to create
@@ -251,6 +261,11 @@ class Message:
         """The application's own headers."""
         return dict(self._block.headers or {}) if self._block else {}
 
+    @property
+    def deleted(self) -> bool:
+        """Whether the message has been deleted since it was read, as far as its client knows."""
+        return self._room is not None and self._room.state.deletions.hides(self.sender, self.id)
+
     def json(self) -> Any:
         """Parse the payload as JSON, whatever its content type.
 
@@ -280,10 +295,28 @@ class Message:
         options.setdefault("reply_to", self)
         return await self._room.send(data, **options)
 
+    async def delete(self, *, whole_frame: bool = False) -> int:
+        """Delete this message and its attachment for everyone. The errors are those of `Room.delete_message`.
+
+        Args:
+            whole_frame: Also delete the other messages that were sent in the same frame.
+
+        Returns:
+            How many messages of the frame remain. The server erases the ciphertext only when none does.
+        """
+        if self._room is None:
+            raise InvalidInputError("a copied message has no connection: use room.delete_message(message)")
+        return await self._room.delete_message(self, whole_frame=whole_frame)
+
+
+def frame_of(message: Message) -> FrameInfo:
+    """Return the frame that `message` came in."""
+    return message._frame  # noqa: SLF001 - same module
+
 
 def bookmark_after(message: Message) -> Bookmark:
     """Return the bookmark that resumes after `message`."""
-    return Bookmark(message.position, message._frame.checkpoint)  # noqa: SLF001 - same module
+    return Bookmark(message.position, frame_of(message).checkpoint)
 
 
 def iter_frame_messages(
@@ -295,21 +328,26 @@ def iter_frame_messages(
     data: Sequence[bytes],
     first_offset: int,
     source: MessageRoom | None = None,
+    deleted: Mapping[tuple[str, str], Set[int | None]] = MappingProxyType({}),
 ) -> Iterable[Message]:
     """Return a frame's messages, lazily if possible, because thousands of live objects slow down garbage collection.
+
+    `deleted` is `Deletions.offsets`. It is checked as each message is yielded, since a slow reader may be far behind.
 
     Raises:
         FrameInvalidError: A message has malformed headers.
     """
-    sequence = frame.checkpoint.sequence
+    sequence, key = frame.checkpoint.sequence, (sender, frame.id)
     if MessageWithHeaders in map(type, data):
-        return [
+        messages = [
             Message(room, sender, handle, payload, sent_at, Position(sequence, offset), block, frame, source)
             for offset, (block, payload) in enumerate(map(split_headers, data))
         ][first_offset:]
+        return (item for item in messages if key not in deleted or deleted[key].isdisjoint((None, item.position[1])))
     return (
         Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset), None, frame, source)
         for offset in range(first_offset, len(data))
+        if not deleted or key not in deleted or deleted[key].isdisjoint((None, offset))
     )
 
 

@@ -13,6 +13,7 @@ from unibus.client._blobs.blobs import RoomBlobs, ignore_progress
 from unibus.client._blobs.manifests import Blob
 from unibus.client._blobs.upload import TransferProgress
 from unibus.client._context import ClientContext
+from unibus.client._deletion import build_deletion, count_remaining, delete_attachments
 from unibus.client._logs.history import RoomChange, fetch_changes
 from unibus.client._logs.naming import find_user, pin_user
 from unibus.client._reading.history import read_page
@@ -33,12 +34,14 @@ from unibus.client.messages import (
     SendOptions,
     bookmark_after,
     encode_message,
+    frame_of,
     log_rejection,
     to_bytes,
     to_position,
 )
 from unibus.errors import InvalidInputError, NotFoundError, VerificationError, is_rollback
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
+from unibus.model.room.rules import check_may_delete
 from unibus.model.room.state import RoomState
 
 StartPosition = Position | Message | datetime | str
@@ -243,6 +246,46 @@ class Room:
         """
         position = None if before is None else to_position(before)
         return await read_page(self._open_reader, limit, position, on_rejected or log_rejection)
+
+    async def frame_messages(self, position: Position | str) -> list[Message]:
+        """Fetch the messages that are stored in one frame, because they were sent together.
+
+        Args:
+            position: The position of any of them.
+
+        Returns:
+            Those that are not deleted, in order.
+        """
+        sequence = to_position(position).sequence
+        with self._open_reader(log_rejection, RewindRange(sequence, 1, 1, sequence)) as reader:
+            async with aclosing(reader.messages()) as frames:
+                return [item async for messages in frames for item in messages if item.position.sequence == sequence]
+
+    async def delete_message(self, message: Message, *, whole_frame: bool = False) -> int:
+        """Delete a message for everyone, and its attachment if its sender uploaded that. It is safe to repeat.
+
+        Earlier backups and the copies that members already have remain.
+
+        Args:
+            message: A message of this room.
+            whole_frame: Also delete the other messages of its frame; see `frame_messages`.
+
+        Returns:
+            How many messages of the frame remain. The server erases the ciphertext only when none does.
+
+        Raises:
+            ForbiddenError: This identity is neither the sender nor an owner.
+            InvalidInputError: The message is from another room.
+        """
+        if message.room != self.id:
+            raise InvalidInputError(f"message {message.id} is not from room {self.name!r}")
+        await self._log.catch_up()
+        check_may_delete(self.state, self._context.user, message.sender)
+        others = await self.frame_messages(message.position) if whole_frame else []
+        frame = frame_of(message).id
+        await delete_attachments(self._blobs, [message, *(item for item in others if frame_of(item).id == frame)])
+        await self._log.append(lambda: build_deletion(self.state.deletions, message, whole_frame=whole_frame))
+        return count_remaining(self.state.deletions, message)
 
     def _open_reader(
         self,

@@ -9,6 +9,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
 from unibus.crypto.nkeys import decode_public
 from unibus.errors import InvalidInputError
+from unibus.model.numbering import MAX_NUMBER
 
 Role = Literal["admin", "member"]
 RoomRole = Literal["owner", "member", "reader"]
@@ -169,6 +170,25 @@ class RoomRetention(StrictModel):
     bytes: Annotated[int, Field(ge=2**16, le=2**50)] | None = None
 
 
+class RoomDelete(StrictModel):
+    """A message's sender or an owner deletes it. Without `offset`, the whole frame is deleted and the server erases it.
+
+    `frame` is the frame's id. `session` and `counter` explain the gap that it leaves; `number` is where it is stored.
+    """
+
+    frame: Annotated[str, Field(pattern=r"^[0-9a-f]{40}$")]
+    sender: UserId
+    session: Salt
+    counter: Annotated[int, Field(ge=0, le=2**32 - 1)]
+    number: Annotated[int, Field(ge=1, le=MAX_NUMBER)]
+    offset: Annotated[int, Field(ge=0, le=999_999)] | None = None
+
+    @property
+    def message_id(self) -> str:
+        """The id of the deleted message, or of the frame if all its messages are deleted."""
+        return self.frame if self.offset is None else f"{self.frame}-{self.offset}"
+
+
 class RoomArchive(StrictModel):
     """An owner makes the room permanently read-only."""
 
@@ -190,5 +210,6 @@ ROOM_TYPES: dict[str, type[StrictModel]] = {
     "room.leave": RoomLeave,
     "room.role": RoomSetRole,
     "room.retention": RoomRetention,
+    "room.delete": RoomDelete,
     "room.archive": RoomArchive,
 }

@@ -73,12 +73,13 @@ class TablePolicy:
             raise self.failure
         return room in self.rooms.get(user, ())
 
-    async def require_read(self, user: str, room: str) -> None:
+    async def require_read(self, user: str, room: str) -> int:
         if user not in self.rooms:
             raise UnknownUserError
         if room not in self.rooms[user] | self.readers.get(user, set()):
             raise NotFoundError
         await self._wait(user)
+        return 0
 
     async def _wait(self, user: str) -> None:
         self.calls.put_nowait(user)

@@ -93,8 +93,8 @@ def test_backoff_has_jitter() -> None:
 
 
 def test_delivery_reply_has_start_sequence() -> None:
-    assert parse_delivery_reply(b'{"after":12}') == (12, CONTINUOUS, None, None)
-    assert parse_delivery_reply(b'{"after":12,"last":20}') == (12, CONTINUOUS, 20, None)
+    assert parse_delivery_reply(b'{"after":12}') == (12, CONTINUOUS, None, None, 0)
+    assert parse_delivery_reply(b'{"after":12,"last":20,"log":3}') == (12, CONTINUOUS, 20, None, 3)
 
 
 @pytest.mark.parametrize(

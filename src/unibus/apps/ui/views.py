@@ -28,6 +28,7 @@ _CHANGES = {
     "role": "{0.actor} changed the role of {0.handle} to {0.role}",
     "rotate": "{0.actor} rotated the key",
     "retention": "{0.actor} changed the retention",
+    "delete": "{0.actor} deleted a message",
     "archive": "{0.actor} archived the room",
 }
 

@@ -1,13 +1,17 @@
 """`unibus tail`: read and follow a room's messages."""
 
+import asyncio
 import sys
+from collections import deque
 from collections.abc import AsyncGenerator
-from contextlib import aclosing, suppress
+from contextlib import AsyncExitStack, aclosing, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import click
 
+import unibus
+from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
 from unibus.cli.output import (
     examples,
@@ -24,9 +28,12 @@ from unibus.errors import InvalidInputError
 from unibus.formats import format_size
 
 if TYPE_CHECKING:
-    from unibus import EphemeralMessage, Message, RejectedFrame, Room, StartPosition, UnibusError
+    from unibus import EphemeralMessage, Message, Position, RejectedFrame, Room, StartPosition, UnibusError
 
 DEFAULT_LAST = 10
+WATCHED_MESSAGES = 10_000
+"""The deletion of one of this many last printed messages is reported."""
+_WATCH_INTERVAL = 0.5  # seconds
 
 
 @click.command(
@@ -51,6 +58,7 @@ DEFAULT_LAST = 10
 )
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this many messages.")
 @click.option("--no-follow", is_flag=True, help="Exit after the last stored message.")
+@click.option("--positions", is_flag=True, help="Begin each line with the position, for `unibus delete` and --since.")
 @click.option("--signals", is_flag=True, help="Show signals (see `unibus signal`) instead of stored messages.")
 @pass_cli
 def command(
@@ -62,6 +70,7 @@ def command(
     durable: str | None,
     count: int | None,
     no_follow: bool,
+    positions: bool,
     signals: bool,
 ) -> None:
     """Verify and print the messages of ROOM as they arrive, until Ctrl-C.
@@ -79,9 +88,10 @@ def command(
 
     async def print_messages() -> None:
         start = "now" if since is None else parse_since(since, datetime.now(UTC))
-        printed_count, day = 0, datetime.now().astimezone().date()
-        async with cli.connect() as client:
+        printed_count, day, watcher = 0, datetime.now().astimezone().date(), _DeletionWatcher()
+        async with cli.connect() as client, AsyncExitStack() as stack:
             target = await client.room(room)
+            stack.push_async_callback(cancel_tasks, asyncio.create_task(watcher.run(target)))
             stream: AsyncGenerator[Message | EphemeralMessage, None]
             if signals:
                 stream = target.signals(on_rejected=_report_rejected, on_rollback=_report_rollback)
@@ -100,7 +110,8 @@ def command(
                 async for message in messages:
                     if not cli.json and (sent_day := local_time(message.sent_at.timestamp()).date()) != day:
                         print_line(str(day := sent_day))
-                    print_message(message, as_json=cli.json)
+                    print_message(message, as_json=cli.json, with_position=positions and not signals)
+                    watcher.add(message)
                     printed_count += 1
                     # A durable cursor records a message only when the iterator resumes, so it must not be abandoned.
                     if printed_count == count and durable is None:
@@ -151,7 +162,31 @@ async def _read_from_last(room: "Room", last: int, *, follow: bool) -> "AsyncGen
                 yield message
 
 
-def print_message(message: "Message | EphemeralMessage", *, as_json: bool) -> None:
+class _DeletionWatcher:
+    """Prints a notice when a printed message is deleted."""
+
+    def __init__(self) -> None:
+        self._printed: deque[tuple[str, str, Position]] = deque(maxlen=WATCHED_MESSAGES)
+
+    def add(self, message: "Message | EphemeralMessage") -> None:
+        if isinstance(message, unibus.Message):
+            self._printed.append((message.sender, message.id, message.position))
+
+    async def run(self, room: "Room") -> None:
+        """Poll the local state, which announcements keep current. `Client.events` would fetch every room's log."""
+        head = room.state.head
+        while True:
+            await asyncio.sleep(_WATCH_INTERVAL)
+            if head == room.state.head:
+                continue
+            head, hides = room.state.head, room.state.deletions.hides
+            for sender, message_id, position in self._printed:
+                if hides(sender, message_id):
+                    print_note(f"message {position} was deleted")
+            self._printed = deque((item for item in self._printed if not hides(*item[:2])), WATCHED_MESSAGES)
+
+
+def print_message(message: "Message | EphemeralMessage", *, as_json: bool, with_position: bool = False) -> None:
     """Print a message or signal as one line."""
     position, content_type, reply_to, attachment, headers = (  # signals have none of these
         getattr(message, name, None) for name in ("position", "content_type", "reply_to", "attachment", "headers")
@@ -163,7 +198,8 @@ def print_message(message: "Message | EphemeralMessage", *, as_json: bool) -> No
             attachment and f"[file: {attachment.name}, {format_size(attachment.size)}]",
         ]
         text = sanitize(" ".join(filter(None, parts)))
-        print_line(f"{local_time(message.sent_at.timestamp()):%H:%M:%S}  {message.handle}  {text}")
+        prefix = f"{position!s:<8}  " if with_position else ""
+        print_line(f"{prefix}{local_time(message.sent_at.timestamp()):%H:%M:%S}  {message.handle}  {text}")
         return
     optional = {
         "id": getattr(message, "id", None),

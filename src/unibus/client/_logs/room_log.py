@@ -60,11 +60,11 @@ class RoomLog:
                 "replaced it; run `unibus room rotate`, and remove that member if it happens again"
             ) from error
 
-    async def append(self, body: Callable[[], StrictModel]) -> None:
-        """Append a record that carries no keys."""
+    async def append(self, body: Callable[[], StrictModel | None]) -> None:
+        """Append a record that carries no keys, unless `body` returns None."""
 
-        async def build() -> SignedChange:
-            return self._sign(body())
+        async def build() -> SignedChange | None:
+            return None if (needed := body()) is None else self._sign(needed)
 
         await self._writer.append(build, room_log(self.id))
 

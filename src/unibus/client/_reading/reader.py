@@ -75,12 +75,14 @@ class DeliveryReply(NamedTuple):
     """A delivery's start, the stream's numbering and the room's last frame.
 
     `stored_at` is when frame `start` was stored. It is set only if the request's checkpoint was missing or lost.
+    `log` is the sequence of the room's last record, or 0.
     """
 
     start: int
     numbering: Numbering
     last: int | None
     stored_at: int | None
+    log: int
 
 
 class RoomReader:
@@ -92,7 +94,7 @@ class RoomReader:
         on_rejected: Called for rejected and missing frames.
         since: Read after this position or bookmark, from this time or distance, or only new messages if None.
         follow: Keep waiting for messages after those that are already stored.
-        source: The room through which the messages are replied to.
+        source: The room through which the messages are replied to and deleted.
         clock: Returns Unix seconds.
     """
 
@@ -135,6 +137,7 @@ class RoomReader:
         self._denied_at: Head | None = None
         self._failure: UnibusError | None = None
         self._logs_checked = False
+        self._log_sequence = 0  # the room's last record when the latest delivery opened
         self._end_sequence: int | None = None  # the room's last frame when reading began, if not following
 
     @property
@@ -260,7 +263,8 @@ class RoomReader:
         request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._range(after)})
         self._token = token
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
-        start, numbering, last, stored_at = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
+        reply = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
+        start, numbering, last, stored_at, self._log_sequence = reply
         if stored_at is not None and self._checkpoint.sequence:
             self._roll_back(start)
         elif after is not None and start != after:
@@ -364,6 +368,10 @@ class RoomReader:
     async def _process(self, frame: DeliveredFrame, first_offset: int) -> Iterable[Message]:
         if not self._logs_checked:  # logs that the server has lost would make valid frames look forged
             await self._replica.check_current(self._room)
+            # Frames do not refer to the later records that delete their messages.
+            await self._replica.sync_until(
+                room_log(self._room), lambda: self._replica.rooms[self._room].head.sequence >= self._log_sequence
+            )
             self._logs_checked = True
         sender = None
         try:
@@ -380,7 +388,7 @@ class RoomReader:
         expired = await self._decryptor.is_expired(content, self._received_at)
         gap = self._validator.find_gap(envelope, frame.sequence)
         if gap is not None:
-            # A new retention limit may explain the gap.
+            # A new deletion or retention limit may explain the gap.
             await self._replica.sync_since(room_log(self._room), self._received_at)
         # Nothing can fail transiently from here on, so that a retry cannot record the frame twice.
         if gap is not None:
@@ -389,9 +397,10 @@ class RoomReader:
             self._decryptor.accept(envelope, content, frame.sequence)
             handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
             self._checkpoint = self._checkpoint.advance(frame.sequence, frame.stored_at, content.sent_at)
-            info = FrameInfo(content.frame_id, envelope, self._checkpoint)
+            info = FrameInfo(content.frame_id, envelope, self._checkpoint, len(content.messages))
+            deleted = self._replica.rooms[self._room].deletions.offsets
             messages = iter_frame_messages(
-                self._room, sender, handle, sent_at, info, content.messages, first_offset, self._source
+                self._room, sender, handle, sent_at, info, content.messages, first_offset, self._source, deleted
             )
         except VerificationError as error:
             return self._reject(frame, sender, error)
@@ -410,10 +419,12 @@ class RoomReader:
         return ()
 
     def _report_missing(self, frame: DeliveredFrame, envelope: Envelope, gap: Gap) -> None:
-        if is_explained_by_retention(gap, self._replica.rooms[self._room].retentions, self._clock()):
+        room = self._replica.rooms[self._room]
+        missing = gap.frames - room.deletions.count_erased(envelope, gap.frames)
+        if not missing or is_explained_by_retention(gap, room.retentions, self._clock()):
             return
         handle = self._replica.directory.handle_of(envelope.sender)
-        error = FrameMissingError(f"{gap.frames} of {handle}'s frames before this one were stored but not delivered")
+        error = FrameMissingError(f"{missing} of {handle}'s frames before this one were stored but not delivered")
         self._on_rejected(RejectedFrame(self._room, frame.sequence, envelope.sender, error))
 
 
@@ -441,12 +452,13 @@ def parse_delivery_reply(data: bytes) -> DeliveryReply:
         reply = None
     match reply:
         case {"after": int(start), **rest} if type(start) is int and 0 <= start < 2**64:  # excludes bool
-            last, stored_at = rest.get("last"), rest.get("stored_at")
+            last, stored_at, log = rest.get("last"), rest.get("stored_at"), rest.get("log")
             with contextlib.suppress(ValueError):
                 return DeliveryReply(
                     start,
                     Numbering.from_json(rest.get("discontinuities", [])),
                     last if isinstance(last, int) else None,
                     stored_at if isinstance(stored_at, int) and 0 <= stored_at <= MAX_NUMBER else None,
+                    log if isinstance(log, int) else 0,
                 )
     raise from_error_reply(reply) or VerificationError("the server sent an invalid reply to a delivery request")

@@ -20,6 +20,7 @@ from unibus.model.bodies import (
     RoomAdd,
     RoomArchive,
     RoomCreate,
+    RoomDelete,
     RoomLeave,
     RoomRemove,
     RoomRetention,
@@ -84,6 +85,8 @@ class VerifiedRoom(RoomState):
             case RoomRetention():
                 self.retention = body
                 self.retentions.append(body)
+            case RoomDelete():
+                self.deletions.add(body)
             case RoomArchive():
                 self.archived, self._archived_at = sequence, record.at
         signer = directory.users[record.signer].user  # share one string between records to save memory

@@ -14,6 +14,7 @@ from unibus.model.bodies import (
     RoomAdd,
     RoomArchive,
     RoomCreate,
+    RoomDelete,
     RoomLeave,
     RoomRemove,
     RoomRetention,
@@ -161,6 +162,16 @@ def _check_retention(context: RuleContext, _body: RoomRetention) -> None:
     context.require_owner("change retention")
 
 
+def check_may_delete(state: RoomState, user: str, sender: str) -> None:
+    """Raise `ForbiddenError` unless `user` may delete a message of `sender`."""
+    if state.roles.get(user) != "owner" and (user != sender or user not in state.roles):
+        raise ForbiddenError("only its sender or a room owner can delete a message")
+
+
+def _check_delete(context: RuleContext, body: RoomDelete) -> None:
+    check_may_delete(context.state, context.signer, body.sender)
+
+
 def _check_archive(context: RuleContext, _body: RoomArchive) -> None:
     context.require_owner("archive the room")
 
@@ -173,6 +184,7 @@ RULES: Mapping[type[StrictModel], Callable[[RuleContext, Any], None]] = {
     RoomLeave: _check_leave,
     RoomSetRole: _check_set_role,
     RoomRetention: _check_retention,
+    RoomDelete: _check_delete,
     RoomArchive: _check_archive,
 }
 
@@ -182,6 +194,6 @@ def check_room_record(state: RoomState, record: Record, directory: Directory, di
     body = record.body
     if isinstance(body, RoomCreate) != (record.sequence == 1):
         raise ConstraintError("a room log must start with room.create and cannot contain it twice")
-    if state.archived:
+    if state.archived and not isinstance(body, RoomDelete):
         raise ConstraintError("this room is archived and cannot be changed")
     RULES[type(body)](RuleContext(state, record, directory, directory_head), body)

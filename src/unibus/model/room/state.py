@@ -11,6 +11,7 @@ from unibus.model.bodies import History, RoomAdd, RoomCreate, RoomRemove, RoomRe
 from unibus.model.directory.state import DirectoryState
 from unibus.model.log_heads import LogHeads
 from unibus.model.records import Record
+from unibus.model.room.deletions import Deletions
 
 UNLIMITED_RETENTION = RoomRetention()
 WRITERS: frozenset[RoomRole] = frozenset({"owner", "member"})
@@ -40,6 +41,7 @@ class RoomState:
         self.roles: dict[str, RoomRole] = {}
         self.added_at: dict[str, int] = {}  # Unix time at which each user last became a member
         self.epochs: dict[int, EpochState] = {}
+        self.deletions = Deletions()
         self.directory_sequence = 0  # of the directory head that the last record references
         self.created = 0  # Unix seconds
         self.archived = 0

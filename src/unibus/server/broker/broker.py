@@ -11,6 +11,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.api.health import BrokerStatus
+from unibus.model.bodies import RoomDelete
 from unibus.model.records import Record
 from unibus.model.subjects import events
 from unibus.server.broker.admin import ClusterAdmin, StreamAdmin
@@ -25,6 +26,7 @@ from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream import erasure, rooms_stream
 from unibus.server.broker.stream.loss import LossDetector
 from unibus.server.broker.system_connections import connect_core
 from unibus.server.services.interfaces import (
@@ -244,6 +246,20 @@ class Broker:
         except BrokerUnavailableError as error:
             self._log.warning("cannot apply room retention", room=room, reason=error.message)
             return False  # the next sweep retries
+
+    async def erase_frame(self, room: str, deletion: RoomDelete) -> bool:
+        """Erase a deleted frame, and return whether that is settled. A failure is only logged."""
+        try:
+            session = self.supervisor.writable()
+            await session.scrubber.check_readable()  # a damaged replica would report that the frame is gone
+            sequence = (await rooms_stream.fetch_state(session.conns)).numbering.sequence(deletion.number)
+            bus, purging = session.context.policy.bus_id(), self._loss_detector.purging
+            if sequence and await erasure.erase_frame(session.conns, purging, bus, room, deletion, sequence):
+                session.retention.mark_erased(room, sequence)
+        except BrokerUnavailableError as error:
+            self._log.warning("cannot erase a deleted frame yet", room=room, reason=error.message)
+            return False
+        return True
 
     async def disconnect(self, user: str) -> None:
         """Close all connections and deliveries of a user before returning."""

@@ -11,6 +11,7 @@ from unibus.server.daemon.startup_import import import_file
 from unibus.server.daemon.state import NodeState
 from unibus.server.http.metrics import Metrics
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
+from unibus.server.services.erasure import ErasureSweeper
 from unibus.server.services.follower import RecordFollower
 from unibus.server.services.maintenance import (
     DEFAULT_INTERVAL,
@@ -37,6 +38,7 @@ def start_maintenance(
             await state.audit.record_clock_correction()
 
     totals, check_current = metrics.totals, state.cache.check_current
+    erasures = ErasureSweeper(state.store, broker, check_current)
     for name, coroutine in {
         "data directory watch": state.data_dir.watch(),
         "event loop monitor": report_loop_lag(metrics.loop_lag.set),
@@ -47,7 +49,10 @@ def start_maintenance(
         "audit time repair": run_periodically(repair_audit_time, "cannot correct the audit log's future timestamp"),
         "blob sweep": sweep(state.claims, "blobs", state.blobs.sweep, time.time, check_current),
         "abandoned room sweep": sweep(state.claims, "abandoned", abandoned.sweep, time.time, check_current),
-        "message retention": enforce_retention(state.store, state.claims, broker, time.time, check_current),
+        "message retention": enforce_retention(
+            state.store, state.claims, broker, time.time, check_current, erasures=erasures
+        ),
+        "frame erasure": erasures.run(),
         "blob retention": sweep(
             state.claims,
             "blob-retention",

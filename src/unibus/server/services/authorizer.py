@@ -153,5 +153,5 @@ class Authorizer:
         state = await self._find_room(room)
         return state is not None and state.may_write(user, self._cache.directory)
 
-    async def require_read(self, user: str, room: str) -> None:
-        await self.require_member(user, room)
+    async def require_read(self, user: str, room: str) -> int:
+        return (await self.require_member(user, room)).head.sequence

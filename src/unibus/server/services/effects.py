@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import assert_never
 
-from unibus.model.bodies import RoomArchive, RoomLeave, RoomRemove, RoomRetention, RoomSetRole, UserRevoke
+from unibus.model.bodies import RoomArchive, RoomDelete, RoomLeave, RoomRemove, RoomRetention, RoomSetRole, UserRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
@@ -50,7 +50,15 @@ class ApplyRetention:
     size: int | None
 
 
-Action = ApplyRetention | Disconnect | RevokeRoom | Announce
+@dataclass(frozen=True, slots=True)
+class EraseFrame:
+    """Erase a frame whose messages are all deleted."""
+
+    room: str
+    deletion: RoomDelete
+
+
+Action = ApplyRetention | EraseFrame | Disconnect | RevokeRoom | Announce
 
 
 def directory_actions(record: Record, directory: Directory) -> Sequence[Action]:
@@ -67,12 +75,14 @@ def room_actions(
     restricted = _users_losing_access(record, members)
     # Notify removed users too, so that their clients close the room.
     announce = Announce(members | restricted, record, sealed)
-    return (*(RevokeRoom(user, room.id) for user in sorted(restricted)), announce, *_retention_actions(record, room))
+    return (*(RevokeRoom(user, room.id) for user in sorted(restricted)), announce, *_storage_actions(record, room))
 
 
-def _retention_actions(record: Record, room: VerifiedRoom) -> Sequence[Action]:
+def _storage_actions(record: Record, room: VerifiedRoom) -> Sequence[Action]:
     if isinstance(record.body, RoomRetention):
         return (ApplyRetention(room.id, record.body.seconds, record.body.bytes),)
+    if isinstance(record.body, RoomDelete) and record.body.offset is None:
+        return (EraseFrame(room.id, record.body),)
     return ()
 
 
@@ -110,3 +120,5 @@ async def perform(actions: Sequence[Action], effects: BrokerEffects) -> None:
                 await effects.revoke_room(user, room)
             case ApplyRetention(room, seconds, size):
                 await effects.apply_retention(room, seconds, size)
+            case EraseFrame(room, deletion):
+                await effects.erase_frame(room, deletion)

@@ -9,6 +9,7 @@ from typing import NamedTuple, Protocol
 
 from unibus.errors import UnibusError
 from unibus.model.api.replicas import ReplicaStatus
+from unibus.model.bodies import RoomDelete
 from unibus.model.numbering import CONTINUOUS, Numbering
 from unibus.model.records import Record
 
@@ -84,8 +85,8 @@ class AccessPolicy(Protocol):
             StorageUnavailableError: The room cannot be loaded.
         """
 
-    async def require_read(self, user: str, room: str) -> None:
-        """Check that `user` may currently read `room`.
+    async def require_read(self, user: str, room: str) -> int:
+        """Check that `user` may currently read `room`, and return the sequence of the room's last record.
 
         Raises:
             UnknownUserError: The user is unknown or revoked.
@@ -132,6 +133,9 @@ class BrokerEffects(Protocol):
         Returns:
             Whether the room has more frames than one call can count, so that it should be repeated now.
         """
+
+    async def erase_frame(self, room: str, deletion: RoomDelete) -> bool:
+        """Erase a frame of `room`, if the stored one is what `deletion` describes. Return False if a retry is due."""
 
 
 @dataclass(frozen=True, slots=True)

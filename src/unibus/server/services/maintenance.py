@@ -16,6 +16,7 @@ from unibus.model.records import DIRECTORY, ROOM_PREFIX
 from unibus.server.services.authorizer import retention_index_key
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.claims import ClaimService
+from unibus.server.services.erasure import ErasureSweeper
 from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.store.interface import Store
 
@@ -81,6 +82,7 @@ async def enforce_retention(
     clock: Callable[[], float],
     check_ready: Callable[[], None],
     interval: float = DEFAULT_INTERVAL,
+    erasures: ErasureSweeper | None = None,
 ) -> None:
     """Apply every room's retention policy to its messages periodically, while `check_ready` passes.
 
@@ -94,6 +96,8 @@ async def enforce_retention(
         deadline = time.monotonic() + interval
         if not await claims.claim_job("messages", interval, clock()):
             return
+        if erasures is not None:
+            await erasures.sweep()  # frames that other nodes have erased must not count towards a size limit
         busy = {
             room async for room, policy in _policies(store) if await _apply_retention(effects, room, policy, failing)
         }

@@ -34,6 +34,7 @@ from unibus.errors import (
 from unibus.model.bodies import (
     RoomAdd,
     RoomCreate,
+    RoomDelete,
     RoomLeave,
     RoomRemove,
     RoomRetention,
@@ -48,6 +49,7 @@ from unibus.model.room import VerifiedRoom, check_recipients
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import check_invite_after_restore, member_index_key, retention_index_key
 from unibus.server.services.effects import Action, directory_actions, perform, revoked_access, room_actions
+from unibus.server.services.erasure import erasure_index_key
 from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.services.state_cache import StateCache
@@ -272,7 +274,7 @@ class MembershipService:
         Every append forces concurrent writers to sign again, so a member who rotated the key constantly could keep an
         owner from removing them. Padded records are rejected because every connected client would download them.
         """
-        if not privileged and isinstance(record.body, RoomRotate):
+        if not privileged and isinstance(record.body, RoomRotate | RoomDelete):
             if record.padded:
                 raise InvalidInputError("this record is padded: encode its JSON without whitespace")
             delay = self._rate_limit.acquire_or_delay(f"{record.log} {record.signer}", self._monotonic())
@@ -357,7 +359,7 @@ def check_sealed_keys(state: VerifiedRoom, record: Record, sealed: Mapping[str, 
         raise ConstraintError("the sealed keys do not match the digest in the record")
 
 
-def index_changes(record: Record, state: VerifiedRoom) -> dict[str, bytes | None]:
+def index_changes(record: Record, state: VerifiedRoom) -> dict[str, bytes | None]:  # noqa: PLR0911 - one per type
     """Return the index entries that a room record changes. None deletes an entry."""
     match record.body:
         case RoomCreate():
@@ -366,6 +368,8 @@ def index_changes(record: Record, state: VerifiedRoom) -> dict[str, bytes | None
             return {member_index_key(user, state.id): role.encode()}
         case RoomRemove(user=user):
             return {member_index_key(user, state.id): None}
+        case RoomDelete(offset=None) as deletion:
+            return {erasure_index_key(state.id, record.sequence): deletion.model_dump_json().encode()}
         case RoomRetention() as body:
             policy = body.model_dump_json().encode() if body.seconds or body.bytes else None
             return {retention_index_key(state.id): policy}

@@ -203,10 +203,10 @@ class JetStream:
             with contextlib.suppress(nats.errors.Error, OSError):
                 await subscription.unsubscribe()
 
-    async def delete_message(self, stream: str, sequence: int) -> None:
-        """Delete one message if it exists."""
+    async def delete_message(self, stream: str, sequence: int, *, erase: bool = False) -> None:
+        """Delete one message if it exists. `erase` also overwrites it on disk."""
         # nats.js cannot set no_erase, without which the server overwrites the message on disk.
-        call, body = f"STREAM.MSG.DELETE.{stream}", {"seq": sequence, "no_erase": True}
+        call, body = f"STREAM.MSG.DELETE.{stream}", {"seq": sequence, "no_erase": not erase}
         await self._run(lambda: _ignoring(self._request(call, body), _MESSAGE_NOT_FOUND, _DELETE_FAILED))
 
     async def add_consumer(self, stream: str, config: ConsumerConfig) -> ConsumerInfo:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, SignedChange, user
 from unibus.crypto.heads import Head
+from unibus.model.bodies import RoomDelete
 from unibus.model.records import Record
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
@@ -49,6 +50,10 @@ class RecordingEffects:
     async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
         await self._record("retain", room, seconds, size)
         return False
+
+    async def erase_frame(self, room: str, deletion: RoomDelete) -> bool:
+        await self._record("erase", room, deletion.number)
+        return True
 
     async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> None:
         self.confirmations.append((log, position, tuple(revoked)))

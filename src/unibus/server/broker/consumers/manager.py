@@ -216,7 +216,8 @@ class ConsumerManager:
             await self._check_replica(consumer_host(info))
         # Access may have been revoked meanwhile. Ask the policy too, because it knows before `revoke` is called.
         self._check_open(delivery)
-        await self._authorize(delivery)
+        if log_sequence := await self._authorize(delivery):
+            response["log"] = log_sequence  # the reader must know every deletion before it reads
         return {"after": after, **response}
 
     def _check_open(self, delivery: registry.Delivery) -> None:
@@ -251,9 +252,9 @@ class ConsumerManager:
         stored_at = await seek.find_stored_at(self._conns, numbering.sequence(after))
         return after, {"stored_at": stored_at or int(time.time() * seek.MICROSECONDS)}
 
-    async def _authorize(self, delivery: registry.Delivery) -> None:
-        if self._mode is BusAuth.ENFORCE:
-            await self._policy.require_read(delivery.user, delivery.room)
+    async def _authorize(self, delivery: registry.Delivery) -> int:
+        """Return the sequence of the room's last record, or 0 if the auth mode does not consult its log."""
+        return await self._policy.require_read(delivery.user, delivery.room) if self._mode is BusAuth.ENFORCE else 0
 
     async def _delete(self, delivery: registry.Delivery, *, revoked: bool) -> None:
         deletion = self._deletions.setdefault(delivery.token, _PendingDeletion(delivery))

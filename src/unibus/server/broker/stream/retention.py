@@ -48,7 +48,8 @@ class Segment(NamedTuple):
 class RoomUsage:
     """A room's counted frames, oldest first, and the sequence after which counting continues.
 
-    Frames that were purged elsewhere may still be included. That is harmless, because they are the oldest.
+    Frames that were purged elsewhere may still be included. That is harmless, because they are the oldest. The
+    segment of an erased frame must be counted again.
     """
 
     segments: tuple[Segment, ...] = ()
@@ -67,6 +68,12 @@ class RoomUsage:
     def after(self, sequence: int) -> "RoomUsage":
         """Return the usage without the segments that end at or before `sequence`."""
         return RoomUsage(tuple(part for part in self.segments if part.last > sequence), max(self.last, sequence))
+
+    def replace(self, segment: Segment, frames: Iterable[FrameSize]) -> "RoomUsage":
+        """Return the usage with `segment` counted again from a new scan."""
+        index = self.segments.index(segment)
+        counted = RoomUsage().add(frame for frame in frames if segment.first <= frame.sequence <= segment.last)
+        return RoomUsage(self.segments[:index] + counted.segments + self.segments[index + 1 :], self.last)
 
     def find_boundary(self, max_bytes: int) -> Segment | None:
         """Return the newest segment that does not fit `max_bytes` together with all later ones."""
@@ -101,7 +108,13 @@ class RetentionEnforcer:
         self._conns = conns
         self._purging = purging
         self._usage: dict[str, RoomUsage] = {}
+        self._erased: dict[str, set[int]] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def mark_erased(self, room: str, sequence: int) -> None:
+        """Stop counting a frame towards its room's size."""
+        if room in self._usage:
+            self._erased.setdefault(room, set()).add(sequence)
 
     async def apply(self, room: str, max_age: int | None, max_bytes: int | None, now: float) -> bool:
         """Purge the frames older than `max_age` seconds at Unix time `now`, and the oldest beyond `max_bytes`.
@@ -114,6 +127,7 @@ class RetentionEnforcer:
             await self._purge(room, expired)
             if max_bytes is None:
                 self._usage.pop(room, None)
+                self._erased.pop(room, None)
                 return False
             try:
                 return await self._limit_size(room, max_bytes, expired)
@@ -121,7 +135,7 @@ class RetentionEnforcer:
                 raise BrokerUnavailableError(f"cannot scan room {room} for retention: {error}") from error
 
     async def _limit_size(self, room: str, max_bytes: int, expired: int) -> bool:
-        usage, started_at = self._usage.get(room, RoomUsage()).after(expired), time.monotonic()
+        usage, started_at = (await self._recount_erased(room)).after(expired), time.monotonic()
         frames = await scan_frames_after(self._conns, room, usage.last, _SCAN_SECONDS)
         unfinished = len(frames) == MAX_SCAN_FRAMES or (bool(frames) and time.monotonic() - started_at > _SCAN_SECONDS)
         self._usage[room] = usage = usage.add(frames)
@@ -131,6 +145,17 @@ class RetentionEnforcer:
             await self._purge(room, end)
             self._usage[room] = await self._skip_backlog(room, usage, max_bytes) if unfinished else usage
         return unfinished
+
+    async def _recount_erased(self, room: str) -> RoomUsage:
+        usage, erased = self._usage.setdefault(room, RoomUsage()), set(self._erased.get(room, ()))
+        for segment in usage.segments:
+            if any(segment.first <= sequence <= segment.last for sequence in erased):
+                frames = await scan_frames_after(self._conns, room, segment.first - 1, limit=segment.frames)
+                # A lagging replica may still have the erased frames.
+                usage = usage.replace(segment, (frame for frame in frames if frame.sequence not in erased))
+        self._usage[room] = usage
+        self._erased.get(room, set()).difference_update(erased)
+        return usage
 
     async def _skip_backlog(self, room: str, usage: RoomUsage, max_bytes: int) -> RoomUsage:
         """Skip the frames that cannot fit however small they are, so that senders cannot outrun the scan."""

@@ -1,0 +1,40 @@
+"""Deletes messages: first their attachments, then with a record, so that an interrupted deletion can be repeated."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from unibus.client._blobs.blobs import RoomBlobs
+from unibus.client.messages import Message, frame_of
+from unibus.crypto.encoding import b64u
+from unibus.errors import NotFoundError, VerificationError
+from unibus.model.bodies import RoomDelete
+from unibus.model.room.deletions import Deletions
+
+
+async def delete_attachments(blobs: RoomBlobs, messages: Iterable[Message]) -> None:
+    """Delete the files that the messages' sender uploaded. Anyone can attach another member's file, which stays."""
+    for blob, sender in {(message.attachment.id, message.sender) for message in messages if message.attachment}:
+        with suppress(NotFoundError, VerificationError):  # a bad attachment must not protect its message
+            if (await blobs.find(blob)).sender == sender:
+                await blobs.delete(blob)
+
+
+def count_remaining(deletions: Deletions, message: Message) -> int:
+    """Return how many messages of the frame of `message` are not deleted."""
+    frame = frame_of(message)
+    return deletions.count_remaining(message.sender, frame.id, frame.size)
+
+
+def build_deletion(deletions: Deletions, message: Message, *, whole_frame: bool) -> RoomDelete | None:
+    """Return the record that deletes a message, and its frame if no other remains. None means that it is done."""
+    frame, remaining = frame_of(message), count_remaining(deletions, message)
+    if not remaining or (deletions.hides(message.sender, message.id) and not whole_frame):
+        return None
+    return RoomDelete(
+        frame=frame.id,
+        sender=message.sender,
+        session=b64u(frame.envelope.session),
+        counter=frame.envelope.counter,
+        number=message.position.sequence,
+        offset=None if whole_frame or remaining == 1 else message.position.offset,
+    )

@@ -1,0 +1,199 @@
+"""A deleted message is hidden and erased, is never mistaken for loss, and nobody can delete what is not theirs."""
+
+import asyncio
+import io
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, aclosing
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.support.clients import TIMEOUT, BusEndpoint
+from tests.support.node_options import StartNode
+from tests.support.stored_frames import files_containing, read_frame
+from unibus import Client, Message, RejectedFrame, Room, StartPosition
+from unibus.client._deletion import build_deletion
+from unibus.errors import ForbiddenError
+from unibus.model.bodies import RoomDelete
+from unibus.model.room.deletions import Deletions
+from unibus.model.subjects import STREAM
+from unibus.server.daemon.node import Node
+
+
+@dataclass
+class Scenario:
+    """One room, as its owner ada and the members bob and eve see it."""
+
+    node: Node
+    ada_client: Client
+    ada: Room
+    bob: Room
+    eve: Room
+
+
+@pytest.fixture
+async def scenario(node: tuple[Node, BusEndpoint]) -> AsyncIterator[Scenario]:
+    server, endpoint = node
+    await endpoint.bootstrap("bob", "eve")
+    async with AsyncExitStack() as stack:
+        ada, bob, eve = [await stack.enter_async_context(endpoint.connect_as(name)) for name in ("ada", "bob", "eve")]
+        room = await ada.create_room("ops")
+        await room.add("bob")
+        await room.add("eve")
+        yield Scenario(server, ada, room, await bob.room("ops"), await eve.room("ops"))
+
+
+def fail(rejection: RejectedFrame) -> None:
+    pytest.fail(f"false alarm: {rejection}")
+
+
+async def read(room: Room, since: StartPosition = "start") -> list[str]:
+    return [message.text async for message in room.messages(since, follow=False, on_rejected=fail)]
+
+
+async def send(room: Room, *texts: str) -> list[Message]:
+    """Send the texts in one frame and read them back."""
+    receipts = await asyncio.gather(*[room.send_nowait(text) for text in texts])
+    messages = await room.frame_messages(receipts[0])
+    assert [message.text for message in messages] == list(texts)
+    return messages
+
+
+async def forge(room: Room, message: Message, **changes: object) -> None:
+    """Append a deletion of the message's frame with some fields changed."""
+    body = build_deletion(Deletions(), message, whole_frame=True)
+    assert body is not None
+    await room._log.append(lambda: body.model_copy(update=changes))  # noqa: SLF001 - the public API cannot lie
+
+
+async def test_deleted_frames_are_erased_without_false_alarms(scenario: Scenario, data_dir: Path) -> None:
+    first, kept, middle, also_kept, last = [(await send(scenario.bob, text))[0] for text in "abcde"]
+    for message in (first, middle, last):
+        frame = await read_frame(scenario.node, message.position.sequence)
+        assert frame is not None
+        assert files_containing(data_dir, frame)
+        assert await message.delete() == 0
+        assert files_containing(data_dir, frame) == []
+    assert await last.delete() == 0
+    assert await read(scenario.eve) == ["b", "d"]
+    assert await scenario.eve.history(2, on_rejected=fail) == [kept, also_kept]
+    assert await scenario.eve.history(5, middle.position, on_rejected=fail) == [kept]
+    assert await read(scenario.bob, middle) == ["d"]
+    assert await read(scenario.bob, last) == []
+    await scenario.bob.send("f")
+    assert await read(scenario.bob, last) == ["f"]
+    assert scenario.node.broker.status().data_loss is None
+
+
+async def test_shared_frame_is_erased_with_its_last_message(scenario: Scenario) -> None:
+    first, second, third = await send(scenario.bob, "a", "b", "c")
+    async with aclosing(scenario.bob.messages("start")) as slow_reader:
+        assert await anext(slow_reader) == first
+        assert await second.delete() == 2
+        assert await anext(slow_reader) == third
+    assert (first.deleted, second.deleted) == (False, True)
+    assert await read(scenario.eve) == ["a", "c"]
+    assert await first.delete() == 1
+    assert await read_frame(scenario.node, first.position.sequence) is not None
+    assert await third.delete() == 0
+    assert await read_frame(scenario.node, first.position.sequence) is None
+
+
+async def test_reader_that_missed_the_announcement_hides_the_message(
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, secret = await send(scenario.bob, "a", "secret")
+    assert await read(scenario.eve) == ["a", "secret"]
+    monkeypatch.setattr(scenario.node.broker, "announce", lambda *_: asyncio.sleep(0))
+    await secret.delete()
+    assert await read(scenario.eve) == ["a"]
+
+
+async def test_only_sender_and_owner_can_delete(scenario: Scenario) -> None:
+    first, second = await send(scenario.bob, "a", "b")
+    with pytest.raises(ForbiddenError, match="only its sender or a room owner"):
+        await scenario.eve.delete_message(first)
+    with pytest.raises(ForbiddenError, match="only its sender or a room owner"):
+        await forge(scenario.eve, first)
+    await scenario.ada.set_role("bob", "reader")
+    await scenario.ada.archive()
+    assert await first.delete() == 1
+    assert await scenario.ada.delete_message(second) == 0
+
+
+async def test_false_records_hide_and_erase_nothing_else(scenario: Scenario) -> None:
+    (victim,), (own,) = await send(scenario.bob, "victim"), await send(scenario.eve, "own")
+    other_room = await scenario.ada_client.create_room("other")
+    await forge(scenario.eve, victim, sender=own.sender)
+    await forge(scenario.eve, own, number=victim.position.sequence)
+    await forge(scenario.ada, victim, frame="0" * 40)
+    await forge(other_room, victim)
+    assert await read(scenario.ada) == ["victim"]
+
+
+async def test_false_record_does_not_explain_a_withheld_frame(scenario: Scenario) -> None:
+    withheld, deleted, _ = [(await send(scenario.bob, text))[0] for text in "abc"]
+    (own,) = await send(scenario.eve, "own")
+    await deleted.delete()
+    await forge(scenario.eve, withheld, sender=own.sender)
+    await scenario.node.broker.supervisor.running().conns.js.delete_message(STREAM, withheld.position.sequence)
+    rejections: list[RejectedFrame] = []
+    await scenario.ada.history(on_rejected=rejections.append)
+    assert [rejection.error.message[:17] for rejection in rejections] == ["1 of bob's frames"]
+
+
+async def test_only_the_senders_attachments_are_deleted(scenario: Scenario) -> None:
+    room = scenario.bob
+    blobs = [await owner.blob(await owner.put_blob(io.BytesIO(b"x"), "file")) for owner in (room, room, scenario.eve)]
+    receipt, *_ = await asyncio.gather(*[room.send_nowait("see", attachment=blob) for blob in blobs])
+    first, _, _ = await scenario.ada.frame_messages(receipt)
+    assert await first.delete(whole_frame=True) == 0
+    assert await room.blobs() == [blobs[2]]
+
+
+async def test_deletion_is_an_event(scenario: Scenario) -> None:
+    message, _ = await send(scenario.bob, "a", "b")
+    await scenario.ada_client.rooms()
+    async with asyncio.timeout(TIMEOUT), aclosing(scenario.ada_client.events()) as events:
+        event, _ = await asyncio.gather(anext(events), message.delete())
+    assert (event.kind, event.handle, event.actor, event.message_id) == ("deleted", "bob", "bob", message.id)
+
+
+async def test_erased_frames_do_not_count_towards_the_size_limit(scenario: Scenario) -> None:
+    room, broker = scenario.ada, scenario.node.broker
+    *_, erased = [(await send(room, f"{number}{'.' * 20_000}"))[0] for number in range(3)]
+    await room.set_retention(max_age=None, max_bytes=2**16)
+    await erased.delete()
+    for number, expected in ((3, "013"), (4, "134")):
+        await room.send(f"{number}{'.' * 20_000}")
+        await broker.apply_retention(room.id, None, 2**16)
+        assert "".join(text[0] for text in await read(room)) == expected
+
+
+async def test_interrupted_erasure_is_finished_at_start(
+    node: tuple[Node, BusEndpoint], node_stack: AsyncExitStack, start_node: StartNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server, endpoint = node
+
+    async def crash(_room: str, _deletion: RoomDelete) -> bool:
+        return False
+
+    await endpoint.bootstrap()
+    async with endpoint.connect_as("ada") as ada:
+        room = await ada.create_room("ops")
+        (erased,), (pending,) = await send(room, "a"), await send(room, "b")
+        await erased.delete()
+        monkeypatch.setattr(server.broker, "erase_frame", crash)
+        await pending.delete()
+        assert await read(room) == []
+    frame = await read_frame(server, pending.position.sequence)
+    assert frame is not None
+    await node_stack.aclose()
+    server = await start_node()
+    async with asyncio.timeout(TIMEOUT):
+        while await read_frame(server, pending.position.sequence):  # noqa: ASYNC110 - nothing announces it
+            await asyncio.sleep(0.05)
+    await node_stack.aclose()
+    assert files_containing(endpoint.data_dir, frame) == []
+    assert (await start_node()).broker.status().data_loss is None

@@ -57,6 +57,26 @@ async def read_event(response: aiohttp.ClientResponse) -> Any:
     return None
 
 
+async def test_hostile_headers_do_not_stop_a_subscriber(gateway: Gateway, ops: Room) -> None:
+    start = await ops.send("start")
+    await ops.send("link", headers={"click": "//a][@", "attach": "//a][@"})
+    await ops.send("title", headers={"title": "\x7f" * 15_000, "priority": "5"})  # six bytes each in JSON
+    async with (
+        aiohttp.ClientSession(gateway.url, headers=bearer(gateway.reader)) as http,
+        http.get(f"/ops/json?poll=1&since={start}") as response,
+    ):
+        lines = (await response.read()).splitlines()
+    assert [json.loads(line)["message"] for line in lines] == ["link", "title"]
+    assert max(map(len, lines)) < 64 * 1024  # where ntfy's command line stops
+
+
+async def test_a_long_link_does_not_overflow_the_response(http: aiohttp.ClientSession, ops: Room) -> None:
+    link = "https://a.example/" + "a" * 5000
+    async with http.post("/ops", data="long link", headers={"Click": link}) as response:
+        assert len(await response.read()) <= 4096  # otherwise ntfy's command line reports a failure
+    assert (await ops.history(1))[0].headers["click"] == link
+
+
 async def test_responses_name_the_stored_messages(http: aiohttp.ClientSession, ops: Room) -> None:
     headers = {"Title": "Größe", "X-Priority": "high"}
     results = await asyncio.gather(*(post(http, "/ops?tags=a,+b", data=f"n{n}", headers=headers) for n in range(20)))

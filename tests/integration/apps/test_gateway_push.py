@@ -88,6 +88,16 @@ async def test_pairing_needs_a_fresh_code_and_a_safe_endpoint(site: Site) -> Non
         assert (await site.submit(url, code, await site.subscribe(url)))[0] == 401
 
 
+async def test_an_invalid_link_neither_blocks_nor_hides_an_alert(site: Site, ops: Room) -> None:
+    links = ("https://xn--", "//a][@", "http://1.2.3.999/", "http://a b/", "javascript:alert(1)")
+    with site.gateway() as url:
+        phone = await site.pair(url)
+        for link in links:
+            await ops.send(link, headers=URGENT | {"click": link})
+        notices = [await phone.receive() for _ in links]
+    assert [(notice["body"], notice["navigate"]) for notice in notices] == [(link, f"{url}/") for link in links]
+
+
 def test_public_addresses() -> None:
     private = "10.0.0.1 169.254.169.254 100.64.0.1 224.0.0.1 fe80::1 fd00::1 64:ff9b::a00:1 2002:a00:1:: ::10.0.0.1"
     assert [host for host in private.split() if is_public(host)] == []

@@ -14,6 +14,7 @@ from unibus.apps.gateway.formats.alerts import from_alerts
 from unibus.apps.gateway.formats.github import summarize_github
 from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
 from unibus.apps.gateway.formats.ntfy import apply_options, fill_template, parse_json_message, parse_options
+from unibus.apps.gateway.formats.payload import parse_form
 from unibus.apps.gateway.formats.slack import from_slack
 from unibus.apps.gateway.notification import Notification
 from unibus.errors import InvalidInputError, TooLargeError
@@ -35,6 +36,16 @@ def test_ntfy_aliases_and_encoded_words() -> None:
     fields["ta"] = "a,=?UTF-8?Q?=C3=84pfel?=,\udce9"
     expected = Notification("a\nb", "é", 5, "a,Äpfel,é", content_type="text/markdown")
     assert apply_options(parse_options(fields.items()), EMPTY) == expected
+
+
+def test_repeated_options_lose_no_text_or_link() -> None:
+    fields = [("m", "one"), ("Message", "two"), ("t", "old"), ("Title", "new"), ("X-Title", "new"), ("ta", "a")]
+    fields += [("Tags", "b"), ("Actions", "view, A, https://a.example"), ("Actions", "view, B, https://b.example")]
+    notification = apply_options(parse_options(fields), EMPTY)
+    assert (notification.title, notification.tags) == ("new", "a,b")
+    assert notification.body == "one\ntwo\nold\n\nA: https://a.example\nB: https://b.example"
+    with pytest.raises(InvalidInputError, match="repeats a field"):
+        parse_form(b"message=one&message=two")
 
 
 def test_short_actions() -> None:

@@ -29,6 +29,7 @@ _NAMED_STARTS: dict[str, Since] = {"none": "none", "now": "none", "latest": "lat
 _DURATION_PART = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?(ms|[smhd])[a-z]*+")
 _SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _MAX_TIME = 2**33
+_OPTIONAL_FIELDS = ("title", "tags", "click", "icon", "actions", "attachment", "sequence_id")
 
 
 def format_id(position: Position) -> str:
@@ -122,12 +123,19 @@ def describe_message(topic: str, message: Message, files_url: URL) -> Event:
 
 
 def encode_event(event: Event, max_bytes: int, files_url: Callable[[], URL]) -> bytes:
-    """Return a line of JSON. To fit in `max_bytes`, the text is cut and ends with the URL of the whole message."""
+    """Return a line of JSON. To fit in `max_bytes`, the text is cut and ends with the URL of the whole message.
+
+    If that is not enough, the largest other field is left out.
+    """
     line = json.dumps(event).encode() + b"\n"
     if len(line) <= max_bytes or "message" not in event:
         return line
-    text = "" if "encoding" in event else event["message"][:max_bytes]
     link = f"\n\n{files_url() / event['id']}"
+    sizes = {name: len(json.dumps(event[name])) for name in _OPTIONAL_FIELDS if name in event}
+    if sizes and len(json.dumps(event | {"message": link})) >= max_bytes:
+        largest = max(sizes, key=sizes.__getitem__)
+        return encode_event({name: event[name] for name in event if name != largest}, max_bytes, files_url)
+    text = "" if "encoding" in event else event["message"][:max_bytes]
     event = {name: value for name, value in event.items() if name != "encoding"}
     while True:
         text = shorten(text, len(text) * 3 // 4) if len(text) > 1 else ""
@@ -139,6 +147,6 @@ def encode_event(event: Event, max_bytes: int, files_url: Callable[[], URL]) -> 
 def _is_url(text: str) -> bool:
     try:
         URL(text)
-    except ValueError:
+    except (ValueError, IndexError):  # yarl raises the latter for some hosts with brackets
         return False
     return True

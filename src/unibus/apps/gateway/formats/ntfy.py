@@ -49,6 +49,7 @@ _UNSUPPORTED = {  # ignoring these would report a false success
     "call": "send it with priority 5, which the ntfy app can repeat until it is dismissed",
     "unifiedpush": "use another UnifiedPush distributor",
 }
+_SEPARATORS = {"message": "\n", "tags": ",", "actions": ";"}
 _HTTP_PRIORITY = re.compile(r"u=\d(, *i)?|i")  # RFC 9218, added by browsers and proxies
 _ENCODED_WORDS = re.compile(r"=\?[^?\s]+\?[bBqQ]\?[^?]*\?=(?:\s+=\?[^?\s]+\?[bBqQ]\?[^?]*\?=)*")  # RFC 2047
 _ACTION_TERM = re.compile(
@@ -80,14 +81,24 @@ def split_list(value: str) -> list[str]:
 
 def parse_options(fields: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Collect options from headers or query parameters, whose invalid UTF-8 is escaped as surrogates."""
-    options = {}
+    options = []
     for field, value in fields:
         name = _OPTIONS.get(field.lower())
         if name and not (name == "priority" and _HTTP_PRIORITY.fullmatch(value)):
-            options[name] = _decode_option(name, value)
-    if "message" in options:
-        options["message"] = options["message"].replace("\\n", "\n")
-    return options
+            text = _decode_option(name, value)
+            options.append((name, text.replace("\\n", "\n") if name == "message" else text))
+    return merge_options(options)
+
+
+def merge_options(options: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Combine repeated options. Lists are joined; otherwise the last wins, and earlier text moves to the message."""
+    values: dict[str, list[str]] = {}
+    for name, value in dict.fromkeys(options):
+        if value:
+            values.setdefault(name, []).append(value)
+    if displaced := [value for name in ("title", "click", "attach") for value in values.get(name, [])[:-1]]:
+        values.setdefault("message", []).extend(displaced)
+    return {name: _SEPARATORS[name].join(each) if name in _SEPARATORS else each[-1] for name, each in values.items()}
 
 
 def _decode_option(name: str, value: str) -> str:

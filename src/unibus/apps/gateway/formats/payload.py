@@ -32,9 +32,12 @@ def parse_form(body: bytes) -> dict[str, str]:
     if body.count(b"%") > MAX_FORM_ESCAPES:
         raise TooLargeError(f"the form has more than {MAX_FORM_ESCAPES} percent escapes: send JSON instead")
     try:
-        return dict(parse_qsl(body.decode(), errors="strict", strict_parsing=True, max_num_fields=MAX_FORM_FIELDS))
+        fields = parse_qsl(body.decode(), errors="strict", strict_parsing=True, max_num_fields=MAX_FORM_FIELDS)
     except ValueError as error:
         raise InvalidInputError(f"expected JSON, or a UTF-8 form with at most {MAX_FORM_FIELDS} fields") from error
+    if len(form := dict(fields)) < len(set(fields)):
+        raise InvalidInputError("the form repeats a field with different values: send each field once")
+    return form
 
 
 def parse_object(body: bytes) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 import json
 from dataclasses import dataclass, field
 
-from yarl import URL
+from pydantic import HttpUrl
 
 from unibus import Message
 from unibus.apps.gateway.notification import URGENT, join, read_actions, read_priority, shorten, strip_links
@@ -86,9 +86,7 @@ class Digest:
 def _check_link(text: str | None) -> str:
     """Return a web link in its encoded form, or nothing. Browsers drop a notification whose link is invalid."""
     try:
-        url = URL(text or "")
+        link = str(HttpUrl(text or ""))  # unlike yarl, this follows the URL standard that browsers use
     except ValueError:
         return ""
-    link = str(url)
-    is_web_link = url.scheme in {"http", "https"} and url.host and link.isascii() and link.isprintable()
-    return link if is_web_link and len(json.dumps(link)) <= MAX_LINK_LENGTH else ""
+    return link if len(json.dumps(link)) <= MAX_LINK_LENGTH else ""

@@ -117,8 +117,8 @@ class PublishRoutes:
 
     async def _publish_json(self, request: web.Request, token: Token) -> web.Response:
         topic, fields = ntfy.parse_json_message(await self._read_json(request, token))
-        notification = ntfy.apply_options(read_options(request) | fields, Notification(""))
-        return await self._respond(request, token, topic, notification)
+        options = ntfy.merge_options((*read_options(request).items(), *fields.items()))
+        return await self._respond(request, token, topic, ntfy.apply_options(options, Notification("")))
 
     async def _publish_slack(self, request: web.Request, token: Token) -> web.Response:
         topic = request.match_info["topic"]

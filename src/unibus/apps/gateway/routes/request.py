@@ -25,7 +25,7 @@ def base_url(request: web.Request) -> URL:
     scheme = "https" if request.secure or request.headers.get(hdrs.X_FORWARDED_PROTO) == "https" else "http"
     try:
         return URL(f"{scheme}://{request.host}").origin()
-    except ValueError as error:
+    except (ValueError, IndexError) as error:
         raise InvalidInputError(f"invalid Host header {request.host!r:.80}") from error
 
 

@@ -7,9 +7,10 @@ import signal
 import ssl
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
-from typing import Any
+from functools import partial
+from typing import cast
 from weakref import WeakSet
 
 from aiohttp import web
@@ -27,30 +28,36 @@ _log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def serve(
-    app: web.Application, host: str = "127.0.0.1", port: int = 0, *, tls: ssl.SSLContext | None = None, **options: Any
+    app: web.Application,
+    host: str = "127.0.0.1",
+    port: int = 0,
+    *,
+    tls: ssl.SSLContext | None = None,
+    protocol: Callable[[web.Server], asyncio.Protocol] | None = None,
 ) -> AsyncIterator[URL]:
     """Serve `app` for the duration of the block and yield its URL. Port 0 picks a free port.
 
     A handler is cancelled when its client disconnects. There is no access log, because URLs may contain tokens.
-    `options` are passed to `aiohttp.web.AppRunner`.
+    `protocol` creates connections in place of aiohttp, and then also performs their TLS handshakes.
 
     Raises:
         StartupError: The address cannot be bound.
     """
     app[_STREAM_TASKS] = WeakSet()
     app.on_shutdown.append(_cancel_streams)
-    runner = web.AppRunner(
-        app, access_log=None, handler_cancellation=True, shutdown_timeout=SHUTDOWN_TIMEOUT, **options
-    )
+    runner = web.AppRunner(app, access_log=None, handler_cancellation=True, shutdown_timeout=SHUTDOWN_TIMEOUT)
     await runner.setup()
     try:
+        server = cast("web.Server", runner.server)
+        factory, context = (server, tls) if protocol is None else (partial(protocol, server), None)
         try:
-            await web.TCPSite(runner, host, port, ssl_context=tls).start()
+            listener = await asyncio.get_running_loop().create_server(factory, host, port, ssl=context, backlog=128)
         except OSError as error:
             raise StartupError(
                 f"cannot listen on {host} port {port}: {describe_errno(error)}; choose another address or --port"
             ) from error
-        yield URL.build(scheme="https" if tls else "http", host=host, port=runner.addresses[0][1])
+        with closing(listener):
+            yield URL.build(scheme="https" if tls else "http", host=host, port=listener.sockets[0].getsockname()[1])
     finally:
         await runner.cleanup()
 

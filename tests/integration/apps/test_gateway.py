@@ -5,8 +5,10 @@ import base64
 import gzip
 import json
 import secrets
+import socket
 import ssl
 from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -14,11 +16,13 @@ from typing import Any
 import aiohttp
 import pytest
 import requests
+from yarl import URL
 
 from tests.support.daemon import Daemon, fork
 from tests.support.gateway import AppBus, populate, run_gateway
 from tests.support.pki import LocalCA
 from unibus import Room, connect
+from unibus.apps.gateway.connections import MAX_CONNECTIONS
 
 
 @dataclass(frozen=True)
@@ -75,6 +79,28 @@ async def test_a_long_link_does_not_overflow_the_response(http: aiohttp.ClientSe
     async with http.post("/ops", data="long link", headers={"Click": link}) as response:
         assert len(await response.read()) <= 4096  # otherwise ntfy's command line reports a failure
     assert (await ops.history(1))[0].headers["click"] == link
+
+
+@pytest.mark.parametrize("tls", [False, True])
+async def test_idle_connections_are_evicted_but_subscribers_are_not(
+    app_bus: AppBus, gateway: Gateway, tmp_path: Path, tls: bool
+) -> None:
+    authority = LocalCA(tmp_path)
+    certificate, key = authority.server()
+    flags = ("--tls-cert", str(certificate), "--tls-key", str(key)) if tls else ()
+    connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cafile=authority.ca))
+    with run_gateway(app_bus.app, *flags) as url, ExitStack() as stack:
+        async with (
+            aiohttp.ClientSession(url, headers=bearer(gateway.writer), connector=connector) as http,
+            http.get("/ops/sse", headers=bearer(gateway.reader)) as stream,
+        ):
+            assert (await read_event(stream))["event"] == "open"
+            address = ("127.0.0.1", URL(url).port or 0)
+            idle = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(MAX_CONNECTIONS + 1)]
+            assert idle[0].recv(1) == b""
+            idle[-1].sendall(b"GET / HTTP/1.1 malformed\r\n\r\n")  # `run_gateway` checks that this is not logged
+            assert (await post(http, "/ops", data="during a flood"))[0] == 200
+            assert (await read_event(stream))["message"] == "during a flood"
 
 
 async def test_responses_name_the_stored_messages(http: aiohttp.ClientSession, ops: Room) -> None:

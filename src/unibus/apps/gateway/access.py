@@ -12,6 +12,7 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from unibus._util.rate_limit import TokenBuckets, address_key
+from unibus.apps.gateway.connections import prevent_eviction
 from unibus.apps.gateway.tokens import Token, TokenStore
 from unibus.errors import RequestTimeoutError
 
@@ -45,7 +46,7 @@ class AccessControl:
                 raise _too_many(f"token {token.name!r} exceeds the gateway's --rate", delay)
             if request.headers.get(hdrs.CONTENT_ENCODING, "identity") != "identity":
                 raise web.HTTPUnsupportedMediaType(text="Content-Encoding is not supported: send the body unencoded")
-            with self.reserve(token, 1):
+            with self.reserve(token, 1), prevent_eviction(request):
                 return await handler(request, token)
 
         return protected

@@ -16,6 +16,7 @@ from unibus import Client
 from unibus.apps._web import error_middleware, serve, wait_for_stop
 from unibus.apps.gateway.access import AccessControl
 from unibus.apps.gateway.bus import Bus
+from unibus.apps.gateway.connections import Acceptor
 from unibus.apps.gateway.publisher import Publisher
 from unibus.apps.gateway.push.delivery import PushDelivery
 from unibus.apps.gateway.push.devices import DeviceStore
@@ -27,7 +28,6 @@ from unibus.apps.gateway.routes.request import PUBLIC_URL
 from unibus.apps.gateway.routes.subscribe import SubscribeRoutes
 from unibus.apps.gateway.tokens import TokenStore
 
-IDLE_TIMEOUT = 75.0  # seconds that a connection may take to send a request's headers
 _NTFY_CODES = {401: 40101, 403: 40301, 404: 40401, 413: 41301, 429: 42901}  # others are the status and 00
 
 
@@ -56,10 +56,10 @@ async def run_gateway(
     options: GatewayOptions, host: str, port: int, tls: ssl.SSLContext | None, on_ready: Callable[[str], None]
 ) -> None:
     """Serve until SIGTERM or SIGINT. `on_ready` is called with the URL that the gateway listens on."""
-    # Without decompression, because aiohttp would also inflate the bodies of rejected requests.
-    async with serve(
-        create_app(options), host, port, tls=tls, keepalive_timeout=IDLE_TIMEOUT, auto_decompress=False
-    ) as url:
+    async with (
+        aclosing(Acceptor(tls)) as acceptor,
+        serve(create_app(options), host, port, tls=tls, protocol=acceptor.create_protocol) as url,
+    ):
         # Deferred until the signal handlers are installed.
         asyncio.get_running_loop().call_soon(on_ready, str(url))
         await wait_for_stop()

@@ -17,14 +17,14 @@ from aiohttp import StreamReader, hdrs, web
 from aiohttp.http_exceptions import BadHttpMessage, LineTooLong
 from aiohttp.typedefs import Handler
 
+from unibus._util.connection_limit import Admission, ConnectionLimiter
 from unibus._util.rate_limit import address_key
 from unibus._util.tasks import cancel_tasks
+from unibus._util.tls_accept import PendingConnection, TlsAcceptor
 from unibus.errors import HeadersTooLargeError, RateLimitedError, UriTooLongError
 from unibus.server.http.app import UNSUPPORTED_EXPECTATION, set_common_headers
-from unibus.server.http.connection_limit import Admission, ConnectionLimiter
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.problems import plain_response, problem_response
-from unibus.server.http.tls_accept import PendingConnection, TlsAcceptor
 from unibus.server.services.log_throttle import LogBudget
 
 INVALID_REQUEST_LOG_LIMIT = 60

@@ -17,6 +17,7 @@ from tests.support.builders import fake_sealed_keys, identity
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
+from unibus._util.connection_limit import GRACE_SECONDS
 from unibus._util.rate_limit import address_key
 from unibus.client._http.api import ControlApi
 from unibus.crypto.nkeys import SigningKey
@@ -29,7 +30,6 @@ from unibus.errors import (
 )
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.http.app import create_route
-from unibus.server.http.connection_limit import GRACE_SECONDS
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.metrics import Metrics
 from unibus.server.http.operations import Auth, Operation

@@ -389,10 +389,10 @@ class RejectedFrame:
 def log_rejection(rejection: RejectedFrame) -> None:
     """Log a rejected frame as a warning. Used when the application passes no callback."""
     log.warning(
-        "%s of room %s from %s: %s (%s)",
+        "%s of room %s%s: %s (%s)",
         rejection.summary,
         rejection.room,
-        rejection.sender,
+        f" from {rejection.sender}" if rejection.sender else "",
         rejection.error.message,
         rejection.error.code,
     )

@@ -51,6 +51,9 @@ class RolledBackLog:
         server_records: The number that the server has now, including any that were added since the rollback. It is 0
             if the room, or this identity's membership, is gone.
         undone: The revocations, removals and demotions that were lost and have not been repeated.
+        could_return: Revoked or removed users who are not in the server's log at all, by handle or abbreviated key.
+            They have no access now, but a malicious server can bring back the records that added them, without the
+            later ones.
     """
 
     room: str | None
@@ -58,6 +61,7 @@ class RolledBackLog:
     verified_records: int
     server_records: int
     undone: tuple[UndoneChange, ...]
+    could_return: tuple[str, ...]
 
 
 async def accept_rollback(
@@ -116,11 +120,23 @@ def _find_rolled_back(trusted: TrustStore, replica: LogReplica) -> Iterator[tupl
     for log, head in sorted(trusted.heads.items()):
         state, room = replica.get_state(log), None if log == DIRECTORY else log.removeprefix(ROOM_PREFIX)
         name = state.name if isinstance(state, VerifiedRoom) else room and trusted.get_room_name(room)
+        previous_roles = trusted.changed_roles.get(log, {})
+        could_return = tuple(
+            replica.directory.handle_of(user)
+            for user, role in previous_roles.items()
+            if role is None and not _has_joined(user, state)
+        )
         if state is None:
-            yield log, RolledBackLog(room, name, head.sequence, 0, ())
+            yield log, RolledBackLog(room, name, head.sequence, 0, (), could_return)
         elif state.head_at(head.sequence) != head:
-            undone = tuple(_find_undone(trusted.changed_roles.get(log, {}), state, replica.directory))
-            yield log, RolledBackLog(room, name, head.sequence, state.head.sequence, undone)
+            undone = tuple(_find_undone(previous_roles, state, replica.directory))
+            yield log, RolledBackLog(room, name, head.sequence, state.head.sequence, undone, could_return)
+
+
+def _has_joined(user: str, state: Directory | VerifiedRoom | None) -> bool:
+    if isinstance(state, VerifiedRoom):
+        return user in state.roles or state.is_former_member(user)
+    return state is not None and user in state.users
 
 
 def _find_undone(

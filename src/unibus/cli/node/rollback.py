@@ -67,6 +67,15 @@ def _print_logs(logs: "Sequence[RolledBackLog]") -> None:
         for line in format_table(("REGAINED ACCESS", "TO", "AS", "REPEAT WITH"), undone):
             print_line(line)
         print_note("until an admin or the room's owner repeats these changes, those users can read and send again")
+    could_return = [(handle, _label(log)) for log in logs for handle in log.could_return]
+    if could_return:
+        print_line("")
+        for line in format_table(("COULD REGAIN ACCESS", "TO"), could_return):
+            print_line(line)
+        print_note(
+            "their joining and their removal were both lost, and a malicious server can bring back only the joining; "
+            "the owner of each room that still exists should run `unibus room rotate`"
+        )
 
 
 def _label(log: "RolledBackLog") -> str:

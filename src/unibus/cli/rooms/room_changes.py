@@ -74,14 +74,16 @@ def rotate(cli: CliContext, room: str) -> None:
 def retain(cli: CliContext, room: str, age: str | None, size: str | None) -> None:
     """Set how long a room keeps messages and files.
 
-    Without options, everything is retained. Files do not count towards --size.
+    Each call replaces both limits, so an omitted one is removed. Without options, everything is retained. Files do not
+    count towards --size.
 
     With an age limit, an honest server stops serving older messages and files within about a minute, and leaves them
     out of later backups. Someone who steals a device after that cannot fetch them. This is not forward secrecy: no key
     is destroyed. Ciphertext can remain on the server's disk, in earlier backups, or with anyone who recorded it, and
     any member's identity decrypts it.
     """
-    seconds, max_bytes = parse_duration(age) if age else None, parse_size(size) if size else None
+    seconds = None if age is None else parse_duration(age)
+    max_bytes = None if size is None else parse_size(size)
     text = f"{room} retains {describe_retention(seconds, max_bytes)}"
     retention = {"seconds": seconds, "bytes": max_bytes}
     _apply_change(

@@ -45,6 +45,7 @@ def test_retention(ada: CliUser, dee: CliUser, room: str) -> None:
     assert line.endswith("2" * 50_000)
     assert ada.run_ok("room", "retain", room) == f"{room} retains all messages\n"
     assert "invalid duration" in ada.run_error("room", "retain", room, "--age", "long")
+    assert "invalid duration" in ada.run_error("room", "retain", room, "--age", "")  # such as an unset shell variable
     assert "invalid size" in ada.run_error("room", "retain", room, "--size", "large")
     assert "64K to 1024T" in ada.run_error("room", "retain", room, "--size", "50k")
 

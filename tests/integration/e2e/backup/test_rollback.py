@@ -153,6 +153,7 @@ async def test_all_readers_get_all_messages_after_a_snapshot(bus: Scenario, capl
         async with bus.run_bot(name) as texts:
             await wait_until(lambda: texts == new)
         assert "went back in time" in caplog.text
+        assert "from None" not in caplog.text
     texts, notes = await read_durable()
     assert (texts, notes.count("went back in time")) == (new, 1)
     assert await read_durable() == ([], "")
@@ -278,6 +279,29 @@ async def test_programs_that_start_after_a_rollback_wait_for_confirmation(
         assert (await asyncio.to_thread(answer, b"\n"), handled) == (1, [])
         assert await asyncio.to_thread(answer, b"y\n") == 0
         await wait_until(lambda: handled == ["hello"])
+
+
+async def test_a_removal_is_shown_even_if_the_server_also_hides_the_joining(bus: Scenario) -> None:
+    """Otherwise the rollback looks harmless, and the server brings back the joining once it has been accepted."""
+    await bus.ops.remove("eve")  # not lost
+    await bus.take_snapshot()
+    await bus.ada.add_user("dan", identity("dan").card())
+    new = await bus.ada.create_room("new")
+    for room, handle in ((bus.ops, "dan"), (new, "eve")):
+        await room.add(handle)
+        await room.remove(handle)
+    await bus.ada.revoke_user("dan")
+    await bus.restore_snapshot()
+
+    result = await asyncio.to_thread(bus.app.run, "--identity", str(bus.directory / "ada.nk"), "rollback", "accept")
+
+    _, table = result.out.split("COULD REGAIN ACCESS")
+    dan = identity("dan").user[:12] + "…"
+    assert {tuple(line.split(maxsplit=1)) for line in table.splitlines()[1:]} == {
+        (dan, "the bus"),
+        (dan, "room ops"),
+        ("eve", "room new"),
+    }
 
 
 async def test_readers_wait_while_the_bus_is_empty(bus: Scenario, caplog: pytest.LogCaptureFixture) -> None:

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from unibus.client._events import Event
     from unibus.client._http.health import NodeHealth, fetch_health
     from unibus.client._logs.history import RoomChange
+    from unibus.client._revocation import AffectedRoom, Revocation
     from unibus.client._sending.batching import PublishFuture
     from unibus.client._signals.requests import Request
     from unibus.client._signals.rules import EphemeralMessage
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
 __version__ = "0.1.0"
 __all__ = [
     "START",
+    "AffectedRoom",
     "Attachment",
     "Blob",
     "Bot",
@@ -69,6 +71,7 @@ __all__ = [
     "Receipt",
     "RejectedFrame",
     "Request",
+    "Revocation",
     "Role",
     "RolledBackLog",
     "Room",
@@ -106,6 +109,7 @@ __all__ = [
 ]
 
 _EXPORT_MODULES = {
+    "AffectedRoom": "unibus.client._revocation",
     "START": "unibus.client.messages",
     "Attachment": "unibus.model.headers",
     "Blob": "unibus.client._blobs.manifests",
@@ -124,6 +128,7 @@ _EXPORT_MODULES = {
     "Request": "unibus.client._signals.requests",
     "Receipt": "unibus.client.messages",
     "RejectedFrame": "unibus.client.messages",
+    "Revocation": "unibus.client._revocation",
     "Role": "unibus.model.bodies",
     "RolledBackLog": "unibus.client.rollback",
     "UndoneChange": "unibus.client.rollback",

@@ -22,6 +22,7 @@ from unibus.client._http.tls import read_certificates, resolve_tls_context
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.listing import MissingRoomHandler
 from unibus.client._logs.naming import find_resolvable_by_name, find_user, pin_user
+from unibus.client._revocation import Revocation, update_rooms
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.outbox import SEND_TIMEOUT
 from unibus.client._state.trust_store import TrustStore
@@ -132,19 +133,27 @@ class Client:
         read_card(card)  # gives a clearer error than the record's validation
         await self._append(lambda: UserAdmit(handle=check_handle(handle), role=role, card=card))
 
-    async def revoke_user(self, handle: str) -> None:
-        """Revoke a user permanently. Their rooms rotate their keys before the next message.
+    async def revoke_user(self, handle: str) -> Revocation:
+        """Revoke a user permanently, then rotate the key of each of their rooms that this identity can write to.
+
+        Their other rooms rotate before the next message. If the user is already revoked, only the rooms are updated,
+        which needs no admin role.
 
         Args:
             handle: The user to revoke.
 
+        Returns:
+            What was done in each room, and what remains. A failure in a room is reported here, and not raised.
+
         Raises:
-            NotFoundError: There is no such active user.
+            NotFoundError: There is no such user.
             ForbiddenError: This identity may not revoke that user.
             ConstraintError: The user is the last admin.
         """
-        user = pin_user(self._context.replica, handle)
-        await self._append(lambda: UserRevoke(user=user()))
+        directory = await self._context.replica.sync_directory()
+        user = directory.owner_of(handle) or directory.users.get(handle) or self.find_user(handle)
+        await self._append(lambda: UserRevoke(user=user.user) if self.directory.is_active(user.user) else None)
+        return Revocation(user.handle) if user.user == self.user else await update_rooms(self._context, user)
 
     async def set_role(self, handle: str, role: Role) -> None:
         """Change a user's role on the bus. Requires the admin role.
@@ -219,11 +228,14 @@ class Client:
 
         await self._append(withdraw)
 
-    async def _append(self, body: Callable[[], StrictModel]) -> None:
-        """Append a directory record. `body` is called after each sync."""
+    async def _append(self, body: Callable[[], StrictModel | None]) -> None:
+        """Append a directory record. `body` is called after each sync, and returns None if nothing is left to do."""
 
-        async def build() -> SignedChange:
-            return self._context.writer.signer().sign_directory_record(self.directory, body())
+        async def build() -> SignedChange | None:
+            change = body()
+            return (
+                None if change is None else self._context.writer.signer().sign_directory_record(self.directory, change)
+            )
 
         await self._context.writer.append(build)
 

@@ -85,11 +85,15 @@ def test_rejects_invalid_card(ada: CliUser, outsider: CliUser) -> None:
 def test_revocation_is_immediate(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-r")
     grace.run_ok("room", "list")
-    assert ada.run_ok("user", "revoke", "grace-r") == (
-        "revoked grace-r; each of their rooms rotates its key before the next message\n"
-    )
+    ada.run_ok("user", "role", "grace-r", "admin")
+    grace.run_ok("room", "create", "graces")
+    grace.run_ok("room", "add", "graces", "ada", "--role", "reader")
+    output = ada.run_ok("user", "revoke", "grace-r")
+    assert output.startswith("revoked grace-r; ")
+    assert "graces  read-only  ask a member who can write to run this command; no owner is left" in output
     assert grace.run_error("room", "list").endswith("who can run unibus user add")
-    assert ada.run_error("user", "revoke", "grace-r") == "there is no user 'grace-r': see unibus user list"
+    assert ada.run_ok("user", "revoke", "grace-r") == output
+    assert ada.run_error("user", "revoke", "nobody") == "there is no user 'nobody': see unibus user list"
 
 
 def test_self_revocation(ada: CliUser, add_user: UserFactory) -> None:

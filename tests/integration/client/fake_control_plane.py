@@ -11,9 +11,10 @@ from contextlib import asynccontextmanager
 from aiohttp import web
 
 from tests.support.world import World
-from unibus.crypto.encoding import b64u
+from unibus.client._logs.changes import SignedChange
+from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.heads import digest
-from unibus.model.api.schemas import BusView, KeysPage, RoomsPage, SealedKey
+from unibus.model.api.schemas import AppendRequest, BusView, KeysPage, RoomsPage, SealedKey
 from unibus.model.records import DIRECTORY, room_log
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -47,10 +48,9 @@ class FakeControlPlane:
             case ["v1", "rooms"]:
                 rooms = sorted(self.world.rooms) if self.rooms is None else self.rooms
                 return json_response(RoomsPage(rooms=rooms, next=None))
-            case ["v1", "directory", "records"]:
-                return self.records(DIRECTORY, request)
-            case ["v1", "rooms", room, "records"]:
-                return self.records(room_log(room), request)
+            case ["v1", *_, name, "records"]:
+                log = DIRECTORY if name == DIRECTORY else room_log(name)
+                return await self.append(log, request) if request.method == "POST" else self.records(log, request)
             case ["v1", "rooms", room, "keys"]:
                 return self.keys(room_log(room), request)
             case _:
@@ -68,6 +68,12 @@ class FakeControlPlane:
                 nats_private=True,
             )
         )
+
+    async def append(self, log: str, request: web.Request) -> web.Response:
+        body = AppendRequest.model_validate_json(await request.read())
+        sealed = {user: unb64u(text) for user, text in body.sealed.items()}
+        head = self.world.append(SignedChange(log, body.record.encode(), sealed)).head
+        return web.json_response({"sequence": head.sequence, "hash": head.hash}, status=201)
 
     def records(self, log: str, request: web.Request) -> web.Response:
         records, after = self.world.logs[log], int(request.query["after"])

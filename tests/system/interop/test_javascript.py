@@ -93,7 +93,8 @@ async def test_rotates_a_compromised_key_before_sending(client: JsClient, endpoi
             await room.add("cyd")
             await room.send("before")
             await room.add("jay")
-        await ada.revoke_user("cyd")
+        async with endpoint.connect_as("cyd") as cyd:
+            await cyd.revoke_user("cyd")  # unlike an admin's revocation, this leaves the rotation to the next sender
         for name, expected in (("open", ["before", "after"]), ("closed", ["after"])):
             async with tail(await bob.room(name)) as bob_reader:
                 await client.call("send", file=str(jay), room=name, texts=["after"])

@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -235,7 +236,12 @@ async def _list_users(request: web.Request) -> web.Response:
     return web.json_response(_user_views(request.app[SESSION]))
 
 
-@routes.post("/api/directory/{method:set_role|revoke_user}")
+@routes.post("/api/directory/revoke_user")
+async def _revoke_user(request: web.Request) -> web.Response:
+    return web.json_response(asdict(await _call(request, request.app[SESSION].client.revoke_user)))
+
+
+@routes.post("/api/directory/{method:set_role}")
 async def _change_user(request: web.Request) -> web.Response:
     return await _call_method(request, request.app[SESSION].client)
 

@@ -1,18 +1,19 @@
 """`unibus user`: manage the users of a bus."""
 
 import sys
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples
+from unibus.cli.output import examples, format_table, print_note
 from unibus.cli.users.invite import invite, invites, role_option, withdraw
 from unibus.errors import InvalidInputError
 
 if TYPE_CHECKING:
-    from unibus import Client, Role
+    from unibus import AffectedRoom, Client, Role
 
 
 @click.group("user")
@@ -71,15 +72,35 @@ def list_users(cli: CliContext) -> None:
 @click.argument("handle")
 @pass_cli
 def revoke(cli: CliContext, handle: str) -> None:
-    """Permanently revoke a user.
+    """Permanently revoke a user, and rotate the keys of their rooms.
 
-    The user is disconnected immediately. The handle can never be used again.
+    The user is disconnected immediately, and the handle can never be used again. Only rooms that you can write to are
+    rotated. Once a user is revoked, anyone can run this command to do the same for their own rooms.
     """
-    cli.run_with_client(lambda client: client.revoke_user(handle))
+    result = cli.run_with_client(lambda client: client.revoke_user(handle))
+    rows = [[room.name, room.status, "; ".join(_remaining_steps(room, result.handle))] for room in result.rooms]
     cli.print_result(
-        {"revoked": handle},
-        f"revoked {handle}; each of their rooms rotates its key before the next message",
+        {"revoked": result.handle, "rooms": [asdict(room) for room in result.rooms], "errors": result.errors},
+        f"revoked {result.handle}; their rooms that you are not in rotate their keys before the next message",
+        f"ask the owners of those rooms to run `unibus user revoke {result.handle}` now, and to check their members",
+        *(["", *format_table(["room", "key", "to do"], rows)] if rows else []),
     )
+    if not result.complete:
+        for error in result.errors:
+            print_note(error)
+        print_note(f"some rooms were not updated: run `unibus user revoke {result.handle}` again")
+        raise click.exceptions.Exit(1)
+
+
+def _remaining_steps(room: "AffectedRoom", handle: str) -> list[str]:
+    steps = [room.error] if room.error else []
+    if room.status == "read-only":
+        steps.append("ask a member who can write to run this command")
+    if room.added:
+        steps.append(f"review {', '.join(room.added)}, whom {handle} added or gave a role")
+    if room.ownerless:
+        steps.append("no owner is left: a member can take over with unibus room role")
+    return steps
 
 
 @command.command("show")

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.builders import identity, user
+from tests.support.builders import user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
@@ -114,17 +114,6 @@ async def test_revocation_removes_access_and_rotates_every_room_key(endpoint: Bu
     with pytest.raises(UnknownUserError):
         async with endpoint.connect_as("cyd"):
             pytest.fail("a revoked user connected")
-
-
-async def test_revocation_frees_the_handle(endpoint: BusEndpoint) -> None:
-    await endpoint.bootstrap("bob")
-    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
-        await ada.revoke_user("bob")
-        await ada.add_user("bob", identity("robert").card())
-        assert [(entry.handle, entry.user) for entry in await ada.users()] == [
-            ("ada", user("ada")),
-            ("bob", user("robert")),
-        ]
 
 
 async def test_no_follow_finishes_despite_concurrent_writes(endpoint: BusEndpoint) -> None:

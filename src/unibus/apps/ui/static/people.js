@@ -41,6 +41,28 @@ const setRole = (user) =>
     action: ({ role }) => post("directory/set_role", { handle: user.user, role }),
   });
 
+const ROTATION = {
+  rotated: "has a new key.",
+  "read-only": "needs a new key: ask a member who can write to rotate it.",
+  failed: "needs a new key:",
+};
+
+const showRevocation = ({ handle, rooms, errors }) =>
+  openDialog({
+    title: `${handle} is revoked`,
+    body: html`
+    ${errors.map((error) => html`<p class="notice bad">${capitalize(error)}</p>`)}
+    ${rooms.map(
+      ({ name, status, error, added, ownerless }) => html`
+      <p class=${status === "rotated" ? "" : "notice warn"}>
+        <strong>${name}</strong> ${ROTATION[status]} ${error}
+        ${added.length > 0 && ` Review ${added.join(", ")}, whom ${handle} added or gave a role.`}
+        ${ownerless && " No owner is left."}
+      </p>`,
+    )}
+    <p>Other rooms get a new key with their next message. To do it now, or to retry, their members can run <code>unibus user revoke ${handle}</code>.</p>`,
+  });
+
 const revoke = (user) =>
   openDialog({
     title: `Revoke ${user.handle}?`,
@@ -49,9 +71,9 @@ const revoke = (user) =>
     body: html`
     <p>They are disconnected at once and lose access to every room. This cannot be undone.</p>
     <${Field} label="Type “${user.handle}” to confirm" name="handle" required />`,
-    action({ handle }) {
+    async action({ handle }) {
       if (handle !== user.handle) throw new Error("the handle does not match");
-      return post("directory/revoke_user", { handle: user.user });
+      showRevocation(await post("directory/revoke_user", { handle: user.user }));
     },
   });
 

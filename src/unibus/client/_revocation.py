@@ -1,0 +1,102 @@
+"""Rotates the keys of a revoked user's rooms, and reports what is left to do.
+
+Until a room's log refers to the revocation, the revoked user and the server can still extend it, for example by adding
+a member who then gets the next key. A rotation is such a reference.
+"""
+
+from dataclasses import dataclass, field
+from typing import Literal
+
+from unibus._util.tasks import for_each
+from unibus.client._context import ClientContext
+from unibus.client._logs.history import fetch_changes
+from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
+from unibus.errors import UnibusError
+from unibus.model.directory.state import User
+from unibus.model.room import VerifiedRoom
+
+
+@dataclass(frozen=True, slots=True)
+class AffectedRoom:
+    """A room that the revoker shares with the revoked user.
+
+    Attributes:
+        id: The room's id.
+        name: The room's name.
+        status: "rotated" if the revoked user no longer has the current key, "read-only" if the revoker may not rotate
+            it, or "failed".
+        added: The handles of the other members whom the revoked user added or gave a role. Review them.
+        ownerless: No active owner is left.
+        error: Why it failed, otherwise None.
+    """
+
+    id: str
+    name: str
+    status: Literal["rotated", "read-only", "failed"]
+    added: tuple[str, ...] = ()
+    ownerless: bool = False
+    error: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Revocation:
+    """The result of `Client.revoke_user`. The user is revoked even if it is not `complete`.
+
+    Attributes:
+        handle: The revoked user's handle.
+        rooms: The affected rooms that the revoker is in, sorted by name. Archived rooms are left out.
+        errors: Why some of the revoker's rooms could not be fetched.
+    """
+
+    handle: str
+    rooms: list[AffectedRoom] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
+
+    @property
+    def complete(self) -> bool:
+        """Whether nothing failed. Otherwise, call `revoke_user` again."""
+        return not self.errors and all(room.status != "failed" for room in self.rooms)
+
+
+async def update_rooms(context: ClientContext, revoked: User) -> Revocation:
+    """Rotate the key of each room that `revoked` has been in, where that is due. One failure does not stop the rest."""
+    result = Revocation(revoked.handle)
+    try:
+        rooms = await context.resolver.fetch_all(lambda error: result.errors.append(error.message))
+    except UnibusError as error:
+        result.errors.append(error.message)
+        return result
+
+    async def update(room: VerifiedRoom) -> None:
+        if room.archived or not (revoked.user in room.roles or room.is_former_member(revoked.user)):
+            return
+        was_due = room.rotation_due(context.directory)
+        try:
+            outcome = await _update_room(context, room.id, revoked)
+        except UnibusError as error:
+            outcome = AffectedRoom(room.id, context.room_log(room.id).name, "failed", error=error.message)
+        if was_due or revoked.user in room.roles or outcome.added or outcome.error:
+            result.rooms.append(outcome)
+
+    await for_each(update, rooms, MAX_CONCURRENT_FETCHES)
+    result.rooms.sort(key=lambda room: (room.name, room.id))
+    return result
+
+
+async def _update_room(context: ClientContext, room_id: str, revoked: User) -> AffectedRoom:
+    log = context.room_log(room_id)
+    if log.state.may_write(context.user, context.directory):
+        await log.rotate(only_if_due=True)
+    # Read the history after rotating, to include whatever the server slipped in before the rotation.
+    directory, room = context.directory, log.state
+    changes = await fetch_changes(context.api, room, directory, 0)
+    granted = {change.handle for change in changes if change.actor == revoked.handle and change.kind != "remove"}
+    members = room.members(directory)
+    others = {directory.handle_of(user) for user in members if user != context.user}
+    return AffectedRoom(
+        room_id,
+        log.name,
+        "read-only" if room.rotation_due(directory) else "rotated",
+        added=tuple(sorted(handle for handle in others if handle in granted)),
+        ownerless="owner" not in members.values(),
+    )

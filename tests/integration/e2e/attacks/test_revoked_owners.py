@@ -1,0 +1,52 @@
+"""A revoked owner and the server cannot add a member to a room that the revoker can write to."""
+
+from copy import deepcopy
+
+import pytest
+
+from tests.integration.client.fake_control_plane import respond_with, serve_control_plane
+from tests.support.builders import identity, user
+from tests.support.world import base_world
+from unibus import connect
+from unibus.errors import VerificationError
+from unibus.model.bodies import UserRole
+
+
+async def test_revoked_owner_cannot_add_a_member_afterwards() -> None:
+    world = base_world()
+    (room_id,) = world.rooms
+    world.append(world.signer("ada").sign_directory_record(world.directory, UserRole(user=user("cyd"), role="admin")))
+    before = deepcopy(world.directory)
+    async with serve_control_plane(world) as server, connect(server.url, identity("ada")) as ada:
+        await ada.revoke_user("cyd")
+        late = world.signer("cyd").add(world.rooms[room_id], before, world.keys[room_id, 1], user("mallory"), "member")
+        world.logs[late.log].append(late.record)
+        with pytest.raises(VerificationError, match="older directory head"):
+            await ada.room(room_id)
+
+
+async def test_revocation_reports_what_remains_and_can_be_finished_by_a_member() -> None:
+    world = base_world()
+    (plans,) = world.rooms
+    world.append(world.signer("ada").sign_directory_record(world.directory, UserRole(user=user("cyd"), role="admin")))
+    world.add(plans, "mallory", by="cyd")
+    news, ops = world.create_room("news", by="cyd"), world.create_room("ops", by="cyd")
+    world.add(news, "ada", "reader", by="cyd")
+    world.add(news, "bob", by="cyd")
+    world.add(ops, "ada", by="cyd")
+    world.create_room("unrelated")
+    async with serve_control_plane(world) as server, connect(server.url, identity("ada")) as ada:
+        server.handlers[f"/v1/rooms/{ops}/keys"] = respond_with(403, b'{"type":"urn:unibus:problem:forbidden"}')
+        result = await ada.revoke_user("cyd")
+        assert not result.complete
+        assert [(room.name, room.status, room.added) for room in result.rooms] == [
+            ("news", "read-only", ("bob",)),
+            ("ops", "failed", ()),
+            ("plans", "rotated", ("mallory",)),
+        ]
+        server.handlers.clear()
+        assert (await ada.revoke_user("cyd")).complete
+        server.rooms = sorted([news, plans])
+        async with connect(server.url, identity("bob")) as bob:
+            assert (await bob.revoke_user("cyd")).complete
+    assert [world.rooms[room].epoch.number for room in (news, ops, plans)] == [2, 2, 2]

@@ -1,6 +1,7 @@
 """Web Push from the gateway process to a push service on loopback."""
 
 import asyncio
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import AbstractContextManager
 from copy import copy
@@ -11,8 +12,9 @@ from typing import Any
 import aiohttp
 import pytest
 
-from tests.support.gateway import AppBus, run_gateway
+from tests.support.gateway import AppBus, populate, run_gateway
 from tests.support.push_service import PushService, Subscriber, run_push_service
+from tests.support.ui import run_node
 from unibus import Room
 from unibus.apps.gateway.push.protocol import is_public
 
@@ -143,3 +145,27 @@ async def test_delivery_resumes_after_an_outage_and_a_restart(site: Site, ops: R
         await asyncio.sleep(1)
     assert phone.inbox.empty()
     assert site.bus.app.run_json("gateway", "push", "list") == []
+
+
+@pytest.mark.system
+async def test_phones_and_subscribers_get_alerts_after_a_disk_snapshot(tmp_path: Path) -> None:
+    data_dir = tmp_path / "data"
+    async with run_node(data_dir) as node, run_push_service(tmp_path) as service, aiohttp.ClientSession() as http:
+        site = Site(await populate(node.bus.url, data_dir, tmp_path), service, http)
+        token = site.bus.add_token("reader", "--read", "ops", "--read", "private")
+        await node.kill()
+        shutil.copytree(data_dir, tmp_path / "snapshot")
+        await node.start()
+        with site.gateway() as url:
+            phone = await site.pair(url)
+            async with site.bus.room() as ops, http.get(f"{url}/ops,private/raw?token={token}") as stream:
+                assert await stream.content.readline() == b"\n"
+                for text in ("lost", "restored"):
+                    await ops.send(text)
+                    assert await stream.content.readline() == f"{text}\n".encode()
+                    assert (await phone.receive())["body"] == text
+                    if text == "lost":
+                        await node.kill()
+                        shutil.rmtree(data_dir)
+                        shutil.copytree(tmp_path / "snapshot", data_dir)
+                        await node.start()

@@ -39,14 +39,22 @@ class Feed:
 
     async def _follow(self, on_rejected: OnRejected) -> AsyncGenerator[Message, None]:
         """Live readers can overtake each other, so they only report how far the next ordered pass may read."""
-        starts, latest, changed = self.starts, self.end, asyncio.Event()
+        starts, changed = self.starts, asyncio.Event()
+        latest: dict[str, Position] = {}  # by room id
+        rewinds: list[Position] = []
+
+        def notice_restore(rejection: RejectedFrame) -> None:
+            if rejection.error.extra.get("restored"):  # from a disk snapshot, so positions are used again
+                latest[rejection.room] = Position(rejection.sequence, -1)
+                rewinds.append(latest[rejection.room])
+                on_rejected(rejection)
+                changed.set()
 
         async def watch(room: Room) -> None:
-            nonlocal latest
             try:
-                async with aclosing(room.messages(self.end, on_rejected=lambda _: None)) as messages:
+                async with aclosing(room.messages(self.end, on_rejected=notice_restore)) as messages:
                     async for message in messages:
-                        latest = max(latest, message.position)
+                        latest[room.id] = message.position
                         changed.set()
             finally:
                 changed.set()
@@ -63,7 +71,9 @@ class Feed:
                 for watcher in watchers:
                     if watcher.done():
                         watcher.result()
-                starts, end = dict.fromkeys(starts, end), latest
+                start = min([end, *rewinds])
+                rewinds.clear()
+                starts, end = dict.fromkeys(starts, start), max([start, *latest.values()])
         finally:
             await cancel_tasks(*watchers)
 

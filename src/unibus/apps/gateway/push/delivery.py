@@ -95,7 +95,10 @@ class _Lane:
         merged_through, next_push_at = START, 0.0
         async with aclosing(room.messages(since, durable=cursor)) as messages:
             async for message in messages:
-                if message.position <= merged_through or not self._wants(message):
+                is_merged = message.position <= merged_through
+                if message.position >= merged_through:
+                    merged_through = START  # positions are used again if the bus is restored from a disk snapshot
+                if is_merged or not self._wants(message):
                     continue
                 if self.urgent:
                     await self._push(describe(self.room, message))
@@ -103,7 +106,8 @@ class _Lane:
                 await asyncio.sleep(next_push_at - time.monotonic())
                 notice, last = await self._merge_from(room, message)
                 await self._push(notice)
-                merged_through, next_push_at = last.position, time.monotonic() + MERGE_WINDOW
+                merged_through = START if last is message else last.position
+                next_push_at = time.monotonic() + MERGE_WINDOW
 
     def _wants(self, message: Message) -> bool:
         priority = read_priority(message.headers)

@@ -49,7 +49,7 @@ def describe(room: str, message: Message) -> Notice:
     return Notice(
         title=f"{room}: {headers.get('title') or message.handle}",
         body=join((strip_links(message.text, headers), f"[file: {file.name}]" if file else "")),
-        tag=f"{message.room}.{message.position}",
+        tag=message.id,
         priority=read_priority(headers),
         link=next(filter(None, map(_check_link, (*links, headers.get("attach")))), ""),
     )

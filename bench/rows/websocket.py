@@ -23,7 +23,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         async def create_room(name: str) -> tuple[Room, Room]:
             room = await clients[0].create_room(name)
             await room.add("direct")
-            return room, await clients[1].room(room.id)
+            return room, await clients[1].accept(room.id)
 
         for name, size in publish.SIZES.items():
             body, count = os.urandom(size), plan.read_messages // (1 if size == 128 else 5)

@@ -17,7 +17,7 @@ from unibus.model.bodies import RoomAdd, RoomRetention, UserAdmit
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
 from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir
-from unibus.server.services.authorizer import member_index_key
+from unibus.server.services.room_index import member_index_key, name_index_key
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.engine import SqliteStore
@@ -47,7 +47,7 @@ def build_room(
     """Build a room, padding its log with retention records up to `records` records."""
     room, change = signer.create_room(bus.directory, name, "shared")
     assert change.epoch is not None
-    return RoomData(bus, signer, room, change, change.epoch[1], members, records)
+    return RoomData(bus, signer, room, name, change, change.epoch[1], members, records)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +55,7 @@ class RoomData:
     bus: BusData
     signer: RecordSigner
     id: str
+    name: str
     created: SignedChange
     key: bytes
     members: Sequence[Identity]
@@ -63,7 +64,7 @@ class RoomData:
     def changes(self) -> Iterator[Append]:
         log = room_log(self.id)
         head = Head(1, digest(self.created.record))
-        owned = {member_index_key(self.signer.identity.user, self.id): b"owner"}
+        owned = self._index_entries(self.signer.identity.user, b"owner")
         yield Append(log, 1, self.created.record, self.created.sealed, owned)
         ref = EpochRef(self.bus.directory.bus or "", self.id, 1)
         for member in self.members:
@@ -71,11 +72,14 @@ class RoomData:
             sealed = {user: seal_to(self.key, ref, user, member.sealing.public)}
             raw = self._record(head, RoomAdd(user=user, role="member", sealed=b64u(sealed_digest(sealed))))
             head = Head(head.sequence + 1, digest(raw))
-            yield Append(log, head.sequence, raw, sealed, {member_index_key(user, self.id): b"member"})
+            yield Append(log, head.sequence, raw, sealed, self._index_entries(user, b"member"))
         while head.sequence < self.records:
             raw = self._record(head, RoomRetention())
             head = Head(head.sequence + 1, digest(raw))
             yield Append(log, head.sequence, raw)
+
+    def _index_entries(self, user: str, role: bytes) -> dict[str, bytes]:
+        return {member_index_key(user, self.id): role, name_index_key(user, self.name, self.id): b""}
 
     def _record(self, head: Head, body: RoomAdd | RoomRetention) -> bytes:
         directory = self.bus.directory

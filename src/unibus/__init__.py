@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from unibus.client._events import Event
     from unibus.client._http.health import NodeHealth, fetch_health
     from unibus.client._logs.history import RoomChange
+    from unibus.client._logs.invitations import Invitation
     from unibus.client._revocation import AffectedRoom, Revocation
     from unibus.client._sending.batching import PublishFuture
     from unibus.client._signals.requests import Request
@@ -61,6 +62,7 @@ __all__ = [
     "Event",
     "History",
     "Identity",
+    "Invitation",
     "Invite",
     "InviteToken",
     "Message",
@@ -118,6 +120,7 @@ _EXPORT_MODULES = {
     "DirectoryState": "unibus.model.directory.state",
     "Enrollment": "unibus.client.enrollment",
     "Event": "unibus.client._events",
+    "Invitation": "unibus.client._logs.invitations",
     "History": "unibus.model.bodies",
     "Identity": "unibus.crypto.identity",
     "Invite": "unibus.model.directory.state",

@@ -93,6 +93,22 @@ class Client:
         """Fetch the rooms that this identity is in."""
         return [Room(self, room) for room in self.run(self.aio.rooms())]
 
+    def direct(self, handle: str) -> "Room":
+        """Open the direct room with a user, creating it if necessary."""
+        return Room(self, self.run(self.aio.direct(handle)))
+
+    def invitations(self) -> list[unibus.Invitation]:
+        """Fetch the unanswered invitations to rooms."""
+        return self.run(self.aio.invitations())
+
+    def accept(self, invitation: unibus.Invitation | str) -> "Room":
+        """Accept an invitation, which may be given by its room's name or id."""
+        return Room(self, self.run(self.aio.accept(invitation)))
+
+    def decline(self, invitation: unibus.Invitation | str) -> None:
+        """Decline an invitation, which may be given by its room's name or id."""
+        self.run(self.aio.decline(invitation))
+
     def create_room(self, name: str, history: unibus.History = "shared") -> "Room":
         """Create a room that this identity owns."""
         return Room(self, self.run(self.aio.create_room(name, history)))

@@ -20,6 +20,7 @@ from unibus.model.bodies import (
     Epoch,
     History,
     Role,
+    RoomAccept,
     RoomAdd,
     RoomCreate,
     RoomRemove,
@@ -184,6 +185,10 @@ class RoomBuilder:
     def add(self, *names: str, role: RoomRole = "member") -> None:
         for name in names:
             self.apply(self.sign_add(name, role=role))
+
+    def accept(self, *names: str) -> None:
+        for name in names:
+            self.apply(self.sign(name, RoomAccept()))
 
 
 def reduce_room(bus: str, room: str, records: Iterable[Record], directory: Directory) -> VerifiedRoom:

@@ -189,7 +189,9 @@ def run_room_commands(ada: CliUser, cyd: CliUser) -> None:
     cyd.run_ok("room", "retain", "new", "--age", "30d")
     for name in ("ada", "bob"):
         cyd.run_ok("room", "add", "new", name)
-    cyd.run_ok("room", "role", "new", "bob", "reader")
+    assert "cyd" in ada.run_ok("room", "invitations")
+    ada.run_ok("room", "accept", "new")
+    cyd.run_ok("room", "role", "new", "ada", "reader")
     assert "reader" in ada.run_ok("room", "show", "new")
     cyd.run_ok("room", "remove", "new", "bob")
     assert "new" in ada.run_ok("room", "list")

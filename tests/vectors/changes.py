@@ -1,4 +1,4 @@
-"""Vectors for invites, joining, role changes, leaving, retention and archiving."""
+"""Vectors for invites, joining, role changes, consent, direct rooms, leaving, retention and archiving."""
 
 from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, SignedChange, identity, user
 from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_cases
@@ -18,6 +18,7 @@ from unibus.errors import (
 from unibus.model.bodies import (
     InviteCreate,
     InviteWithdraw,
+    RoomAccept,
     RoomArchive,
     RoomLeave,
     RoomRetention,
@@ -57,10 +58,14 @@ def change_vectors() -> Json:
         live.apply(_sign(live, "ada", body))
     live.apply(_sign(live, "cyd", RoomLeave()))
     live.apply(_sign(live, "ada", RoomLeave(successor=user("bob"))))
+    archived.add("zoe")
     archived.apply(_sign(archived, "ada", RoomArchive()))
+    archived.apply(_sign(archived, "zoe", RoomLeave()))
     _later_changes(dir_builder)
     ownerless = RoomBuilder(dir_builder, "gus", name="left behind")
     ownerless.apply(ownerless.sign_add("zoe", by="gus", role="reader"))
+    ownerless.accept("zoe")
+    ownerless.apply(ownerless.sign_add("cyd", by="gus"))
     dir_builder.revoke("gus")
     ownerless.apply(_sign(ownerless, "zoe", RoomLeave()))
     return {
@@ -73,7 +78,9 @@ def change_vectors() -> Json:
         "rooms": [
             room_case(live, _live_rejections(live)),
             room_case(archived, _archived_rejections(archived)),
-            room_case(ownerless, []),
+            room_case(ownerless, [("a void invitation", ownerless.sign("cyd", RoomAccept()).raw, ForbiddenError)]),
+            _invitation_case(dir_builder),
+            _direct_case(dir_builder),
             _invalid_names(dir_builder),
         ],
     }
@@ -90,6 +97,39 @@ def _invalid_names(dir_builder: DirectoryBuilder) -> Json:
         for comment, name in names.items()
     ]
     return room_case(room, rejections)
+
+
+def _invitation_case(dir_builder: DirectoryBuilder) -> Json:
+    """Fay is no longer an admin, so she can only invite. Cyd accepts, bob declines, and zoe does not answer."""
+    room = RoomBuilder(dir_builder, "fay", name="by invitation")
+    for name in ("ada", "bob", "cyd", "zoe"):
+        room.apply(room.sign_add(name, by="fay", role="owner" if name == "zoe" else "member"))
+    room.accept("cyd")
+    room.apply(room.sign("bob", RoomLeave()))
+    room.apply(room.sign_remove("ada", by="fay"))
+    rows: list[tuple[str, SignedChange, type[UnibusError]]] = [
+        ("accepting twice", room.sign("cyd", RoomAccept()), ForbiddenError),
+        ("accepting after declining", room.sign("bob", RoomAccept()), ForbiddenError),
+        ("accepting a withdrawn invitation", room.sign("ada", RoomAccept()), ForbiddenError),
+        ("an invitee starts an epoch", room.sign_rotate(by="zoe"), ForbiddenError),
+        ("a second invitation", room.sign_add("zoe", by="fay"), ConstraintError),
+        ("an invitee as successor", room.sign("fay", RoomLeave(successor=user("zoe"))), ConstraintError),
+        ("the last owner leaves while another is invited", room.sign("fay", RoomLeave()), ConstraintError),
+    ]
+    return room_case(room, [(comment, change.raw, error) for comment, change, error in rows])
+
+
+def _direct_case(dir_builder: DirectoryBuilder) -> Json:
+    room = RoomBuilder(dir_builder, "cyd", name="@cyd,zoe")
+    room.apply(room.sign_add("zoe", by="cyd", role="owner"))
+    room.accept("zoe")
+    room.apply(room.sign("cyd", RoomLeave()))
+    rows = [
+        ("a third user in a direct room", room.sign_add("bob", by="zoe", role="owner")),
+        ("a direct room's user who is not an owner", room.sign_add("cyd", by="zoe")),
+        ("a direct room is archived", room.sign("zoe", RoomArchive())),
+    ]
+    return room_case(room, [(comment, change.raw, ConstraintError) for comment, change in rows])
 
 
 def _later_changes(dir_builder: DirectoryBuilder) -> None:

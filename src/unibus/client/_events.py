@@ -10,8 +10,12 @@ from typing import Literal
 from unibus._util.tasks import wait_first
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._context import ClientContext
+from unibus.client._logs.invitations import Invitation, fetch_invitations
+from unibus.client._logs.listing import InvalidRoomHandler, report_invalid
 from unibus.errors import NotFoundError, RoomMissingError, UnibusError
+from unibus.model.api.schemas import MAX_PAGE_SIZE
 from unibus.model.bodies import (
+    RoomAccept,
     RoomAdd,
     RoomArchive,
     RoomCreate,
@@ -22,10 +26,10 @@ from unibus.model.bodies import (
     UserRevoke,
 )
 from unibus.model.directory import Directory
-from unibus.model.records import Record
+from unibus.model.records import DIRECTORY, Record
 from unibus.model.room import VerifiedRoom
 
-EventKind = Literal["added", "removed", "role_changed", "archived", "deleted"]
+EventKind = Literal["invited", "uninvited", "added", "removed", "role_changed", "archived", "deleted"]
 MAX_ANNOUNCED_ROOMS = 64
 """New rooms to fetch one by one. Beyond that, all rooms are listed instead."""
 
@@ -36,7 +40,9 @@ class Event:
 
     Attributes:
         kind: "added", "removed" or "role_changed" for a member; "archived" for the room. Creating a room
-            counts as being added. Leaving it or being revoked from the bus counts as being removed.
+            counts as being added. Leaving it or being revoked from the bus counts as being removed. An invitee is
+            "added" on accepting. On request, "invited" and "uninvited" report when an invitation to this identity
+            appears and when it is answered, withdrawn or void; the actor is the inviter.
         room_id: The room's id, for `Client.room`.
         user: The affected member's public nkey, which equals `Client.user` if it is this identity. None if the change
             concerns the room.
@@ -56,7 +62,7 @@ class Event:
 
 def _changes(record: Record) -> Iterator[tuple[EventKind, str | None]]:
     match record.body:
-        case RoomCreate():
+        case RoomCreate() | RoomAccept():
             yield "added", record.signer
         case RoomAdd(user=user):
             yield "added", user
@@ -77,8 +83,10 @@ def _changes(record: Record) -> Iterator[tuple[EventKind, str | None]]:
 class EventStream:
     """The state of one `Client.events` iterator."""
 
-    def __init__(self, context: ClientContext) -> None:
+    def __init__(self, context: ClientContext, *, invitations: bool, on_invalid: InvalidRoomHandler | None) -> None:
         self._context = context
+        self._on_invalid = on_invalid
+        self._invitations: set[Invitation] | None = set() if invitations else None
         self._events: deque[Event] = deque()
         self._to_fetch: set[str | None] = {None}  # room ids; None stands for all rooms
         self._wake = asyncio.Event()
@@ -123,12 +131,35 @@ class EventStream:
         replica = self._context.replica
         if None in room_ids:
             await replica.sync_directory()
-            listed = {room.id for room in await self._context.resolver.fetch_all()}
+            listed = {room.id for room in await self._context.resolver.fetch_all(on_invalid=self._on_invalid)}
             # Another process that shares the state file may have seen a removal first.
             room_ids = {room.id for room in replica.rooms.values() if replica.user in room.roles} - listed
+        else:
+            room_ids = await self._find_accepted(room_ids)
         for room_id in filter(None, room_ids):
-            with suppress(NotFoundError, RoomMissingError):  # the listing has logged a missing room
+            # The listing has logged a missing room.
+            with report_invalid(room_id, self._on_invalid), suppress(NotFoundError, RoomMissingError):
                 await replica.sync_room(room_id)
+        if self._invitations is not None:
+            self._update_invitations(self._invitations, await fetch_invitations(self._context.api, replica))
+
+    async def _find_accepted(self, room_ids: Collection[str | None]) -> set[str]:
+        """Ask the server which announced rooms are accepted, so that an invitation's log is never fetched."""
+        accepted: set[str] = set()
+        last = max(filter(None, room_ids))
+        after: str | None = ""
+        while after is not None and after < last:
+            page = await self._context.api.list_rooms(after)
+            accepted.update(room for room in page.rooms if room in room_ids)
+            after = page.next if page.next and page.next > after and len(page.rooms) == MAX_PAGE_SIZE else None
+        return accepted
+
+    def _update_invitations(self, previous: set[Invitation], current: Collection[Invitation]) -> None:
+        me, self._invitations = self._context.user, set(current)
+        handle = self._context.directory.handle_of(me)
+        self._events += (Event("uninvited", i.room_id, me, handle, i.inviter) for i in previous - self._invitations)
+        self._events += (Event("invited", i.room_id, me, handle, i.inviter) for i in current if i not in previous)
+        self._wake.set()
 
     def _on_records(self, state: Directory | VerifiedRoom, records: Sequence[Record]) -> None:
         me = self._context.user
@@ -140,17 +171,23 @@ class EventStream:
         for record in records:
             if isinstance(state, VerifiedRoom):
                 if state.role_at(me, record.sequence) or state.role_at(me, record.sequence - 1):
-                    self._emit(state.id, record)
+                    self._emit(state, record)
             elif isinstance(record.body, UserRevoke):
                 for room in self._context.replica.rooms.values():
                     if me in room.roles and record.body.user in room.roles:
-                        self._emit(room.id, record)
+                        self._emit(room, record)
+                if invitations := self._invitations:
+                    inviter = state.handle_of(record.body.user)
+                    self._update_invitations(invitations, [item for item in invitations if item.inviter != inviter])
 
-    def _emit(self, room_id: str, record: Record) -> None:
+    def _emit(self, room: VerifiedRoom, record: Record) -> None:
         handle_of = self._context.directory.handle_of
         message_id = record.body.message_id if isinstance(record.body, RoomDelete) else None
         for kind, user in _changes(record):
+            sequences = record.sequence - 1, record.sequence
+            if user and record.log != DIRECTORY and not any(room.role_at(user, number) for number in sequences):
+                continue  # only an invitation has changed
             self._events.append(
-                Event(kind, room_id, user, user and handle_of(user), handle_of(record.signer), message_id)
+                Event(kind, room.id, user, user and handle_of(user), handle_of(record.signer), message_id)
             )
             self._wake.set()

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from unibus._util.files import replace
-from unibus._util.tasks import BackgroundTasks
+from unibus._util.tasks import BackgroundTasks, wait_first
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._bot_policy import AllowList, explain_command_age, explain_earlier
 from unibus.client._signals.requests import Request
@@ -32,6 +32,7 @@ from unibus.errors import (
     UnibusError,
     UnknownUserError,
     UnreachableError,
+    VerificationError,
     describe_os_error,
     is_rollback,
 )
@@ -105,6 +106,7 @@ class Bot:
         self._client: Client | None = None
         self._first_run = datetime.now(UTC)  # replaced by the saved time when the bot connects
         self._workers = _Workers()
+        self._log_failed = asyncio.Event()
 
     @property
     def client(self) -> Client:
@@ -201,6 +203,7 @@ class Bot:
             await asyncio.sleep(delay)
 
     async def _follow_rooms(self, on_ready: Callable[[], object]) -> None:
+        self._log_failed = asyncio.Event()
         rooms = await self._start_workers()
         if self._request_handler is not None:
             # The workers report their own errors.
@@ -208,10 +211,20 @@ class Bot:
         handle = self.client.directory.handle_of(self.client.user)
         log.info("running as %s in %s", handle, ", ".join(room.name for room in rooms) or "no rooms yet")
         on_ready()
-        async with aclosing(self.client.events()) as events:
+        await wait_first(self._follow_events(), self._retry_invalid_rooms())
+
+    async def _follow_events(self) -> None:
+        async with aclosing(self.client.events(on_invalid=lambda *_: self._log_failed.set())) as events:
             async for event in events:
                 if event.user == self.client.user and event.kind != "deleted":
                     await self._start_workers()
+
+    async def _retry_invalid_rooms(self) -> None:
+        for delay in backoff_delays(0.5, 60.0):
+            await self._log_failed.wait()
+            await asyncio.sleep(delay)
+            self._log_failed.clear()
+            await self._start_workers()
 
     async def _start_workers(self) -> list[Room]:
         rooms = [room for room in await self._select_rooms() if not room.state.archived]
@@ -223,19 +236,31 @@ class Bot:
         return rooms
 
     async def _select_rooms(self) -> list[Room]:
-        rooms = await self.client.rooms()  # also the baseline for `events`
-        if self._rooms is None:
-            return rooms
-        selected = []
-        for name in self._rooms:
+        errors: dict[str, VerificationError] = {}
+        rooms = await self.client.rooms(on_invalid=errors.__setitem__)  # also the baseline for `events`
+        if self._rooms is not None:
+            rooms, errors = await self._open_named_rooms(self._rooms)
+        for name, error in errors.items():
+            log.error("cannot serve %s: %s", name, error.message)
+            self._log_failed.set()
+        if errors and all(room.state.archived for room in rooms):
+            raise errors.popitem()[1]
+        return rooms
+
+    async def _open_named_rooms(self, names: Sequence[str]) -> tuple[list[Room], dict[str, VerificationError]]:
+        rooms, errors = [], {}
+        for name in names:
             try:
-                selected.append(await self.client.room(name))  # pins the name, so another room cannot take it over
+                rooms.append(await self.client.room(name))
             except UnibusError as error:
                 if isinstance(error, _FATAL_ERRORS) or _is_temporary(error):
                     raise
-                level = logging.WARNING if isinstance(error, NotFoundError) else logging.ERROR
-                log.log(level, "not serving %s: %s", name, error.message)
-        return selected
+                if isinstance(error, VerificationError):
+                    errors[name] = error
+                else:
+                    level = logging.WARNING if isinstance(error, NotFoundError) else logging.ERROR
+                    log.log(level, "not serving %s: %s", name, error.message)
+        return rooms, errors
 
     async def _read_messages(self, room: Room) -> None:
         joined = datetime.fromtimestamp(min(room.state.added_at[self.client.user], time.time()), UTC)

@@ -6,12 +6,13 @@ import logging
 import secrets
 import ssl
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 from yarl import URL
 
 from unibus.client._admin.backup import fetch_backup, verify_node
+from unibus.client._consent import accept_invitation, decline_invitation, open_direct_room
 from unibus.client._context import ClientContext
 from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
@@ -20,8 +21,9 @@ from unibus.client._http.health import NodeHealth, check_node
 from unibus.client._http.nodes import parse_urls, shareable_nodes
 from unibus.client._http.tls import read_certificates, resolve_tls_context
 from unibus.client._logs.changes import SignedChange
-from unibus.client._logs.listing import MissingRoomHandler
-from unibus.client._logs.naming import find_resolvable_by_name, find_user, pin_user
+from unibus.client._logs.invitations import Invitation, fetch_invitations
+from unibus.client._logs.listing import InvalidRoomHandler, MissingRoomHandler
+from unibus.client._logs.naming import find_user, pin_user
 from unibus.client._revocation import Revocation, update_rooms
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.outbox import SEND_TIMEOUT
@@ -46,7 +48,7 @@ from unibus.model.bodies import (
     UserRole,
 )
 from unibus.model.directory.state import DirectoryState, User
-from unibus.model.names import check_handle, check_room_id
+from unibus.model.names import check_handle, check_room_id, check_room_name
 
 DEFAULT_INVITE_TTL = 3600
 log = logging.getLogger("unibus.client")
@@ -239,50 +241,43 @@ class Client:
 
         await self._context.writer.append(build)
 
-    async def create_room(self, name: str, history: History = "shared", *, unique: bool = False) -> Room:
+    async def create_room(self, name: str, history: History = "shared") -> Room:
         """Create a room that this identity owns.
 
         Args:
-            name: The room's name. Names need not be unique.
+            name: The room's name. It is permanent. Rooms that this identity is not in may have the same name.
             history: "shared" lets new members read earlier messages; "since-join" does not.
-            unique: Reject a name that one of this identity's active rooms has. This fetches all of them.
 
         Returns:
             The new room.
 
         Raises:
-            InvalidInputError: The name is invalid, or `unique` is set and it is in use.
+            InvalidInputError: The name is invalid, or one of this identity's rooms has it.
         """
-        if unique:
-            await self._context.resolver.check_unused(name)
-        room_ids: list[str] = []
+        await self._context.resolver.check_unused(check_room_name(name))
+        return self._open_room(await self._context.writer.create_room(name, history))
 
-        async def build() -> SignedChange:
-            room, change = self._context.writer.signer().create_room(self.directory, name, history)
-            room_ids.append(room)
-            return change
-
-        await self._context.writer.append(build, None)
-        await self._context.resolver.pin(name, room_ids[-1])
-        return self._open_room(room_ids[-1])
-
-    async def rooms(self, *, on_missing: MissingRoomHandler | None = None) -> list[Room]:
-        """Fetch the rooms that this identity is in.
+    async def rooms(
+        self, *, on_missing: MissingRoomHandler | None = None, on_invalid: InvalidRoomHandler | None = None
+    ) -> list[Room]:
+        """Fetch the rooms that this identity has created, has accepted, or was added to by an admin.
 
         Args:
             on_missing: Called for each known room that the server no longer has, although this identity never left it.
                 The default logs a warning.
+            on_invalid: Called with the id and the error of each room whose log is invalid, which is then left out. By
+                default the error is raised.
 
         Returns:
             The rooms, including archived ones, sorted by name.
         """
-        return [self._open_room(room.id) for room in await self._context.resolver.fetch_all(on_missing)]
+        rooms = await self._context.resolver.fetch_all(on_missing, on_invalid)
+        return [self._open_room(room.id) for room in rooms]
 
     async def room(self, name: str) -> Room:
         """Open a room by name or id.
 
-        The first use of a name fetches all of this identity's rooms and pins the name, so that it cannot silently
-        switch to another room. An archived room matches only if no active room has the name.
+        Only accepted rooms can be opened. `@bob` is the direct room with bob, if it exists; see `direct`.
 
         Args:
             name: The room's name or id.
@@ -291,34 +286,84 @@ class Client:
             The room.
 
         Raises:
-            NotFoundError: This identity is in no such room, or the name is ambiguous or has passed to another room.
+            NotFoundError: This identity is in no such room, is only invited, or has several rooms with that name.
         """
         return self._open_room((await self._context.resolver.resolve(name)).id)
 
-    def events(self) -> AsyncGenerator[Event, None]:
+    async def direct(self, handle: str) -> Room:
+        """Open the direct room with a user, which nobody else can ever be in.
+
+        If necessary, this accepts the user's invitation, creates the room, or invites the user again. Until they
+        accept, they are in `Room.invited` and read nothing.
+
+        Args:
+            handle: The other user.
+
+        Returns:
+            The room.
+
+        Raises:
+            NotFoundError: There is no such active user.
+            InvalidInputError: The handle is this identity's own.
+            LimitReachedError: The user has too many unanswered invitations from this identity.
+        """
+        return self._open_room(await open_direct_room(self._context, handle))
+
+    async def invitations(self) -> list[Invitation]:
+        """Fetch the unanswered invitations to rooms, without those whose inviter was revoked.
+
+        Returns:
+            At most 256 invitations, sorted by name.
+        """
+        return await fetch_invitations(self._context.api, self._context.replica)
+
+    async def accept(self, invitation: Invitation | str) -> Room:
+        """Verify a room's log and accept the invitation to it.
+
+        Anyone can invite you to a room with any name, so check `Invitation.inviter` first.
+
+        Args:
+            invitation: The invitation, or its room's name or id.
+
+        Returns:
+            The room.
+
+        Raises:
+            NotFoundError: There is no such invitation.
+            InvalidInputError: The name is, or looks like, that of one of this identity's rooms. Or a name was given
+                that several invitations have or resemble.
+        """
+        return self._open_room(await accept_invitation(self._context, invitation))
+
+    async def decline(self, invitation: Invitation | str) -> None:
+        """Decline an invitation.
+
+        Args:
+            invitation: The invitation, or its room's name or id.
+
+        Raises:
+            NotFoundError: There is no such invitation.
+            InvalidInputError: A name was given that several invitations have or resemble.
+            ConstraintError: This identity is already a member.
+        """
+        await decline_invitation(self._context, invitation)
+
+    def events(
+        self, *, invitations: bool = False, on_invalid: InvalidRoomHandler | None = None
+    ) -> AsyncGenerator[Event, None]:
         """Follow changes to this identity's rooms and their members, including new rooms and deleted messages.
 
         The server pushes the changes, and those made during an outage are reported after it. To miss no room, call
         `rooms` first: every room that this client has not seen by then is reported as "added".
 
+        Args:
+            invitations: Also report this identity's invitations, starting with those that it already has.
+            on_invalid: As for `rooms`.
+
         Returns:
             An endless async iterator of verified events, in order for each room.
         """
-        return EventStream(self._context).events()
-
-    async def resolvable_by_name(self, rooms: Sequence[Room]) -> set[str]:
-        """Determine which rooms can be opened by name.
-
-        Args:
-            rooms: The result of `rooms`.
-
-        Returns:
-            The ids of the rooms that `room` finds by name. The others must be opened by id.
-        """
-        states = [room.state for room in rooms]
-        return await find_resolvable_by_name(
-            states, self._context.flusher.trust_store.get_pinned_room, self._context.resolver.fetch
-        )
+        return EventStream(self._context, invitations=invitations, on_invalid=on_invalid).events()
 
     async def audit_log(self, after: int = 0, *, wait: int = 0) -> list[AuditEntry]:
         """Fetch one page of a node's audit log. Requires the admin role.

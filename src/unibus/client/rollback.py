@@ -72,7 +72,7 @@ async def accept_rollback(
 ) -> list[RolledBackLog]:
     """Trust the server's current logs after a restore. All programs that share the state file then continue.
 
-    The bus id, pinned room names, durable cursors and replay protection are kept.
+    The bus id, durable cursors and replay protection are kept.
 
     Args:
         confirm: Called with the affected logs, if there are any. Nothing changes unless it returns True. It should ask
@@ -144,6 +144,8 @@ def _find_undone(
 ) -> Iterator[UndoneChange]:
     for user, previous_role in previous_roles.items():
         if directory.is_active(user):
-            role = state.roles.get(user) if isinstance(state, VerifiedRoom) else directory.users[user].role
+            role: str | None = directory.users[user].role
+            if isinstance(state, VerifiedRoom):
+                role = state.invitations[user].role if user in state.invitations else state.roles.get(user)
             if role is not None and _RANKS[role] > _RANKS.get(previous_role, 0):
                 yield UndoneChange(user, directory.handle_of(user), role, previous_role)

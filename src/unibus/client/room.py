@@ -77,14 +77,21 @@ class Room:
 
     @property
     def name(self) -> str:
-        """The room's permanent name."""
-        return self.state.name
+        """The room's permanent name. A direct room is called `@` and the other user's handle."""
+        return self._log.name
 
     @property
     def members(self) -> dict[str, RoomRole]:
         """The roles of the current members, by handle."""
         directory = self._context.directory
         return {directory.handle_of(user): role for user, role in self.state.members(directory).items()}
+
+    @property
+    def invited(self) -> dict[str, RoomRole]:
+        """The roles offered to the users who have not answered their invitation yet, by handle."""
+        directory = self._context.directory
+        invitations = self.state.open_invitations(directory).items()
+        return {directory.handle_of(user): item.role for user, item in invitations if directory.is_active(user)}
 
     async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
         """Send a message and wait until it is stored. Cancelling the call withdraws the message if it is still queued.
@@ -424,6 +431,8 @@ class Room:
     async def add(self, handle: str, role: RoomRole = "member") -> None:
         """Add a user to the room. Requires the owner role.
 
+        Unless this identity is an admin, the user is only invited, and becomes a member with `Client.accept`.
+
         Args:
             handle: The user to add.
             role: "owner", "member" or "reader".
@@ -431,7 +440,8 @@ class Room:
         Raises:
             NotFoundError: There is no such active user.
             ForbiddenError: This identity is not an owner.
-            ConstraintError: The user is already a member, or the room is full.
+            ConstraintError: The user is already a member or invited, or the room is full.
+            LimitReachedError: The user has too many unanswered invitations from this identity.
         """
         await self._log.add(pin_user(self._context.replica, handle), role)
 
@@ -439,7 +449,7 @@ class Room:
         """Remove a member, disconnect them from the room and rotate its key. Requires the owner role.
 
         Args:
-            handle: The member to remove. Removing yourself is the same as `leave`.
+            handle: The member or invitee to remove. Removing yourself is the same as `leave`.
 
         Raises:
             NotFoundError: The room has no such member.

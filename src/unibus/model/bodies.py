@@ -116,7 +116,7 @@ class Epoch(StrictModel):
 class RoomCreate(StrictModel):
     """The room's first record. Its signer becomes the owner. `salt` and signer give the room its id."""
 
-    name: Annotated[str, Field(max_length=64)]
+    name: Annotated[str, Field(pattern=r"(?s)^(.{0,64}|@.{0,65})$")]  # a direct room's name holds two handles
     salt: Salt
     history: History
     epoch: Epoch
@@ -124,12 +124,19 @@ class RoomCreate(StrictModel):
 
 
 class RoomAdd(StrictModel):
-    """An owner adds a user. With `since-join` history this starts an epoch; else the current key is sealed to them."""
+    """An owner adds a user, who is only invited unless the owner is an admin.
+
+    With `since-join` history this starts an epoch. Otherwise the current key is sealed to the user.
+    """
 
     user: UserId
     role: RoomRole
     epoch: Epoch | None = None
     sealed: Digest
+
+
+class RoomAccept(StrictModel):
+    """An invitee becomes a member, with the role of the invitation."""
 
 
 class RoomRemove(StrictModel):
@@ -148,7 +155,7 @@ class RoomRotate(StrictModel):
 
 
 class RoomLeave(StrictModel):
-    """A member leaves. The last owner names a `successor` among the members, who becomes owner.
+    """A member leaves, or an invitee declines. The last owner names a member as `successor`, who becomes owner.
 
     The departing member must not know the next key, so the next sender rotates it.
     """
@@ -205,6 +212,7 @@ DIRECTORY_TYPES: dict[str, type[StrictModel]] = {
 ROOM_TYPES: dict[str, type[StrictModel]] = {
     "room.create": RoomCreate,
     "room.add": RoomAdd,
+    "room.accept": RoomAccept,
     "room.remove": RoomRemove,
     "room.rotate": RoomRotate,
     "room.leave": RoomLeave,

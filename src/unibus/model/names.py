@@ -15,6 +15,8 @@ DELIVERY_TOKEN = re.compile(r"[A-Za-z0-9_-]{22,43}")
 NODE = re.compile(r"[a-z][a-z0-9-]{0,62}")
 """Matches node and cluster names."""
 MAX_ROOM_NAME = 64
+DIRECT_PREFIX = "@"
+_DIRECT_NAME = re.compile(f"{DIRECT_PREFIX}({HANDLE.pattern}),({HANDLE.pattern})")
 
 
 def check_handle(text: str) -> str:
@@ -58,12 +60,30 @@ _UNSAFE_CHARACTERS = re.compile(
 )
 
 
+def direct_room_name(handle: str, other: str) -> str:
+    """Return the name of the direct room of two users."""
+    return DIRECT_PREFIX + ",".join(sorted((handle, other)))
+
+
+def direct_handles(name: str) -> tuple[str, ...]:
+    """Return the two handles in a direct room's name, or nothing for any other name."""
+    match = _DIRECT_NAME.fullmatch(name)
+    return match.groups() if match and match[1] < match[2] else ()
+
+
+def display_name(name: str, viewer: str) -> str:
+    """Return a room's name as the user with the handle `viewer` knows it: `@bob` for their direct room with bob."""
+    return next((DIRECT_PREFIX + handle for handle in direct_handles(name) if handle != viewer), name)
+
+
 def is_valid_room_name(text: str) -> bool:
     """Return whether a record may contain this room name.
 
     Every implementation must always agree on this, so it uses a fixed list of code points instead of Unicode
     categories, which change between versions.
     """
+    if text.startswith(DIRECT_PREFIX):
+        return bool(direct_handles(text))
     return 0 < len(text) <= MAX_ROOM_NAME and text == text.strip(" ") and not _UNSAFE_CHARACTERS.search(text)
 
 
@@ -76,6 +96,8 @@ def check_room_name(text: str) -> str:
     Raises:
         InvalidInputError: The name is invalid.
     """
+    if text.startswith(DIRECT_PREFIX):
+        raise InvalidInputError(f"only direct rooms start with @, so {text!r} is not allowed: see unibus send @HANDLE")
     has_invalid_chars = any(unicodedata.category(c)[0] in "CZ" and c != " " for c in text)
     if not is_valid_room_name(text) or has_invalid_chars or text != unicodedata.normalize("NFC", text):
         raise InvalidInputError(

@@ -153,59 +153,25 @@ def test_unknown_room_or_user(ada: CliUser, room: str, add_user: UserFactory) ->
     assert ada.run_error("send", "\x1b[2J", "x") == "you are not in a room called '\\x1b[2J': see unibus room list"
 
 
-def named_by(cli_user: CliUser, rooms: list[str]) -> list[str]:
-    """Return each room's "named by" value, asserting that the table and the JSON output agree."""
-    from_json = {room["room"]: room["named_by"] for room in cli_user.run_json("room", "list")}
-    table = {row.split()[-1]: row.split()[-2] for row in cli_user.run_ok("room", "list").splitlines()[1:]}
-    assert table == from_json
-    return [from_json[room] for room in rooms]
-
-
-@pytest.mark.system
-def test_list_shows_which_room_a_name_resolves_to(ada: CliUser) -> None:
-    ids = [ada.run_json("room", "create", "pair", "--same-name")[0]["room"] for _ in range(2)]
-    assert named_by(ada, ids) == ["name", "id"]
-    assert ada.run_json("room", "show", "pair")[0]["room"] == ids[0]
-    ada.run_ok("room", "archive", ids[0])
-    assert named_by(ada, ids) == ["id", "id"]
-    assert ids[1] in ada.run_error("room", "show", "pair")
-    ada.run_ok("room", "show", ids[1])
-    assert named_by(ada, ids) == ["id", "name"]
-    assert ada.run_json("room", "show", "pair")[0]["room"] == ids[1]
-
-
 def test_ambiguous_name_requires_id(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-twin")
-    ids = [ada.run_json("room", "create", "twins", "--same-name")[0]["room"] for _ in range(2)]
-    for room in ids:
-        ada.run_ok("room", "add", room, "grace-twin")
+    ids = [creator.run_json("room", "create", "twins")[0]["room"] for creator in (grace, ada)]
+    ada.run_ok("room", "add", "twins", "grace-twin")
     output = grace.run_error("send", "twins", "which?")
-    assert output.startswith("several rooms are called 'twins'; use one of these ids: ")
+    assert output.startswith("several of your rooms are called 'twins': use an id")
     assert all(room in output for room in ids)
-    assert named_by(grace, ids) == ["id", "id"]
-    assert ada.run_ok("send", ids[1], "this one").startswith("sent ")
-    assert ada.run_ok("tail", ids[1], "--since", "start", "--count", "1").endswith("  ada  this one\n")
+    assert grace.run_ok("send", ids[1], "this one").startswith("sent ")
+    assert ada.run_ok("tail", "twins", "--since", "start", "--count", "1").endswith("  grace-twin  this one\n")
 
 
-def test_duplicate_name_requires_flag(ada: CliUser, room: str) -> None:
-    room_id = ada.run_json("room", "show", room)[0]["room"]
-    expected_error = (
-        f"you are already in a room called {room!r} ({room_id}); choose another name, or pass --same-name "
-        "and refer to the second room by its id"
-    )
-    assert ada.run_error("room", "create", room) == expected_error
-    other = ada.run_json("room", "create", room, "--same-name")[0]["room"]
-    assert ada.run_json("room", "show", room)[0]["room"] == room_id  # the name still resolves to the first room
-    assert ada.run_json("room", "show", other)[0]["name"] == room
-
-
-def test_name_prefers_open_room(ada: CliUser, room: str) -> None:
+def test_name_is_taken_until_its_room_is_left(ada: CliUser, room: str) -> None:
     old = ada.run_json("room", "show", room)[0]["room"]
+    assert f"unibus room leave {old}" in ada.run_error("room", "create", room)
     ada.run_ok("room", "archive", room)
-    assert ada.run_json("room", "show", room)[0]["room"] == old  # while there is no other
+    assert "you are already in a room called" in ada.run_error("room", "create", room)
+    ada.run_ok("room", "leave", room)
     new = ada.run_json("room", "create", room)[0]["room"]
-    assert ada.run_json("room", "show", room)[0]["room"] == new
-    assert ada.run_json("room", "show", old)[0]["state"] == "archived"
+    assert ada.run_json("room", "show", room)[0]["room"] == new != old
 
 
 @pytest.mark.parametrize("name", ["", "\x1b[31mops", "ops\u202e", "o\u0301ps"])

@@ -37,8 +37,10 @@ class FakeControlPlane:
         self.rooms: list[str] | None = None
         self.requests: list[str] = []
 
-    async def handle(self, request: web.Request) -> web.StreamResponse:
+    async def handle(self, request: web.Request) -> web.StreamResponse:  # noqa: PLR0911 - one per route
         self.requests.append(f"{request.method} {request.path}")
+        if request.path == "/v1/invitations" and request.path not in self.handlers:
+            return web.json_response({"invitations": []})
         handler = self.upload_handler if request.path.endswith("/upload") else self.handlers.get(request.path)
         if handler is not None:
             return await handler(request)
@@ -46,8 +48,9 @@ class FakeControlPlane:
             case ["v1", "bus"]:
                 return self.bus()
             case ["v1", "rooms"]:
-                rooms = sorted(self.world.rooms) if self.rooms is None else self.rooms
-                return json_response(RoomsPage(rooms=rooms, next=None))
+                name = request.query.get("name")
+                rooms = sorted(room.id for room in self.world.rooms.values() if name in {None, room.name})
+                return json_response(RoomsPage(rooms=rooms if self.rooms is None else self.rooms, next=None))
             case ["v1", *_, name, "records"]:
                 log = DIRECTORY if name == DIRECTORY else room_log(name)
                 return await self.append(log, request) if request.method == "POST" else self.records(log, request)

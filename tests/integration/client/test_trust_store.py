@@ -172,13 +172,13 @@ def test_full_disk_keeps_old_state(tmp_path: Path) -> None:
     assert set(tmp_path.iterdir()) == {path, Path(f"{path}.lock")}
 
 
-def test_pinned_name_is_saved_after_disk_recovers(path: Path) -> None:
-    trust_store, other = create_store(path), TrustStore(path)
+def test_head_is_saved_after_disk_recovers(path: Path) -> None:
+    trust_store = create_store(path, directory=head(1))
+    trust_store.record_head("directory", head(2))
     with full_disk():
-        asyncio.run(trust_store.pin_name("ops", "a" * 26))
-    asyncio.run(other.pin_name("ops", "b" * 26))
+        asyncio.run(trust_store.save())
     asyncio.run(trust_store.save())
-    assert trust_store.get_pinned_room("ops") == TrustStore(path).get_pinned_room("ops") == "a" * 26
+    assert TrustStore(path).heads["directory"] == head(2)
 
 
 def write_heads(path: str, name: str) -> None:

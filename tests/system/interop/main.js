@@ -10,6 +10,7 @@ import { loadMember, join } from "./client/member.js";
 
 const COMMANDS = {
   join: async ({ file, token, handle }) => ({ user: (await join(file, token, handle)).identity.user }),
+  accept: async ({ file, id }) => ({ name: (await (await loadMember(file)).accept(id)).name }),
   read: async ({ file, room, count, after }) => {
     const member = await loadMember(file);
     return member.read(await member.room(room), count, after);

@@ -112,8 +112,10 @@ async def test_computes_the_same_state_from_all_record_types(
         await join(client, ada, jay)
         async with endpoint.connect_as("dan") as dan:
             orphan = await dan.create_room("orphan")
-            for handle in ("jay", "bob"):
+            for handle in ("jay", "bob", "cyd"):
                 await orphan.add(handle)
+        await bob.accept("orphan")
+        assert await client.call("accept", file=str(jay), id=orphan.id) == {"name": "orphan"}
         withdrawn = await ada.invite("admin", handle="eve")
         await ada.withdraw_invite(withdrawn.key.public)
         await ada.set_role("bob", "admin")

@@ -194,7 +194,7 @@ async def test_two_users_from_first_run_to_removal(node: RestartableNode, open_p
 
 
 async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
-    await node.bus.bootstrap("bob")
+    await node.bus.bootstrap("bob", "cyd")
     await node.kill()
     await asyncio.to_thread(shutil.copytree, node.bus.data_dir, tmp_path / "old")
     await node.start()
@@ -208,14 +208,18 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
         for name in (f"{INJECTION}.html", "a.svg", "svg.png"):
             await room.send("", attachment=await room.blob(await room.put_blob(io.BytesIO(svg), name)))
     page = await open_page(account_of("ada", node.bus.url, tmp_path))
+    await page.get_by_role("button", name="from bob").click()
+    await check_screen(page, "invitation", "Invitation from bob")
+    await submit(page, "Answer")
     await expect(page.get_by_role("heading", level=1)).to_have_text(INJECTION)
     await expect(page.locator(".quote")).to_contain_text(INJECTION)
     await see(page, "not a valid image")
     await expect(page.locator("[onerror], [href^=javascript], svg, main img")).to_have_count(0)
     assert not await page.evaluate("window.hacked")
 
-    async with node.bus.connect_as("bob") as bob:
-        await (await bob.create_room(INJECTION, unique=False)).add("ada")
+    async with node.bus.connect_as("ada") as ada, node.bus.connect_as("cyd") as cyd:
+        await ada.set_role("cyd", "admin")
+        await (await cyd.create_room(INJECTION)).add("ada")
     await expect(page.locator(".rooms a")).to_have_count(2)
     await page.keyboard.press("Control+k")
     await page.get_by_role("combobox").fill(INJECTION)
@@ -233,6 +237,8 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
 @pytest.mark.slow
 async def test_history_notifications_and_retry(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bus.bootstrap("bob")
+    async with node.bus.connect_as("ada") as ada:
+        await ada.set_role("bob", "admin")
     async with node.bus.connect_as("bob") as bob:
         busy, quiet = await bob.create_room("busy"), await bob.create_room("quiet")
         for room in (busy, quiet):

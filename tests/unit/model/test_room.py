@@ -332,6 +332,7 @@ def test_revoked_owner_is_locked_out_by_next_record() -> None:
     dir_builder.admit("bob", "eve", "mal")
     room = RoomBuilder(dir_builder, "eve")
     room.apply(room.sign_add("bob", by="eve", role="owner"))
+    room.accept("bob")
     before = dir_builder.directory.head
     dir_builder.revoke("eve")
     backdated = room.sign_add("mal", by="eve", directory_head=before)
@@ -390,6 +391,7 @@ def test_can_leave_ownerless_room(role: RoomRole) -> None:
     dir_builder.admit("bob", "eve")
     room = RoomBuilder(dir_builder, "eve")
     room.apply(room.sign_add("bob", by="eve", role=role))
+    room.accept("bob")
     dir_builder.revoke("eve")
     room.apply(room.sign("bob", RoomLeave()))
     assert user("bob") not in room.state.roles
@@ -402,6 +404,7 @@ def test_member_can_take_over_ownerless_room() -> None:
     for name in ("bob", "cyd"):
         room.apply(room.sign_add(name, by="eve"))
     room.apply(room.sign_add("rex", by="eve", role="reader"))
+    room.accept("bob", "cyd", "rex")
 
     def role(target: str, new: RoomRole, by: str) -> SignedChange:
         return room.sign(by, RoomSetRole(user=user(target), role=new))

@@ -93,7 +93,8 @@ class RoomFeed:
         state, user, incoming = self.room.state, self._client.user, self._last_incoming
         return {
             "id": state.id,
-            "name": state.name,
+            "name": self.room.name,
+            "direct": state.is_direct,
             "role": self.role,
             "archived": bool(state.archived),
             "head": state.head.sequence,

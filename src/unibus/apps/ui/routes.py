@@ -110,9 +110,23 @@ async def _dismiss_warning(request: web.Request) -> web.Response:
 @routes.post("/api/rooms")
 async def _create_room(request: web.Request) -> web.Response:
     session = request.app[SESSION]
-    room = await _call(request, session.client.create_room, unique=True)
+    room = await _call(request, session.client.create_room)
     session.follow(room)
     return web.json_response(room.id)
+
+
+@routes.post("/api/invitations/{room}/{method:accept|decline}")
+async def _answer_invitation(request: web.Request) -> web.Response:
+    session = request.app[SESSION]
+    invitation = next((item for item in session.invitations if item.room_id == request.match_info["room"]), None)
+    if invitation is None:
+        raise NotFoundError("this invitation is no longer open")
+    if request.match_info["method"] == "accept":
+        session.follow(await session.client.accept(invitation))
+    else:
+        await session.client.decline(invitation)
+    await session.refresh_invitations()
+    return web.json_response({})
 
 
 @routes.post("/api/rooms/{room}/{method:add|remove|set_role|set_retention|rotate|archive|leave}")
@@ -122,12 +136,14 @@ async def _change_room(request: web.Request) -> web.Response:
 
 @routes.get("/api/rooms/{room}")
 async def _get_room(request: web.Request) -> web.Response:
-    state = _feed(request).room.state
+    room = _feed(request).room
+    state, invited = room.state, room.invited
     users = [user for user in _user_views(request.app[SESSION]) if not user["revoked"]]
     return web.json_response(
         {
             "members": [user | {"role": state.roles[user["user"]]} for user in users if user["user"] in state.roles],
-            "candidates": [user for user in users if user["user"] not in state.roles],
+            "invited": [user | {"role": invited[user["handle"]]} for user in users if user["handle"] in invited],
+            "candidates": [user for user in users if user["user"] not in state.roles and user["handle"] not in invited],
             "retention": state.retention.model_dump(),
             "history": state.history,
             "epoch": state.epoch.number,

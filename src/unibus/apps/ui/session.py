@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress
 from pathlib import Path
 
-from unibus import START, Client, Profile, Room, connect
+from unibus import START, Client, Invitation, Profile, Room, connect
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
@@ -36,6 +36,7 @@ class Session:
         self.preferences = Preferences()
         self.warnings = Warnings()
         self.feeds: dict[str, RoomFeed] = {}
+        self.invitations: list[Invitation] = []
         self.node_names: dict[str, str] = {}
         self._launch = secrets.token_urlsafe()  # lets a page detect another program on this port
         self._client: Client | None = None
@@ -93,12 +94,21 @@ class Session:
 
     async def _follow_events(self) -> None:
         self.follow(*await self.client.rooms(on_missing=self.warnings.report))
-        async with aclosing(self.client.events()) as events:
+        await self.refresh_invitations()
+        async with aclosing(self.client.events(invitations=True)) as events:
             async for event in events:
-                if event.room_id not in self.feeds:
+                if event.kind in {"invited", "uninvited"}:
+                    if (event.kind == "invited") != any(item.room_id == event.room_id for item in self.invitations):
+                        await self.refresh_invitations()
+                elif event.room_id not in self.feeds:
                     with suppress(NotFoundError):  # already removed again
                         self.follow(await self.client.room(event.room_id))
                 self.notify()
+
+    async def refresh_invitations(self) -> None:
+        """Fetch the unanswered invitations."""
+        self.invitations = await self.client.invitations()
+        self.notify()
 
     async def _probe(self) -> None:
         """Detect an outage, which readers wait out silently. The request is not cut short, so that it can fail over."""
@@ -187,6 +197,10 @@ class Session:
             "verified": len(self.preferences.verified),
             "transfers": dict(self._transfers),
             "rooms": self._room_views(),
+            "invitations": [
+                {"id": item.room_id, "name": item.name, "inviter": item.inviter, "role": item.role}
+                for item in self.invitations
+            ],
         }
 
     def _room_views(self) -> list[View]:
@@ -194,6 +208,6 @@ class Session:
         read |= {room_id: feed.clamp(read[room_id]) for room_id, feed in self.feeds.items() if room_id in read}
         rooms = [feed.view(read.get(room_id, START)) for room_id, feed in self.feeds.items()]
         names = Counter(room["name"] for room in rooms)
-        for room in rooms:  # anyone can add this user to a room that imitates another's name
+        for room in rooms:  # an admin can add this user to a second room with the same name
             room["label"] = room["name"] if names[room["name"]] == 1 else f"{room['name']} ({room['id'][:8]})"
         return sorted(rooms, key=lambda room: (room["archived"] or not room["role"], room["label"].casefold()))

@@ -23,6 +23,8 @@ _PREVIEW_TYPES = {
 _CHANGES = {
     "create": "{0.actor} created the room",
     "add": "{0.actor} added {0.handle} as {0.role}",
+    "invite": "{0.actor} invited {0.handle} as {0.role}",
+    "accept": "{0.actor} accepted the invitation",
     "remove": "{0.actor} removed {0.handle} and rotated the key",
     "leave": "{0.actor} left",
     "role": "{0.actor} changed the role of {0.handle} to {0.role}",

@@ -5,7 +5,8 @@ from typing import TYPE_CHECKING
 import click
 
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, format_table, sanitize
+from unibus.cli.output import examples, format_table, print_note, sanitize
+from unibus.cli.rooms.invitations import accept, decline, invitations
 from unibus.cli.rooms.room_changes import (
     archive,
     describe_retention,
@@ -14,7 +15,6 @@ from unibus.cli.rooms.room_changes import (
     retain,
     role,
     rotate,
-    same_name_option,
 )
 
 if TYPE_CHECKING:
@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 def command() -> None:
     """Manage rooms and their members.
 
-    ROOM is a name or an id. If an open and an archived room share a name, the name refers to the open one.
+    ROOM is a name or an id. A name refers only to a room that you created, accepted, or were added to by an admin.
+    @bob is your direct room with bob.
     """
 
 
@@ -40,6 +41,7 @@ def _to_json(room: "Room") -> dict[str, object]:
         "state": "archived" if state.archived else "open",
         "retention": {"seconds": state.retention.seconds, "bytes": state.retention.bytes},
         "members": room.members,
+        "invited": room.invited,
     }
 
 
@@ -55,37 +57,29 @@ def _to_json(room: "Room") -> dict[str, object]:
     show_default=True,
     help="Whether new members can read earlier messages (shared) or not (since-join).",
 )
-@same_name_option
 @pass_cli
-def create(cli: CliContext, name: str, history: "History", same_name: bool) -> None:
+def create(cli: CliContext, name: str, history: "History") -> None:
     """Create a room and become its owner.
 
     Names are not unique across the bus: a room that you are not in may have the same name.
     """
-    info = _to_json(cli.run_with_client(lambda client: client.create_room(name, history, unique=not same_name)))
+    info = _to_json(cli.run_with_client(lambda client: client.create_room(name, history)))
     cli.print_result(info, f"created room {name}", f"  id  {info['room']}")
 
 
 @command.command("list")
 @pass_cli
 def list_rooms(cli: CliContext) -> None:
-    """List your rooms.
+    """List your rooms."""
 
-    The "named by" column shows what to pass as ROOM: the name, or the id if the name is ambiguous or refers to another
-    room.
-    """
+    async def fetch(client: "Client") -> "tuple[list[Room], int]":
+        return await client.rooms(), len(await client.invitations())
 
-    async def fetch_rooms(client: "Client") -> list[dict[str, object]]:
-        member_rooms = await client.rooms()
-        by_name = await client.resolvable_by_name(member_rooms)
-        return [{**_to_json(room), "named_by": "name" if room.id in by_name else "id"} for room in member_rooms]
-
-    rooms = cli.run_with_client(fetch_rooms)
-    rows = (
-        [str(r["name"]), str(len(r["members"])), *(str(r[key]) for key in ("history", "state", "named_by", "room"))]  # type: ignore[arg-type]  # members is sized
-        for r in rooms
-    )
-    cli.print_table(rooms, ["name", "members", "history", "state", "named by", "id"], rows)
+    rooms, invited = cli.run_with_client(fetch)
+    rows = ([r.name, str(len(r.members)), r.state.history, str(_to_json(r)["state"]), r.id] for r in rooms)
+    cli.print_table([_to_json(room) for room in rooms], ["name", "members", "history", "state", "id"], rows)
+    if invited and not cli.json:
+        print_note(f"unanswered invitations: {invited} (see unibus room invitations)")
 
 
 @command.command("show")
@@ -100,7 +94,8 @@ def show(cli: CliContext, room: str) -> None:
     info = _to_json(target)
     lines = (f"{key:8} {sanitize(str(info[key]))}" for key in ("name", "room", "state", "history", "epoch", "records"))
     retention = f"retains  {describe_retention(target.state.retention.seconds, target.state.retention.bytes)}"
-    cli.print_result(info, *lines, retention, "", *format_table(["member", "role"], sorted(target.members.items())))
+    members = target.members | {handle: f"{role} (invited)" for handle, role in target.invited.items()}
+    cli.print_result(info, *lines, retention, "", *format_table(["member", "role"], sorted(members.items())))
 
 
 @command.command(
@@ -118,9 +113,21 @@ def show(cli: CliContext, room: str) -> None:
 )
 @pass_cli
 def add(cli: CliContext, room: str, handle: str, role: "RoomRole") -> None:
-    """Add a user to a room."""
-    cli.run_in_room(room, lambda target: target.add(handle, role))
-    cli.print_result({"room": room, "added": handle, "role": role}, f"added {handle} to {room} as {role}")
+    """Add a user to a room.
+
+    Unless you are an admin, this invites them, and they become a member with `unibus room accept`.
+    """
+
+    async def run(target: "Room") -> bool:
+        before = target.invited
+        await target.add(handle, role)
+        return handle in target.invited or bool(target.invited.keys() - before.keys())  # it may be a public key
+
+    if cli.run_in_room(room, run):
+        text = f"invited {handle} to {room} as {role}; they must accept with unibus room accept"
+        cli.print_result({"room": room, "invited": handle, "role": role}, text)
+    else:
+        cli.print_result({"room": room, "added": handle, "role": role}, f"added {handle} to {room} as {role}")
 
 
 @command.command("remove")
@@ -128,7 +135,7 @@ def add(cli: CliContext, room: str, handle: str, role: "RoomRole") -> None:
 @click.argument("handle")
 @pass_cli
 def remove(cli: CliContext, room: str, handle: str) -> None:
-    """Remove a member from a room.
+    """Remove a member or an invitee.
 
     The member loses access immediately, and later messages use a new key.
     """
@@ -136,5 +143,5 @@ def remove(cli: CliContext, room: str, handle: str) -> None:
     cli.print_result({"room": room, "removed": handle}, f"removed {handle} from {room} and rotated the room key")
 
 
-for subcommand in (leave, role, rotate, retain, archive, purge):
+for subcommand in (invitations, accept, decline, leave, role, rotate, retain, archive, purge):
     command.add_command(subcommand)

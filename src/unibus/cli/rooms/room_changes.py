@@ -13,10 +13,6 @@ from unibus.formats import check_room_id, format_size, parse_size
 if TYPE_CHECKING:
     from unibus import Room, RoomRole
 
-same_name_option = click.option(
-    "--same-name", is_flag=True, help="Allow a name that one of your rooms has. The name still refers to that room."
-)
-
 
 def _apply_change(
     cli: CliContext, room: str, change: "Callable[[Room], Coroutine[Any, Any, None]]", text: str, **fields: object

@@ -39,6 +39,7 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
     cls=TextCommand,
     epilog=examples(
         'unibus send ops "the door is open"',
+        "unibus send @bob hi",
         'unibus send ops -- "$TEXT"',
         "tail -f app.log | unibus send ops",
         "df -h | unibus send ops --whole",
@@ -68,6 +69,8 @@ def command(
 ) -> None:
     """Send TEXT to ROOM. Without TEXT, send each line of standard input.
 
+    @HANDLE is your direct room with that user, which is created if necessary.
+
     Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first failure.
     """
     if whole and text:
@@ -77,7 +80,11 @@ def command(
         cli.wait_for_bus(parse_duration(retry))
 
     async def send(client: "Client") -> "tuple[int, Receipt | None]":
-        target = await client.room(room)
+        target = await (client.direct(room[1:]) if room.startswith("@") else client.room(room))
+        if target.state.is_direct and target.invited:
+            print_note(
+                f"{', '.join(target.invited)} has not accepted your invitation yet, and can read this afterwards"
+            )
         if whole:
             messages = _single_message(await _read_whole(sys.stdin.fileno()))
         elif text or file is not None:

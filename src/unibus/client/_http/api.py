@@ -42,6 +42,7 @@ from unibus.model.api.schemas import (
     BusView,
     CreateBusRequest,
     HeadView,
+    InvitationList,
     JoinRequest,
     JoinView,
     KeysPage,
@@ -196,9 +197,14 @@ class ControlApi:
         target = URL("/v1/audit") % {"after": str(after), "wait": str(wait)}
         return await self.call(AuditPage, "GET", target, pinned_node=self._audit_node)
 
-    async def list_rooms(self, after: str) -> RoomsPage:
-        """Fetch a page of this identity's room ids."""
-        return await self.call(RoomsPage, "GET", URL("/v1/rooms") % ({"after": after} if after else {}))
+    async def list_rooms(self, after: str, name: str = "") -> RoomsPage:
+        """Fetch a page of the ids of this identity's accepted rooms, optionally only those called `name`."""
+        query = {key: value for key, value in (("after", after), ("name", name)) if value}
+        return await self.call(RoomsPage, "GET", URL("/v1/rooms") % query)
+
+    async def list_invitations(self) -> InvitationList:
+        """Fetch the records of this identity's unanswered invitations."""
+        return await self.call(InvitationList, "GET", URL("/v1/invitations"))
 
     async def set_replicas(self, replicas: int) -> None:
         """Raise the cluster's replica count. Requires the admin role."""

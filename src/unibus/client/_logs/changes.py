@@ -47,7 +47,7 @@ from unibus.model.bodies import (
 )
 from unibus.model.directory import Directory
 from unibus.model.directory.state import DirectoryState
-from unibus.model.names import check_handle, check_room_name
+from unibus.model.names import check_handle
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record, room_id, room_log, write_record
 from unibus.model.room import VerifiedRoom
 from unibus.model.room.rules import check_not_full
@@ -115,18 +115,16 @@ class RecordSigner:
         salt = b64u(self.random(16))
         room = VerifiedRoom(directory.bus, room_id(directory.bus, self.identity.user, salt))
         epoch, key, sealed = self._next_epoch(room, None, {self.identity.user}, directory)
-        body = RoomCreate(
-            name=check_room_name(name), salt=salt, history=history, epoch=epoch, sealed=b64u(sealed_digest(sealed))
-        )
+        body = RoomCreate(name=name, salt=salt, history=history, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return room.id, self.sign_room_record(room, directory, body, sealed, key)
 
     def add(
         self, room: RoomState, directory: DirectoryState, current_key: bytes, user: str, role: RoomRole
     ) -> SignedChange:
         """Sign the addition of `user`, starting a new epoch if history is private or a rotation is due."""
-        check_not_full(room)
+        check_not_full(room, directory)
         if room.history == "since-join" or room.rotation_due(directory):
-            epoch, key, sealed = self._next_epoch(room, current_key, {*room.members(directory), user}, directory)
+            epoch, key, sealed = self._next_epoch(room, current_key, {*room.key_recipients(directory), user}, directory)
         else:
             epoch, key = None, None
             sealed = _seal(current_key, room.epoch_ref(room.epoch.number), [user], directory)
@@ -135,13 +133,13 @@ class RecordSigner:
 
     def remove(self, room: RoomState, directory: DirectoryState, current_key: bytes, user: str) -> SignedChange:
         """Sign the removal of `user`, with a new key for the remaining members."""
-        epoch, key, sealed = self._next_epoch(room, current_key, set(room.members(directory)) - {user}, directory)
+        epoch, key, sealed = self._next_epoch(room, current_key, room.key_recipients(directory) - {user}, directory)
         body = RoomRemove(user=user, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return self.sign_room_record(room, directory, body, sealed, key)
 
     def rotate(self, room: RoomState, directory: DirectoryState, current_key: bytes) -> SignedChange:
         """Sign a key rotation for the active members."""
-        epoch, key, sealed = self._next_epoch(room, current_key, set(room.members(directory)), directory)
+        epoch, key, sealed = self._next_epoch(room, current_key, room.key_recipients(directory), directory)
         body = RoomRotate(epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return self.sign_room_record(room, directory, body, sealed, key)
 
@@ -178,7 +176,13 @@ class LogWriter:
         """Return a signer for this identity and the current time."""
         return RecordSigner(self._identity, int(time.time()), secrets.token_bytes)
 
-    async def append(self, build: Callable[[], Awaitable[SignedChange | None]], log: str | None = DIRECTORY) -> None:
+    async def append(
+        self,
+        build: Callable[[], Awaitable[SignedChange | None]],
+        log: str | None = DIRECTORY,
+        *,
+        as_invitee: bool = False,
+    ) -> None:
         """Sync the logs, then append the change that `build` signs.
 
         Changes to one log are serialized, because concurrent ones would force each other to be signed again.
@@ -186,15 +190,30 @@ class LogWriter:
         Args:
             build: Called for each attempt. Returns None if the change is no longer needed.
             log: The log to extend, or None for a new one.
+            as_invitee: The change answers an invitation, so this identity need not be a member.
         """
         async with contextlib.nullcontext() if log is None else self._locks[log]:
-            await self._append(build, log)
+            await self._append(build, log, as_invitee=as_invitee)
 
-    async def _append(self, build: Callable[[], Awaitable[SignedChange | None]], log: str | None) -> None:
+    async def create_room(self, name: str, history: History) -> str:
+        """Create a room and return its id."""
+        room_ids: list[str] = []
+
+        async def build() -> SignedChange:
+            room, change = self.signer().create_room(self._replica.directory, name, history)
+            room_ids.append(room)
+            return change
+
+        await self.append(build, None)
+        return room_ids[-1]
+
+    async def _append(
+        self, build: Callable[[], Awaitable[SignedChange | None]], log: str | None, *, as_invitee: bool
+    ) -> None:
         async def attempt() -> None:
             await self._replica.sync_directory()
-            if log not in (None, DIRECTORY):
-                await self._replica.sync(log)
+            if log is not None and log != DIRECTORY:
+                await self._replica.sync_room(log.removeprefix(ROOM_PREFIX), as_invitee=as_invitee)
             try:
                 change = await build()
             except ValidationError as error:  # an unknown role, for example

@@ -16,6 +16,7 @@ from unibus.client._logs.replica import LogReplica
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError, VerificationError
 from unibus.model.names import ROOM_ID
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
+from unibus.model.room import VerifiedRoom
 
 MAX_PENDING_RECORDS = 64
 """Announced records to queue per log. Beyond that, the log is fetched instead."""
@@ -51,7 +52,7 @@ class LogFollower:
         self.accepts_records = False
         self._has_connected = False
         self.watchers: set[Callable[[str | None], None]] = set()
-        """Called with the id of an announced room that was never synced, or None if any log may be outdated."""
+        """Called with the id of an announced room that this identity is not in, or None if any log may be outdated."""
         self._pending: dict[str, list[bytes] | None] = {}
         """Announced records by log, or None if the log must be fetched."""
 
@@ -66,12 +67,14 @@ class LogFollower:
         name, record, sealed = announcement.get("log"), announcement.get("record"), announcement.get("sealed")
         if not isinstance(name, str):
             return
-        if self._replica.get_state(name) is None:
-            if ROOM_ID.fullmatch(room_id := name.removeprefix(ROOM_PREFIX)):
+        state, room_id = self._replica.get_state(name), name.removeprefix(ROOM_PREFIX)
+        if state is None or (isinstance(state, VerifiedRoom) and self._replica.user not in state.roles):
+            if ROOM_ID.fullmatch(room_id):
                 self._notify_watchers(room_id)
-            return
+            if state is None or room_id not in self._rooms:
+                return  # it may be an invitation, whose log is not worth fetching
         if isinstance(sealed, str):
-            self._keyring.offer(name.removeprefix(ROOM_PREFIX), sealed)
+            self._keyring.offer(room_id, sealed)
         raw = record.encode("ascii", "replace") if self.accepts_records and isinstance(record, str) else None
         self._schedule(name, raw)
 

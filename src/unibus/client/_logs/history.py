@@ -19,11 +19,12 @@ class RoomChange:
 
     Attributes:
         sequence: The record's number, from 1.
-        kind: "create", "add", "remove", "leave", "role", "rotate", "retention", "delete" or "archive".
+        kind: "create", "add", "invite", "accept", "remove", "leave", "role", "rotate", "retention", "delete" or
+            "archive".
         at: When it was signed, by the signer's clock.
         actor: The signer's handle.
         handle: The affected member. For "leave", the new owner, if any.
-        role: The member's new role, for "add" and "role".
+        role: The member's new role, for "add", "invite" and "role".
         name: The room's name, for "create".
     """
 
@@ -51,18 +52,18 @@ async def fetch_changes(api: ControlApi, room: VerifiedRoom, directory: Director
             for record in page.records:
                 if not isinstance(record, Record) or record.head != room.head_at(after + len(changes) + 1):
                     raise mismatch
-                changes.append(_to_change(record, directory))
+                changes.append(_to_change(record, room, directory))
                 if record.sequence == end:
                     return changes
     raise mismatch
 
 
-def _to_change(record: Record, directory: Directory) -> RoomChange:
+def _to_change(record: Record, room: VerifiedRoom, directory: Directory) -> RoomChange:
     body = dict(record.body)
     user = body.get("user") or body.get("successor")
     return RoomChange(
         record.sequence,
-        record.type.removeprefix("room."),
+        "invite" if room.needs_consent(record, directory) else record.type.removeprefix("room."),
         from_unix_ms(record.at * 1000),
         directory.handle_of(record.signer),
         directory.handle_of(user) if user else None,

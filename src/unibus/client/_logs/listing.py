@@ -4,16 +4,29 @@ A server could hide a room, or lose it in a restore. Only the room's log can pro
 member may read the log up to that record.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 
 from unibus._util.tasks import for_each
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import NotFoundError, RoomMissingError, VerificationError
+from unibus.errors import NotFoundError, RoomMissingError, VerificationError, is_rollback
 from unibus.model.api.schemas import RoomsPage
 from unibus.model.room import VerifiedRoom
 
 MAX_CONCURRENT_FETCHES = 8
 MissingRoomHandler = Callable[[RoomMissingError], None]
+InvalidRoomHandler = Callable[[str, VerificationError], None]
+
+
+@contextmanager
+def report_invalid(room: str, on_invalid: InvalidRoomHandler | None) -> Iterator[None]:
+    """Pass a room's verification failure to `on_invalid`, if there is one. A rollback concerns the whole bus."""
+    try:
+        yield
+    except VerificationError as error:
+        if on_invalid is None or is_rollback(error):
+            raise
+        on_invalid(room, error)
 
 
 async def list_rooms(
@@ -21,6 +34,7 @@ async def list_rooms(
     trust_store: TrustStore,
     fetch: Callable[[str], Awaitable[VerifiedRoom]],
     on_missing: MissingRoomHandler,
+    on_invalid: InvalidRoomHandler | None = None,
 ) -> list[VerifiedRoom]:
     """Return all rooms, verified and sorted by name.
 
@@ -29,6 +43,7 @@ async def list_rooms(
         trust_store: Knows which rooms this identity was in.
         fetch: Fetches and verifies a room by id.
         on_missing: Called for each known room that the server no longer has.
+        on_invalid: Called instead of raising for each room whose log is invalid.
 
     Raises:
         VerificationError: The listing or a room's log is invalid.
@@ -38,7 +53,8 @@ async def list_rooms(
 
     async def load(room: str) -> None:
         try:
-            rooms.append(await fetch(room))
+            with report_invalid(room, on_invalid):
+                rooms.append(await fetch(room))
         except NotFoundError:
             return  # no longer a member
         except RoomMissingError as error:

@@ -179,11 +179,11 @@ class LogReplica:
         await self.sync_directory()
         await self.sync_room(room, share_from=next_sync)
 
-    async def sync_room(self, room: str, *, share_from: int | None = None) -> VerifiedRoom:
+    async def sync_room(self, room: str, *, share_from: int | None = None, as_invitee: bool = False) -> VerifiedRoom:
         """Fetch and verify a room's new records, unless sync number `share_from` or a later one has done so.
 
         Raises:
-            NotFoundError: This identity is not a member.
+            NotFoundError: This identity is not a member, nor an invitee if `as_invitee` is set.
             VerificationError: The server violated a trust rule.
         """
         check_room_id(room)
@@ -195,6 +195,10 @@ class LogReplica:
                     await self._sync_room(room)
                 self._last_room_sync[room] = number
         state = self.rooms[room]
+        if self.user in state.invitations and (invitation := state.open_invitations(self.directory).get(self.user)):
+            if as_invitee:
+                return state
+            raise not_accepted_error(state.name, room, self.directory.handle_of(invitation.inviter))
         if state.is_former_member(self.user):
             raise NotFoundError(f"you are no longer in the room {state.name!r}")
         return state
@@ -414,6 +418,14 @@ class LogReplica:
                 self._trust_store.record_settled_revocation(log, settled_revocation)
             self._trust_store.record_room(state.id, state.head.sequence, state.name if is_member else None)
         await self._trust_store.save()
+
+
+def not_accepted_error(name: str, room: str, inviter: str) -> NotFoundError:
+    """Return the error for using a room to which this identity is only invited."""
+    return NotFoundError(
+        f"{inviter} invited you to the room {name!r}, but you have not accepted: "
+        f"if you trust them, run unibus room accept {room}"
+    )
 
 
 def check_chain(log: str, head: Head, records: Sequence[Record | UnibusError], trusted_head: Head) -> None:

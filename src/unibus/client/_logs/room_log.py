@@ -11,6 +11,7 @@ from unibus.client.messages import RejectedFrame, log_rejection
 from unibus.crypto.roomkey import KEY_BYTES
 from unibus.errors import SealedKeyInvalidError
 from unibus.model.bodies import RoomLeave, RoomRole, StrictModel
+from unibus.model.names import display_name
 from unibus.model.records import room_log
 from unibus.model.room import VerifiedRoom
 
@@ -34,8 +35,8 @@ class RoomLog:
 
     @property
     def name(self) -> str:
-        """The room's current name."""
-        return self.state.name
+        """The room's name, which for a direct room is `@` and the other user's handle."""
+        return display_name(self.state.name, self._replica.directory.handle_of(self._replica.user))
 
     async def catch_up(self) -> None:
         """Sync the directory and this room's log."""

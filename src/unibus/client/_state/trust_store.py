@@ -54,7 +54,6 @@ class _State:
     bus: str | None = None
     heads: dict[str, Head] = field(default_factory=dict)
     replay_states: dict[str, ReplayState] = field(default_factory=dict)
-    names: dict[str, str] = field(default_factory=dict)
     revocation: KnownRevocation = NO_REVOCATION
     settled_revocations: dict[str, int] = field(default_factory=dict)
     rooms: dict[str, tuple[int, str | None]] = field(default_factory=dict)
@@ -82,8 +81,6 @@ class TrustStore:
         self.bus = state.bus
         self.heads = state.heads
         self._replay_states = state.replay_states
-        self._names = state.names
-        self._unsaved_names: dict[str, str] = {}
         self.revocation = state.revocation
         self._settled_revocations = state.settled_revocations
         self._rooms = state.rooms
@@ -129,7 +126,7 @@ class TrustStore:
     def accept_rollback(self, logs: Collection[str], server: "TrustStore") -> None:
         """Start a new generation, in which `logs` are as `server` has verified them.
 
-        Name pins and the delivered frames are kept, so a rollback can neither redirect a name nor replay a message.
+        The delivered frames are kept, so a rollback cannot replay a message.
         """
         self.generation += 1
         self._dirty = True
@@ -198,17 +195,6 @@ class TrustStore:
         """Make the next `save` write the file."""
         self._dirty = True
 
-    def get_pinned_room(self, name: str) -> str | None:
-        """Return the id of the room that `name` is pinned to, if any."""
-        return self._names.get(name)
-
-    async def pin_name(self, name: str, room: str) -> None:
-        """Pin `name` to a room, and save immediately if that is a change."""
-        if self._names.get(name) != room:
-            self._names[name] = self._unsaved_names[name] = room
-            self._dirty = True
-            await self.save()
-
     async def save(self) -> None:
         """Write any changes, merged with those of other processes. Locking and syncing happen in a thread.
 
@@ -219,25 +205,24 @@ class TrustStore:
         async with self._saving:
             if self._path is None or not self._dirty or self.bus is None:
                 return
-            content, names = self._serialize(), dict(self._unsaved_names)
+            content = self._serialize()
             self._dirty = False
             try:
-                written = await asyncio.to_thread(self._write, self._path, content, self._content, names)
+                written = await asyncio.to_thread(self._write, self._path, content, self._content)
             except BaseException:
                 self._dirty = True
                 raise
-            self._unsaved_names = dict(self._unsaved_names.items() - names.items())
             if written == content:
                 self._content = content
             else:
                 self.reload()
 
-    def _write(self, path: Path, content: bytes, expected: bytes | None, names: dict[str, str]) -> bytes:
+    def _write(self, path: Path, content: bytes, expected: bytes | None) -> bytes:
         """Write `content`, merged with the file if that is not as `expected`. It must not touch the live state."""
         with _locked(path, self._lock_timeout):
             if (current := _read(path)) != expected:
                 merged = TrustStore()
-                merged.bus, merged._unsaved_names = self.bus, names
+                merged.bus = self.bus
                 merged._merge(_parse(path, content))
                 merged._merge(_parse(path, current))
                 content = merged._serialize()
@@ -255,7 +240,6 @@ class TrustStore:
             "heads": {log: [head.sequence, head.hash] for log, head in self.heads.items()},
             "changed_roles": {log: roles for log, roles in self.changed_roles.items() if roles},
             "replay_states": {room: replay_state.dump() for room, replay_state in self._replay_states.items()},
-            "names": self._names,
             "revocation": self.revocation,
             "settled_revocations": self._settled_revocations,
             "rooms": self._rooms,
@@ -282,7 +266,6 @@ class TrustStore:
             if other.generation < self.generation:
                 replay_state.clear_heads()
             self.get_replay_state(room).merge(replay_state)
-        self._names |= other.names | self._unsaved_names
         self._fallback = max(self._fallback, other.fallback)
         if other.generation < self.generation:
             return
@@ -369,7 +352,6 @@ def _parse(path: Path, content: bytes | None) -> _State:
                         room: load_replay_state(entry)
                         for room, entry in _parse_object(more.get("replay_states", {})).items()
                     },
-                    {name: check_room_id(str(room)) for name, room in _parse_object(more.get("names", {})).items()},
                     _parse_revocation(more.get("revocation", NO_REVOCATION)),
                     {
                         log: int(str(sequence))

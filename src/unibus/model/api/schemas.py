@@ -15,6 +15,7 @@ from unibus.model.bodies import MAX_ROOM_MEMBERS, Digest, StrictModel, UserText
 from unibus.model.names import NODE
 
 MAX_PAGE_SIZE = 500  # records or IDs per response
+MAX_LISTED_INVITATIONS = 256
 MAX_REQUEST_BYTES = 960 * 1024
 """The largest body that a client needs to send. nginx allows 1 MiB by default."""
 _MIN_BLOB_BYTES = sealed_size(0)
@@ -87,10 +88,23 @@ class RecordsPage(StrictModel):
 
 
 class RoomsPage(StrictModel):
-    """The caller's room IDs, sorted. `next` is the cursor for the next page, or null on the last."""
+    """The IDs of the caller's accepted rooms, sorted. `next` is the cursor for the next page, or null on the last."""
 
     rooms: list[str]
     next: str | None
+
+
+class InvitationView(StrictModel):
+    """The `room.create` record of a room, and the `room.add` record that invites the caller to it."""
+
+    create: JwsText
+    add: JwsText
+
+
+class InvitationList(StrictModel):
+    """The caller's unanswered invitations. If there are more than fit, answering some reveals the others."""
+
+    invitations: Annotated[list[InvitationView], Field(max_length=MAX_LISTED_INVITATIONS)]
 
 
 class AuditEntry(StrictModel):

@@ -68,6 +68,9 @@ class Directory(DirectoryState):
             case UserRole(user=user, role=role):
                 self.users[user] = replace(self.users[user], role=role)
                 self.changed_roles[user] = role
+                self._admin_intervals.setdefault(user, []).append(record.sequence)
+                if role != "admin":
+                    self.last_demotion = record.sequence
                 self._withdraw_invites_by(user)
             case InviteCreate() as body:
                 if body.handle is not None:
@@ -93,6 +96,8 @@ class Directory(DirectoryState):
 
     def _add_user(self, card: PublicKeyBundle, handle: str, role: Role, sequence: int) -> None:
         self.users[card.user] = User(card.user, handle, role, card.sealing, sequence)
+        if role == "admin":
+            self._admin_intervals[card.user] = [sequence]
         self._handles[handle] = card.user
 
 

@@ -1,5 +1,6 @@
 """Directory state and read-only queries on it: users, handles, invites and heads."""
 
+from bisect import bisect_right
 from dataclasses import dataclass, field
 
 from unibus.crypto.fingerprint import fingerprint
@@ -67,9 +68,11 @@ class DirectoryState:
         self.changed_roles: dict[str, Role | None] = {}
         """The current role of each user whose role has changed, or None after a revocation."""
         self.last_revocation = 0
+        self.last_demotion = 0
         self.latest_admin_time = 0
         """The latest timestamp in an admin's record, in Unix seconds. Other users' clocks are not trusted."""
         self._heads = LogHeads()
+        self._admin_intervals: dict[str, list[int]] = {}  # sequences at which a user gained and lost the role, in turn
         self._handles: dict[str, str] = {}  # handle -> user
         self._reservations: dict[str, str] = {}  # handle -> the latest invite that names it
 
@@ -104,6 +107,10 @@ class DirectoryState:
     def is_admin(self, user: str) -> bool:
         """Return whether `user` is an active admin."""
         return self.is_active(user) and self.users[user].role == "admin"
+
+    def admin_at(self, user: str, sequence: int) -> bool:
+        """Return whether `user` was an active admin after record `sequence`."""
+        return self.active_at(user, sequence) and bisect_right(self._admin_intervals.get(user, ()), sequence) % 2 == 1
 
     def has_other_admin(self, user: str) -> bool:
         """Return whether there is an active admin besides `user`."""

@@ -4,6 +4,9 @@ The first record creates the room and makes its signer the owner. Only owners ad
 and archive. Any member may leave, and any writer may start an epoch. One owner always remains; if all owners are
 revoked from the bus, a member may take over.
 
+An owner who is not an admin can only invite. The invitee gets sealed keys but has no role until they accept, and the
+invitation is void once its inviter is revoked.
+
 Each record references the newest directory head its signer knew, and the signer must be active at that head. These
 references never go backwards, so once one includes a revocation, the revoked user can sign nothing more in the room. An
 epoch's key is sealed to exactly the members who are active at that head. Every removal starts an epoch, and with
@@ -17,6 +20,7 @@ from unibus.crypto.heads import Head
 from unibus.errors import ConstraintError, LogForkedError, MalformedRecordError, UnknownUserError
 from unibus.model.bodies import (
     Epoch,
+    RoomAccept,
     RoomAdd,
     RoomArchive,
     RoomCreate,
@@ -30,7 +34,7 @@ from unibus.model.bodies import (
 from unibus.model.directory import Directory
 from unibus.model.records import Record, check_chain, room_log
 from unibus.model.room.rules import check_room_record
-from unibus.model.room.state import WRITERS, EpochState, RoomState
+from unibus.model.room.state import WRITERS, EpochState, PendingMember, RoomState
 
 __all__ = ["WRITERS", "EpochState", "VerifiedRoom", "check_recipients"]
 
@@ -69,10 +73,16 @@ class VerifiedRoom(RoomState):
         """Apply a record that has passed `check`."""
         body, sequence = record.body, record.sequence
         recipients = self.recipients(record, directory)
+        self._drop_void_invitations(record, directory)
         match body:
             case RoomCreate():
                 self.name, self.history, self.created = body.name, body.history, record.at
                 self._set_role(record.signer, "owner", record)
+            case RoomAdd(user=user, role=role) if self.needs_consent(record, directory):
+                self._set_role(user, None, record)
+                self.invitations[user] = PendingMember(role, record.signer, sequence)
+            case RoomAccept():
+                self._set_role(record.signer, self.invitations[record.signer].role, record)
             case RoomAdd(user=user, role=role) | RoomSetRole(user=user, role=role):
                 self._set_role(user, role, record)
             case RoomRemove(user=user):
@@ -93,6 +103,12 @@ class VerifiedRoom(RoomState):
         self._update_key_holders(getattr(body, "epoch", None), recipients, sequence, signer)
         self._heads.append(record.head)
         self.directory_sequence = record.directory.sequence if record.directory else self.directory_sequence
+
+    def _drop_void_invitations(self, record: Record, directory: Directory) -> None:
+        if record.directory and record.directory.sequence > self.directory_sequence:
+            for user in self.invitations.keys() - self.open_invitations(directory, record.directory.sequence).keys():
+                self._set_role(user, None, record)
+                self._departed_holders.add(user)
 
     def _update_key_holders(self, epoch: Epoch | None, recipients: frozenset[str], sequence: int, signer: str) -> None:
         new_holders = recipients - self._holders
@@ -118,14 +134,15 @@ class VerifiedRoom(RoomState):
             self._key_intervals.setdefault(user, []).append(sequence)
 
     def _set_role(self, user: str, role: RoomRole | None, record: Record) -> None:
-        if user not in self.roles:
+        self.invitations.pop(user, None)
+        if role is not None and user not in self.roles:
             self.added_at[user] = record.at
         if role in WRITERS:
             self._write_ended_at.pop(user, None)
         elif self.roles.get(user) in WRITERS:
             self._write_ended_at[user] = record.at
         if role is None:
-            del self.roles[user]
+            self.roles.pop(user, None)
         else:
             self.roles[user] = role
         self._role_changes.setdefault(user, []).append((record.sequence, role))

@@ -11,6 +11,7 @@ from unibus.errors import ConstraintError, ForbiddenError
 from unibus.model.bodies import (
     MAX_ROOM_MEMBERS,
     Epoch,
+    RoomAccept,
     RoomAdd,
     RoomArchive,
     RoomCreate,
@@ -23,7 +24,8 @@ from unibus.model.bodies import (
     StrictModel,
 )
 from unibus.model.directory import Directory
-from unibus.model.names import is_valid_room_name
+from unibus.model.directory.state import DirectoryState
+from unibus.model.names import direct_handles, is_valid_room_name
 from unibus.model.records import Record, room_id
 from unibus.model.room.state import WRITERS, RoomState
 
@@ -46,6 +48,10 @@ class RuleContext:
         """Return whether `user` was active at the referenced directory head."""
         return self.directory.active_at(user, self.directory_head.sequence)
 
+    def is_invited(self, user: str) -> bool:
+        """Return whether `user` has an invitation that is not void at the referenced directory head."""
+        return user in self.state.invitations and self.is_active(self.state.invitations[user].inviter)
+
     def require_owner(self, action: str) -> None:
         """Raise `ForbiddenError` unless the signer is an owner."""
         if self.state.roles.get(self.signer) != "owner":
@@ -55,7 +61,8 @@ class RuleContext:
     def require_member(self, user: str) -> None:
         """Raise ConstraintError unless `user` is in the room."""
         if user not in self.state.roles:
-            raise ConstraintError(f"{self.directory.handle_of(user)} is not in the room")
+            status = "has not accepted the invitation yet" if self.is_invited(user) else "is not in the room"
+            raise ConstraintError(f"{self.directory.handle_of(user)} {status}")
 
     def has_owner(self) -> bool:
         """Return whether the room has an active owner."""
@@ -77,25 +84,32 @@ class RuleContext:
 
 def _check_name(name: str) -> None:
     if not is_valid_room_name(name):
-        raise ConstraintError("the room name is empty, has surrounding spaces or contains unprintable characters")
+        raise ConstraintError(
+            "the room name is empty, has surrounding spaces or unprintable characters, or is not a valid direct room's"
+        )
 
 
 def _check_create(context: RuleContext, body: RoomCreate) -> None:
     if context.state.id != room_id(context.state.bus, context.signer, body.salt):
         raise ConstraintError("the room id does not match its creator and salt")
     _check_name(body.name)
+    if handles := direct_handles(body.name):
+        users = [entry.user for entry in context.directory.users.values() if entry.handle in handles]
+        if context.signer not in users or sum(map(context.is_active, users)) != len(handles):
+            raise ConstraintError("a direct room must be named after its creator and another user of the bus")
     context.require_next_epoch(body.epoch)
 
 
-def check_not_full(state: RoomState) -> None:
+def check_not_full(state: RoomState, directory: DirectoryState, sequence: int | None = None) -> None:
     """Check the member limit, above which a removal's sealed keys would not fit in one request.
 
     Raises:
         ConstraintError: The room is full.
     """
-    if len(state.roles) >= MAX_ROOM_MEMBERS:
+    if len(state.participants(directory, sequence)) >= MAX_ROOM_MEMBERS:
         raise ConstraintError(
-            f"a room can have at most {MAX_ROOM_MEMBERS:,} members, including revoked ones: remove a member first"
+            f"a room can have at most {MAX_ROOM_MEMBERS:,} members, including invited and revoked ones: "
+            "remove a member first"
         )
 
 
@@ -103,18 +117,29 @@ def _check_add(context: RuleContext, body: RoomAdd) -> None:
     context.require_owner("add members")
     if body.user in context.state.roles:
         raise ConstraintError(f"{context.directory.handle_of(body.user)} is already in the room")
+    if context.is_invited(body.user):
+        raise ConstraintError(f"{context.directory.handle_of(body.user)} is already invited and has not answered yet")
+    handles = direct_handles(context.state.name)
+    if handles and (context.directory.handle_of(body.user) not in handles or body.role != "owner"):
+        raise ConstraintError(f"a direct room is only for {' and '.join(handles)}, both as owners: create a room")
     if not context.is_active(body.user):
         raise ConstraintError(f"{context.directory.handle_of(body.user)} is not on the bus")
-    check_not_full(context.state)
+    check_not_full(context.state, context.directory, context.directory_head.sequence)
     if body.epoch is not None:
         context.require_next_epoch(body.epoch)
     elif context.state.history == "since-join":
         raise ConstraintError("adding a member to a room with since-join history must start a new epoch")
 
 
+def _check_accept(context: RuleContext, _body: RoomAccept) -> None:
+    if not context.is_invited(context.signer):
+        raise ForbiddenError("you have no invitation to this room, or its inviter was revoked: ask an owner to add you")
+
+
 def _check_remove(context: RuleContext, body: RoomRemove) -> None:
     context.require_owner("remove members")
-    context.require_member(body.user)
+    if not context.is_invited(body.user):
+        context.require_member(body.user)
     if body.user == context.signer:
         # The signer generates the next key, so would still know it. As only owners remove, this also keeps one owner.
         raise ConstraintError("you cannot remove yourself; leave the room instead")
@@ -128,7 +153,7 @@ def _check_rotate(context: RuleContext, body: RoomRotate) -> None:
 
 
 def _check_leave(context: RuleContext, body: RoomLeave) -> None:
-    if context.signer not in context.state.roles:
+    if context.signer not in context.state.roles and context.signer not in context.state.invitations:
         raise ForbiddenError("you cannot leave a room that you are not in")
     if body.successor is not None:
         context.require_owner("name a successor")
@@ -138,7 +163,11 @@ def _check_leave(context: RuleContext, body: RoomLeave) -> None:
             or not context.is_active(body.successor)
         ):
             raise ConstraintError("the successor must be another active member of the room")
-    elif context.state.roles[context.signer] == "owner" and not context.has_other_owner(context.signer):
+    elif (
+        context.state.roles.get(context.signer) == "owner"
+        and not (context.state.archived or context.state.is_direct)
+        and not context.has_other_owner(context.signer)
+    ):
         raise ConstraintError("the last owner must name a successor to leave, or archive the room")
 
 
@@ -179,6 +208,7 @@ def _check_archive(context: RuleContext, _body: RoomArchive) -> None:
 RULES: Mapping[type[StrictModel], Callable[[RuleContext, Any], None]] = {
     RoomCreate: _check_create,
     RoomAdd: _check_add,
+    RoomAccept: _check_accept,
     RoomRemove: _check_remove,
     RoomRotate: _check_rotate,
     RoomLeave: _check_leave,
@@ -194,6 +224,9 @@ def check_room_record(state: RoomState, record: Record, directory: Directory, di
     body = record.body
     if isinstance(body, RoomCreate) != (record.sequence == 1):
         raise ConstraintError("a room log must start with room.create and cannot contain it twice")
-    if state.archived and not isinstance(body, RoomDelete):
+    if state.is_direct and isinstance(body, RoomRemove | RoomSetRole | RoomArchive):
+        raise ConstraintError("a direct room cannot be archived, and its members and roles are fixed: leave it instead")
+    # Leaving must stay possible, because it is the only way to free the room's name.
+    if state.archived and not isinstance(body, RoomAccept | RoomLeave | RoomDelete):
         raise ConstraintError("this room is archived and cannot be changed")
     RULES[type(body)](RuleContext(state, record, directory, directory_head), body)

@@ -10,6 +10,7 @@ from unibus.crypto.roomkey import EpochRef
 from unibus.model.bodies import History, RoomAdd, RoomCreate, RoomRemove, RoomRetention, RoomRole
 from unibus.model.directory.state import DirectoryState
 from unibus.model.log_heads import LogHeads
+from unibus.model.names import direct_handles
 from unibus.model.records import Record
 from unibus.model.room.deletions import Deletions
 
@@ -28,6 +29,15 @@ class EpochState:
     signer: str
 
 
+@dataclass(frozen=True, slots=True)
+class PendingMember:
+    """An unanswered invitation: the role on offer, who signed the `room.add` record, and its sequence."""
+
+    role: RoomRole
+    inviter: str
+    sequence: int
+
+
 class RoomState:
     """The state after the records applied so far. `archived` is the number of the record that archived it, or 0."""
 
@@ -39,6 +49,8 @@ class RoomState:
         self.retention = UNLIMITED_RETENTION
         self.retentions: list[RoomRetention] = []  # all past policies: any of them may explain deleted frames
         self.roles: dict[str, RoomRole] = {}
+        """The members. Invitees are not among them, so every check of a role excludes them."""
+        self.invitations: dict[str, PendingMember] = {}
         self.added_at: dict[str, int] = {}  # Unix time at which each user last became a member
         self.epochs: dict[int, EpochState] = {}
         self.deletions = Deletions()
@@ -61,6 +73,25 @@ class RoomState:
         """The log's current head."""
         return self._heads.last
 
+    @property
+    def is_direct(self) -> bool:
+        """Whether this is a direct room, which only the two users in its name can ever be in."""
+        return bool(direct_handles(self.name))
+
+    def open_invitations(self, directory: DirectoryState, sequence: int | None = None) -> dict[str, PendingMember]:
+        """Return the invitations whose inviter is active after directory record `sequence`, by default the last."""
+        sequence = sequence or directory.head.sequence
+        return {user: item for user, item in self.invitations.items() if directory.active_at(item.inviter, sequence)}
+
+    def participants(self, directory: DirectoryState, sequence: int | None = None) -> set[str]:
+        """Return the members and the users in `open_invitations`, including revoked ones."""
+        return self.roles.keys() | self.open_invitations(directory, sequence).keys()
+
+    def key_recipients(self, directory: DirectoryState, sequence: int | None = None) -> set[str]:
+        """Return the active `participants`. Invitees get each key, so that accepting needs no owner online."""
+        sequence = sequence or directory.head.sequence
+        return {user for user in self.participants(directory, sequence) if directory.active_at(user, sequence)}
+
     def head_at(self, sequence: int) -> Head | None:
         """Return the head after record `sequence`, or None if there is no such record."""
         return self._heads.at(sequence)
@@ -74,15 +105,16 @@ class RoomState:
     @property
     def changed_roles(self) -> dict[str, RoomRole | None]:
         """The current role of each user whose role has changed, or None for a former member."""
-        return {user: changes[-1][1] for user, changes in self._role_changes.items() if len(changes) > 1}
+        roles = {user: changes[-1][1] for user, changes in self._role_changes.items() if len(changes) > 1}
+        return roles | {user: item.role for user, item in self.invitations.items() if user in roles}
 
     def departure_sequence(self, user: str) -> int:
-        """Return the sequence at which `user` left or was removed, or 0 if they are not a former member."""
+        """Return the sequence at which `user` left, was removed or was invited, or 0 for a member or a stranger."""
         sequence, role = self._role_changes.get(user, [(0, None)])[-1]
         return sequence if role is None else 0
 
     def is_former_member(self, user: str) -> bool:
-        """Return whether `user` left or was removed, and has not been added again."""
+        """Return whether `user` appears in the log but is not a member now, which includes invitees."""
         return self.departure_sequence(user) > 0
 
     def leaver_held_key(self, sequence: int) -> bool:
@@ -168,11 +200,19 @@ class RoomState:
 
     def rotation_due(self, directory: DirectoryState) -> bool:
         """Return whether a former member has the current key, which must then be rotated before sending."""
-        return bool(self._departed_holders) or not directory.revoked.keys().isdisjoint(self._holders)
+        return (
+            bool(self._departed_holders)
+            or not directory.revoked.keys().isdisjoint(self._holders)
+            or any(item.inviter in directory.revoked for item in self.invitations.values())
+        )
+
+    def needs_consent(self, record: Record, directory: DirectoryState) -> bool:
+        """Return whether `record` only invites a user, because its signer was not an admin."""
+        sequence = record.directory.sequence if record.directory else 0
+        return isinstance(record.body, RoomAdd) and not directory.admin_at(record.signer, sequence)
 
     def recipients(self, record: Record, directory: DirectoryState) -> frozenset[str]:
         """Return exactly the users who must get a sealed key with `record`, which has passed `check`."""
-        directory_head = record.directory
         body = record.body
         if isinstance(body, RoomCreate):
             return frozenset({record.signer})
@@ -180,11 +220,9 @@ class RoomState:
             return frozenset({body.user})
         if getattr(body, "epoch", None) is None:
             return frozenset()
-        members = set(self.roles)
+        members = self.key_recipients(directory, record.directory.sequence if record.directory else None)
         if isinstance(body, RoomAdd):
             members.add(body.user)
         elif isinstance(body, RoomRemove):
             members.discard(body.user)
-        return frozenset(
-            user for user in members if directory_head and directory.active_at(user, directory_head.sequence)
-        )
+        return frozenset(members)

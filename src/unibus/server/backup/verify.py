@@ -23,8 +23,9 @@ from unibus.model.room import VerifiedRoom
 from unibus.server.backup.archive import Manifest
 from unibus.server.backup.restore_log import RESTORE_LOG
 from unibus.server.services.audit import read_entry
-from unibus.server.services.membership import check_sealed_keys, index_changes
+from unibus.server.services.membership import check_sealed_keys
 from unibus.server.services.migration_log import MIGRATION_LOG
+from unibus.server.services.room_index import index_changes
 from unibus.server.store.sqlite.snapshot import SnapshotReader, read_snapshot
 
 AUDIT_PREFIX = "audit/"
@@ -146,7 +147,7 @@ def _verify_room(snapshot: SnapshotReader, log: str, verified: VerifiedState, pr
             record = read_record(raw)
             room.check(record, directory)
             check_sealed_keys(room, record, attachments, directory)
-            for name, value in index_changes(record, room).items():
+            for name, value in index_changes(record, room, directory).items():
                 verified.index_entries.pop(name, None)
                 verified.index_entries |= {name: value} if value is not None else {}
             room.apply(record, directory)

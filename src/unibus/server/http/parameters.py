@@ -48,6 +48,7 @@ WAIT = Parameter(
 AFTER_ROOM = Parameter(
     "after", "query", "`next` of the previous page", {"type": "string", "pattern": f"^({ROOM_ID.pattern})?$"}
 )
+ROOM_NAME = Parameter("name", "query", "Return only the rooms with exactly this name", {"type": "string"})
 AFTER_BLOB = Parameter(
     "after", "query", "`next` of the previous page", {"type": "string", "pattern": f"^({_BLOB_ID_PATTERN})?$"}
 )

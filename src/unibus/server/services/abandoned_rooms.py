@@ -1,4 +1,4 @@
-"""Deletion of the messages and blobs of abandoned rooms, whose members have all been revoked.
+"""Deletion of the messages and blobs of abandoned rooms, whose members have all left or been revoked.
 
 Such a room can never be read again, because revocation is permanent and only members can add members. Its records are
 kept. Not even an admin can purge a room with an active member, or use a purge to learn whether a room exists.
@@ -10,16 +10,15 @@ import structlog
 
 from unibus.errors import NotFoundError, StorageUnavailableError
 from unibus.model.names import check_room_id
-from unibus.model.records import DIRECTORY, read_record
-from unibus.model.room import VerifiedRoom
+from unibus.model.records import DIRECTORY, read_record, room_log
 from unibus.server.services.audit import ANONYMOUS, AuditLog
-from unibus.server.services.authorizer import Authorizer, member_index_key
+from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.interfaces import MessagePurger
+from unibus.server.services.room_index import member_index_key, scan_index, vacant_index_key
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Store
 
-PAGE_SIZE = 500
 GRACE_PERIOD = 7 * 86400.0  # seconds
 
 log = structlog.stdlib.get_logger("unibus.abandoned")
@@ -89,9 +88,9 @@ class AbandonedRoomPurger:
         self._cache.check_current()
 
     async def _find_candidates(self) -> set[str]:
-        """Find the rooms that have only revoked members according to the index, to avoid reading every log."""
+        """Find the rooms that have no active members according to the index, to avoid reading every log."""
         directory = self._cache.directory
-        rooms: set[str] = set()
+        rooms = {room async for room, _ in scan_index(self._store, vacant_index_key())}
         for user in [user for user in directory.users if not directory.is_active(user)]:
             rooms.update(await self._list_rooms_of(user))
         rooms -= self._purged
@@ -102,15 +101,10 @@ class AbandonedRoomPurger:
         return rooms
 
     async def _list_rooms_of(self, user: str) -> list[str]:
-        prefix = after = member_index_key(user)
-        rooms: list[str] = []
-        while page := await self._store.index_entries(prefix, after, PAGE_SIZE):
-            rooms += [name.removeprefix(prefix) for name, _ in page]
-            after = page[-1][0]
-        return rooms
+        return [room async for room, _ in scan_index(self._store, member_index_key(user))]
 
     async def _find_abandonment_time(self, room: str) -> int | None:
-        """Return the Unix time of the last member's revocation, or None if the room is missing or not abandoned.
+        """Return the Unix time of the last member's departure, or None if the room is missing or not abandoned.
 
         This reads the room's log, which unlike the index is authoritative.
         """
@@ -118,19 +112,17 @@ class AbandonedRoomPurger:
             state = await self._cache.room(room)
         except NotFoundError:
             return None
-        sequence = self._last_revocation(state)
-        if sequence is None:
-            return None
-        entries = await self._store.entries(DIRECTORY, sequence - 1, 1)
-        if not entries:
-            raise StorageUnavailableError("a revocation record is missing from the directory: restore from a backup")
-        return read_record(entries[0].value).at
-
-    def _last_revocation(self, room: VerifiedRoom) -> int | None:
         directory = self._cache.directory
-        revocations = [directory.users[user].revoked for user in room.roles]
-        sequences = [number for number in revocations if number is not None]
-        return max(sequences) if sequences and len(sequences) == len(revocations) else None
+        if state.key_recipients(directory):  # an invitee can still accept
+            return None
+        revocation = max((directory.users[user].revoked or 0 for user in state.roles), default=0)
+        log_name, sequence = (DIRECTORY, revocation) if revocation else (room_log(room), state.head.sequence)
+        entries = await self._store.entries(log_name, sequence - 1, 1)
+        if not entries:
+            raise StorageUnavailableError(
+                f"record {sequence} is missing from the {log_name} log: restore from a backup"
+            )
+        return read_record(entries[0].value).at
 
     async def _purge_rooms(self, rooms: set[str], actor: str) -> None:
         freed_bytes = await self._blobs.purge_rooms(rooms)

@@ -18,20 +18,11 @@ from unibus.errors import (
 from unibus.model.names import check_room_id
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.interfaces import Grants
+from unibus.server.services.room_index import member_index_key, name_index_key
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Store
 
 MAX_ROOMS_PER_CONNECTION = 500
-
-
-def member_index_key(user: str, room: str = "") -> str:
-    """Return the index key for a membership, or without `room` the prefix of all the user's memberships."""
-    return f"member/{user}/{room}"
-
-
-def retention_index_key(room: str = "") -> str:
-    """Return the index key for a room's retention policy, or without `room` the common prefix."""
-    return f"retention/{room}"
 
 
 def check_invite_after_restore(cache: StateCache, invite: str) -> None:
@@ -94,6 +85,7 @@ class Authorizer:
         """Return the last head of a room's log that `actor` may read.
 
         Former members can read up to their departure. Otherwise they could not tell removal from data loss.
+        Invitees can read all of it, to verify it before they accept.
 
         Raises:
             UnknownUserError: The actor is unknown or revoked.
@@ -104,17 +96,18 @@ class Authorizer:
         state = await self._cache.room(check_room_id(room))
         if not self._cache.directory.is_active(actor):  # may have been revoked while the room was loading
             raise UnknownUserError
-        head = state.head if actor in state.roles else state.head_at(state.departure_sequence(actor))
+        is_current = actor in state.roles or actor in state.invitations
+        head = state.head if is_current else state.head_at(state.departure_sequence(actor))
         if head is None:
             raise NotFoundError("no such room, or you are not a member")
         return head
 
-    async def list_rooms(self, actor: str, after: str, limit: int) -> list[str]:
-        """Return up to `limit` of the actor's room IDs that sort after `after`."""
+    async def list_rooms(self, actor: str, after: str, limit: int, name: str | None = None) -> list[str]:
+        """Return up to `limit` IDs of the actor's accepted rooms that sort after `after`, optionally by name."""
         self.require_user(actor)
-        prefix = member_index_key(actor)
+        prefix = member_index_key(actor) if name is None else name_index_key(actor, name)
         entries = await self._store.index_entries(prefix, prefix + after, limit)
-        return [name.removeprefix(prefix) for name, _ in entries]
+        return [key.removeprefix(prefix) for key, _ in entries]
 
     def bus_id(self) -> str:
         if self._cache.directory.bus is None:
@@ -125,7 +118,7 @@ class Authorizer:
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
         self.require_user(user)
         if rooms is None:
-            # Truncate rather than reject, or anyone could lock a user out by adding them to many rooms.
+            # Truncate rather than reject, or a user with many rooms would be locked out.
             rooms = await self.list_rooms(user, "", MAX_ROOMS_PER_CONNECTION)
         if len(rooms) > MAX_ROOMS_PER_CONNECTION:
             raise LimitReachedError(

@@ -7,7 +7,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import assert_never
 
-from unibus.model.bodies import RoomArchive, RoomDelete, RoomLeave, RoomRemove, RoomRetention, RoomSetRole, UserRevoke
+from unibus.model.bodies import (
+    RoomAdd,
+    RoomArchive,
+    RoomDelete,
+    RoomLeave,
+    RoomRemove,
+    RoomRetention,
+    RoomSetRole,
+    UserRevoke,
+)
 from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
@@ -74,7 +83,9 @@ def room_actions(
     members = frozenset(room.roles).difference(directory.revoked)
     restricted = _users_losing_access(record, members)
     # Notify removed users too, so that their clients close the room.
-    announce = Announce(members | restricted, record, sealed)
+    # Invitees get only the records that add or remove them, and no keys.
+    added = {record.body.user} if isinstance(record.body, RoomAdd) else set()
+    announce = Announce(members | restricted | added, record, {user: sealed[user] for user in members & sealed.keys()})
     return (*(RevokeRoom(user, room.id) for user in sorted(restricted)), announce, *_storage_actions(record, room))
 
 

@@ -8,7 +8,7 @@ import asyncio
 import hmac
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from types import MappingProxyType
 from typing import Any
 
@@ -24,6 +24,7 @@ from unibus.errors import (
     ForbiddenError,
     HeadConflictError,
     InvalidInputError,
+    LimitReachedError,
     LogForkedError,
     MalformedRecordError,
     NotFoundError,
@@ -35,11 +36,7 @@ from unibus.model.bodies import (
     RoomAdd,
     RoomCreate,
     RoomDelete,
-    RoomLeave,
-    RoomRemove,
-    RoomRetention,
     RoomRotate,
-    RoomSetRole,
     UserJoin,
 )
 from unibus.model.directory import Directory
@@ -47,17 +44,19 @@ from unibus.model.directory.rules import get_usable_invite
 from unibus.model.records import DIRECTORY, Record, read_record, room_log
 from unibus.model.room import VerifiedRoom, check_recipients
 from unibus.server.services.audit import ANONYMOUS, AuditLog
-from unibus.server.services.authorizer import check_invite_after_restore, member_index_key, retention_index_key
+from unibus.server.services.authorizer import check_invite_after_restore
 from unibus.server.services.effects import Action, directory_actions, perform, revoked_access, room_actions
-from unibus.server.services.erasure import erasure_index_key
 from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
+from unibus.server.services.room_index import index_changes, invitation_index_key
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
 
 NO_KEYS: Mapping[str, bytes] = MappingProxyType({})
 UNPRIVILEGED_RATE, UNPRIVILEGED_BURST = 1, 10
 """Records per second, and burst, that a user may append to one log without being an owner."""
+MAX_INVITATIONS = 32
+"""Unanswered invitations from one inviter to one user."""
 _MAX_RATE_LIMIT_KEYS = 10_000
 CLOCK_TOLERANCE = 300  # seconds between a record's `at` and this node's clock
 
@@ -225,7 +224,9 @@ class MembershipService:
 
     async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Head:
         cache = self._cache
-        async with cache.lock(record.log):
+        # Additions to different rooms count towards the same limit on invitations.
+        inviting = cache.lock(f"invitations/{record.signer}") if isinstance(record.body, RoomAdd) else nullcontext()
+        async with inviting, cache.lock(record.log):
             state = await self._load_room_for(record, room)
             try:
                 actions = await self._extend_room(record, state, sealed)
@@ -243,12 +244,13 @@ class MembershipService:
         cache = self._cache
         if await self._is_duplicate(record, state.head):
             return ()
+        await self._limit_invitations(record, state)  # first, so that nothing can change after the other checks
         self._check_member(record, state)
         self._check_time(record)
         self._check_rules(record, state)
         check_sealed_keys(state, record, sealed, cache.directory)
         self._limit_unprivileged(record, privileged=state.roles.get(record.signer) == "owner")
-        index_entries = index_changes(record, state)
+        index_entries = index_changes(record, state, cache.directory)
         with self._audit_entry(record) as entry:
             await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
         return room_actions(record, state, cache.directory, sealed)
@@ -281,6 +283,19 @@ class MembershipService:
             if delay:
                 raise RateLimitedError("too many changes: retry in a second", retry_after=round(delay, 3))
 
+    async def _limit_invitations(self, record: Record, state: VerifiedRoom) -> None:
+        """Bound the number and size of the records that invitees download without having agreed to anything."""
+        body, directory = record.body, self._cache.directory
+        if isinstance(body, RoomCreate | RoomAdd) and record.padded and not directory.is_admin(record.signer):
+            raise InvalidInputError("this record is padded: encode its JSON without whitespace")
+        if isinstance(body, RoomAdd) and state.needs_consent(record, directory):
+            prefix = invitation_index_key(body.user, record.signer)
+            if len(await self._store.index_entries(prefix, prefix, MAX_INVITATIONS)) == MAX_INVITATIONS:
+                raise LimitReachedError(
+                    f"{directory.handle_of(body.user)} has {MAX_INVITATIONS} unanswered invitations from you: "
+                    "wait for an answer, or withdraw one with unibus room remove"
+                )
+
     def _check_time(self, record: Record) -> None:
         if abs(record.at - self._clock()) > CLOCK_TOLERANCE:
             raise InvalidInputError(
@@ -291,7 +306,7 @@ class MembershipService:
         if not self._cache.directory.is_active(record.signer):
             raise UnknownUserError
         # Check membership first, because a head conflict would reveal the room's head to a non-member.
-        if state.head.sequence and record.signer not in state.roles:
+        if state.head.sequence and record.signer not in state.roles and record.signer not in state.invitations:
             raise NotFoundError("no such room, or you are not a member")
 
     def _check_rules(self, record: Record, state: VerifiedRoom) -> None:
@@ -301,8 +316,11 @@ class MembershipService:
         except LogForkedError as error:
             # LogForkedError blames the server. Here it is the client that referenced an unknown head.
             raise _directory_conflict(directory) from error
-        # The record must reflect every revocation, or it could seal the new key to a revoked user.
-        if record.directory is None or record.directory.sequence < directory.last_revocation:
+        # The record must reflect every revocation, or it could seal the new key to a revoked user. It must
+        # reflect every demotion, or a former admin could add users without their consent.
+        if record.directory is None or record.directory.sequence < max(
+            directory.last_revocation, directory.last_demotion
+        ):
             raise _directory_conflict(directory)
 
     async def _apply_effects(self, record: Record, actions: Sequence[Action]) -> None:
@@ -357,24 +375,3 @@ def check_sealed_keys(state: VerifiedRoom, record: Record, sealed: Mapping[str, 
     expected_digest = getattr(record.body, "sealed", None)
     if expected_digest is not None and sealed_digest(sealed) != unb64u(expected_digest):
         raise ConstraintError("the sealed keys do not match the digest in the record")
-
-
-def index_changes(record: Record, state: VerifiedRoom) -> dict[str, bytes | None]:  # noqa: PLR0911 - one per type
-    """Return the index entries that a room record changes. None deletes an entry."""
-    match record.body:
-        case RoomCreate():
-            return {member_index_key(record.signer, state.id): b"owner"}
-        case RoomAdd(user=user, role=role) | RoomSetRole(user=user, role=role):
-            return {member_index_key(user, state.id): role.encode()}
-        case RoomRemove(user=user):
-            return {member_index_key(user, state.id): None}
-        case RoomDelete(offset=None) as deletion:
-            return {erasure_index_key(state.id, record.sequence): deletion.model_dump_json().encode()}
-        case RoomRetention() as body:
-            policy = body.model_dump_json().encode() if body.seconds or body.bytes else None
-            return {retention_index_key(state.id): policy}
-        case RoomLeave(successor=successor):
-            removal: dict[str, bytes | None] = {member_index_key(record.signer, state.id): None}
-            return removal | ({member_index_key(successor, state.id): b"owner"} if successor else {})
-        case _:
-            return {}

@@ -1,13 +1,15 @@
-"""The read path of the HTTP API: log pages, sealed keys and invites."""
+"""The read path of the HTTP API: log pages, sealed keys, invitations and invites."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from unibus.crypto.heads import Head
+from unibus.model.api.schemas import MAX_LISTED_INVITATIONS
 from unibus.model.directory import Invite
 from unibus.model.directory.rules import get_usable_invite
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services.authorizer import Authorizer, check_invite_after_restore
+from unibus.server.services.room_index import invitation_index_key, scan_index
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Entry, Store
 
@@ -50,6 +52,20 @@ class QueryService:
         """Return the keys sealed to `actor` in a room, ordered by record sequence. Requires membership."""
         await self._authorizer.require_member(actor, room)
         return await self._store.attachments(room_log(room), actor, after, limit)
+
+    async def get_invitations(self, actor: str) -> list[tuple[bytes, bytes]]:
+        """Return the `room.create` and `room.add` records of the actor's invitations. Requires an active user."""
+        self._authorizer.require_user(actor)
+        invitations: list[tuple[bytes, bytes]] = []
+        async for key, sequence in scan_index(self._store, invitation_index_key(actor)):
+            inviter, room = key.split("/")
+            if self._cache.directory.is_active(inviter):
+                (create,) = await self._store.entries(room_log(room), 0, 1)
+                (add,) = await self._store.entries(room_log(room), int(sequence) - 1, 1)
+                invitations.append((create.value, add.value))
+                if len(invitations) == MAX_LISTED_INVITATIONS:
+                    break
+        return invitations
 
     def is_invite(self, key: str) -> bool:
         """Return whether `key` is an invite of this bus, usable or not."""

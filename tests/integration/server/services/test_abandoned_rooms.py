@@ -11,9 +11,9 @@ from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, use
 from unibus.crypto.encoding import b64u
 from unibus.errors import BrokerUnavailableError, ForbiddenError, NotFoundError, StorageUnavailableError
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD, AbandonedRoomPurger
-from unibus.server.services.authorizer import member_index_key
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.migration_log import MIGRATION_LOG
+from unibus.server.services.room_index import member_index_key
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.interface import Append

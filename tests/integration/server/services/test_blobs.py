@@ -28,10 +28,10 @@ from unibus.errors import (
     UploadConflictError,
 )
 from unibus.model.bodies import RoomRetention
-from unibus.server.services.authorizer import retention_index_key
 from unibus.server.services.blob_quota import BLOB_OVERHEAD, BlobLimits
 from unibus.server.services.blobs import GRACE_PERIOD, BlobService
 from unibus.server.services.maintenance import expire_blobs
+from unibus.server.services.room_index import retention_index_key
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobInfo, Upload
 from unibus.server.store.interface import Append

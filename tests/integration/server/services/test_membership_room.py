@@ -31,10 +31,10 @@ from unibus.errors import (
     UnknownUserError,
     WrongBusError,
 )
-from unibus.model.bodies import RoomAdd, RoomRotate
+from unibus.model.bodies import Role, RoomAdd, RoomRotate, UserRole
 from unibus.model.records import DIRECTORY, room_log, write_record
-from unibus.server.services.authorizer import member_index_key
 from unibus.server.services.membership import UNPRIVILEGED_BURST
+from unibus.server.services.room_index import member_index_key
 
 
 async def test_record_keys_and_index_are_stored_together(node: ServiceHarness, room: RoomBuilder) -> None:
@@ -273,3 +273,22 @@ async def test_rotation_flood_cannot_block_removal(node: ServiceHarness, room: R
         await rotate("bob", 10 * UNPRIVILEGED_BURST)
     await rotate("ada", 2 * UNPRIVILEGED_BURST)  # owners are not limited
     await node.commit("ada", room, room.sign_remove("bob"))
+
+
+async def test_demoted_admin_cannot_add_at_an_earlier_directory_head(
+    node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
+) -> None:
+    async def set_role(by: str, name: str, role: Role) -> None:
+        raw = dir_builder.sign(by, UserRole(user=user(name), role=role))
+        await node.membership.append_directory(user(by), raw)
+        dir_builder.apply(raw)
+
+    await set_role("ada", "bob", "admin")
+    as_admin = room.sign_add("cyd")
+    await set_role("bob", "ada", "member")
+    with pytest.raises(HeadConflictError):
+        await node.membership.append_room(user("ada"), room.id, as_admin.raw, as_admin.sealed)
+    as_member = room.sign_add("cyd")
+    await node.membership.append_room(user("ada"), room.id, as_member.raw, as_member.sealed)
+    assert await node.authorizer.list_rooms(user("cyd"), "", 10) == []
+    assert len(await node.queries.get_invitations(user("cyd"))) == 1

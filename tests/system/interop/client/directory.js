@@ -14,7 +14,7 @@ export class Directory {
   constructor(bus) {
     this.bus = bus;
     this.hashes = []; // of the records, in order
-    this.users = new Map(); // user → {user, handle, role, sealingKey, since, until, revokedAt}
+    this.users = new Map(); // user → {user, handle, role, roles, sealingKey, since, until, revokedAt}
     this.invites = new Map(); // invite → {creator, role, handle, expires, used, withdrawn}
     this.latestAdminTime = 0; // the latest timestamp that an admin has signed
   }
@@ -32,6 +32,11 @@ export class Directory {
   isActive(user, seq = this.hashes.length) {
     const entry = this.users.get(user);
     return entry !== undefined && entry.since <= seq && (entry.until === null || entry.until > seq);
+  }
+
+  /** Return whether the user was an active admin after record `seq`. */
+  isAdmin(user, seq) {
+    return this.isActive(user, seq) && this.users.get(user).roles.findLast(([since]) => since <= seq)[1] === "admin";
   }
 
   /** Return whether the user was revoked at or before record `seq`. */
@@ -100,6 +105,7 @@ export class Directory {
         check(body.role === "admin" || this.#hasOtherAdmin(body.user), "cannot demote the last admin");
         return () => {
           target.role = body.role;
+          target.roles.push([record.seq, body.role]);
           if (body.role !== "admin") this.#withdrawInvites(body.user);
         };
     }
@@ -127,7 +133,8 @@ export class Directory {
     this.#checkHandleFree(record.body.handle);
     const { handle } = record.body;
     return () => {
-      this.users.set(user, { user, handle, role, sealingKey, since: record.seq, until: null, revokedAt: null });
+      const roles = [[record.seq, role]];
+      this.users.set(user, { user, handle, role, roles, sealingKey, since: record.seq, until: null, revokedAt: null });
     };
   }
 

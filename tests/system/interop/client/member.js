@@ -84,9 +84,19 @@ class Member {
   async room(name) {
     for await (const id of this.requests.list("/v1/rooms", "rooms")) {
       const room = await this.logs.refreshRoom(id);
-      if (room.name === name) return room;
+      if (room.name === name && room.state.roles.has(this.identity.user)) return room;
     }
     throw new ProtocolError("not-found", `room not found: ${name}`);
+  }
+
+  /** Verify a room's log and accept the invitation to it. */
+  async accept(id) {
+    const room = await this.logs.refreshRoom(id);
+    const heads = { last: room.head, dir: this.logs.directory.head };
+    const at = Math.floor(Date.now() / 1000);
+    const record = { bus: this.bus, log: `room/${id}`, ...heads, at, type: "room.accept", body: {} };
+    await this.requests.post(`/v1/rooms/${id}/records`, { record: await writeRecord(this.identity, record), sealed: {} });
+    return this.logs.refreshRoom(id);
   }
 
   /** Run `callback` with a NATS connection that may publish to `rooms`. */

@@ -30,6 +30,7 @@ const DIRECTORY = {
 const ROOM = {
   "room.create": object({ name: nameText, salt: bytes(16), history: oneOf("shared", "since-join"), epoch, sealed }),
   "room.add": object({ user, role: roomRole, epoch: optional(epoch), sealed }),
+  "room.accept": object({}),
   "room.remove": object({ user, epoch, sealed }),
   "room.rotate": object({ epoch, sealed }),
   "room.leave": object({ successor: optional(user) }),

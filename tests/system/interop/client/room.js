@@ -6,7 +6,7 @@
 import { sha256, transcript } from "./encoding.js";
 import { base32 } from "./nkeys.js";
 import { check, checkFollows, readRecord } from "./records.js";
-import { roomName } from "./schemas.js";
+import { directHandles, roomName } from "./schemas.js";
 
 /** Derive a room's ID from its creator and salt. */
 export function roomIdOf(bus, creator, salt) {
@@ -21,7 +21,7 @@ export class Room {
     this.id = id;
     this.hashes = [];
     this.times = []; // of the records, by their signers' clocks
-    this.states = []; // after each record: {roles, archived, epoch, holders, dir}; roles: user → role
+    this.states = []; // after each record: {roles, invited, archived, epoch, holders, dir}; roles: user → role
     this.epochs = []; // {number, commitment, previous, holders}, number 1 first
     this.retentions = []; // every policy so far: {seconds, bytes}
     this.name = this.history = null;
@@ -46,8 +46,9 @@ export class Room {
 
   /** Return whether a holder of the current key had left or been revoked at these heads. */
   needsRotation(seq, directory, directorySeq) {
-    const { holders, roles } = this.states[seq - 1];
-    return [...holders].some((user) => !roles.has(user) || directory.isRevoked(user, directorySeq));
+    const { holders, roles, invited } = this.states[seq - 1];
+    const isInvited = (user) => invited.has(user) && !directory.isRevoked(invited.get(user).inviter, directorySeq);
+    return [...holders].some((user) => !(roles.has(user) || isInvited(user)) || directory.isRevoked(user, directorySeq));
   }
 
   /** Return whether the user could write after record `seq`. */
@@ -65,15 +66,16 @@ export class Room {
   /** Validate and apply the next record. */
   async append(text, directory) {
     const record = await readRecord(text, `room/${this.id}`);
-    const { roles, archived, holders } = this.validate(record, directory);
+    const { roles, invited, archived, holders } = this.validate(record, directory);
     this.#apply(record, holders);
     const keyHolders = new Set(this.epochs.at(-1).holders);
-    this.states.push({ roles, archived, epoch: this.epochs.length, holders: keyHolders, dir: record.dir.seq });
+    const epoch = this.epochs.length;
+    this.states.push({ roles, invited, archived, epoch, holders: keyHolders, dir: record.dir.seq });
     this.hashes.push(record.hash);
     this.times.push(record.at);
   }
 
-  /** Validate a record and return the resulting `{roles, archived, holders}`. */
+  /** Validate a record and return the resulting `{roles, invited, archived, holders}`. */
   validate(record, directory) {
     checkFollows(record, this.bus, this.head, "room.create");
     check(directory.hasHead(record.dir), "unknown directory head", "log-forked");
@@ -84,12 +86,30 @@ export class Room {
     if (type === "room.create") {
       check(this.id === roomIdOf(this.bus, signer, body.salt), "the room ID does not match creator and salt");
       check(roomName(body.name), "invalid room name");
+      const pair = directHandles(body.name);
+      const isUser = (handle) =>
+        [...directory.users.values()].some((entry) => entry.handle === handle && onBus(entry.user));
+      check(!pair || (pair.includes(directory.users.get(signer).handle) && pair.every(isUser)), "invalid direct room");
       this.#checkNewEpoch(body.epoch, body.history);
-      return { roles: new Map([[signer, "owner"]]), archived: false, holders: [signer] };
+      return { roles: new Map([[signer, "owner"]]), invited: new Map(), archived: false, holders: [signer] };
     }
     const { archived } = this.state;
-    check(!archived, "the room is archived");
+    const pair = directHandles(this.name);
+    check(!pair || !["room.remove", "room.role", "room.archive"].includes(type), "not allowed in a direct room");
+    check(!archived || ["room.accept", "room.leave"].includes(type), "the room is archived");
     const roles = new Map(this.state.roles);
+    const invited = new Map([...this.state.invited].filter(([, { inviter }]) => onBus(inviter))); // user → {role, inviter}
+    const result = (holders = []) => ({ roles, invited, archived: archived || type === "room.archive", holders });
+    if (type === "room.accept") {
+      check(invited.has(signer), "the signer has no invitation", "forbidden");
+      roles.set(signer, invited.get(signer).role);
+      invited.delete(signer);
+      return result();
+    }
+    if (type === "room.leave" && body.successor == null && this.state.invited.has(signer)) {
+      invited.delete(signer);
+      return result();
+    }
     const allowed = { "room.rotate": ["owner", "member"], "room.leave": ["owner", "member", "reader"] }[type];
     const hasOtherOwner = (user) =>
       [...roles].some(([other, role]) => other !== user && role === "owner" && onBus(other));
@@ -103,34 +123,44 @@ export class Room {
     );
     const startEpoch = () => {
       this.#checkNewEpoch(body.epoch, this.history);
-      return [...roles.keys()].filter(onBus);
+      return [...roles.keys(), ...invited.keys()].filter(onBus);
     };
     switch (type) {
       case "room.add":
         check(onBus(body.user) && !roles.has(body.user), "the user is not on the bus, or in the room already");
-        check(roles.size < 500, "the room is full");
+        check(!invited.has(body.user), "the user is invited already");
+        check(
+          !pair || (pair.includes(directory.users.get(body.user).handle) && body.role === "owner"),
+          "a direct room is only for its two owners",
+        );
+        check(roles.size + invited.size < 500, "the room is full");
         check(body.epoch != null || this.history === "shared", "an addition must begin an epoch in this room");
-        roles.set(body.user, body.role);
-        return { roles, archived, holders: body.epoch != null ? startEpoch() : [body.user] };
+        if (directory.isAdmin(signer, record.dir.seq)) roles.set(body.user, body.role);
+        else invited.set(body.user, { role: body.role, inviter: signer });
+        return result(body.epoch != null ? startEpoch() : [body.user]);
       case "room.remove":
-        check(roles.has(body.user), "the user is not in the room");
+        check(roles.has(body.user) || invited.has(body.user), "the user is not in the room");
         check(body.user !== signer, "cannot remove yourself; leave instead");
         roles.delete(body.user);
-        return { roles, archived, holders: startEpoch() };
+        invited.delete(body.user);
+        return result(startEpoch());
       case "room.rotate":
-        return { roles, archived, holders: startEpoch() };
+        return result(startEpoch());
       case "room.leave":
         this.#transferOwnership(roles, signer, body.successor ?? null, onBus);
-        check(roles.get(signer) !== "owner" || hasOtherOwner(signer), "the last owner must name a successor");
+        check(
+          roles.get(signer) !== "owner" || hasOtherOwner(signer) || archived || pair,
+          "the last owner must name a successor",
+        );
         roles.delete(signer);
-        return { roles, archived, holders: [] };
+        return result();
       case "room.role":
         check(roles.has(body.user) && roles.get(body.user) !== body.role, "not in the room, or in that role already");
         check(body.role === "owner" || hasOtherOwner(body.user), "cannot demote the last owner");
         roles.set(body.user, body.role);
-        return { roles, archived, holders: [] };
+        return result();
       default: // room.retention, room.archive
-        return { roles, archived: type === "room.archive", holders: [] };
+        return result();
     }
   }
 

@@ -1,5 +1,5 @@
 /**
- * Rotate a room's key and seal it to the active members. After a conflict, retry on the new head with a new key.
+ * Rotate a room's key and seal it to the members and invitees. After a conflict, retry with a new key.
  * (docs/reference/protocol.md, "Room keys")
  */
 
@@ -31,7 +31,8 @@ async function signRotation({ identity, logs }, room) {
   const epoch = { bus: room.bus, room: room.id, number };
   const key = randomBytes(32);
   const sealed = {};
-  for (const user of room.state.roles.keys()) {
+  const invitees = [...room.state.invited].filter(([, { inviter }]) => directory.isActive(inviter));
+  for (const [user] of [...room.state.roles, ...invitees]) {
     if (directory.isActive(user)) sealed[user] = await sealTo(user, directory.users.get(user).sealingKey, key, epoch);
   }
   const newEpoch = { commitment: b64u(commitment(key, epoch)), number };

@@ -46,11 +46,18 @@ const INVISIBLE =
   /[\u{0}-\u{1F}\u{7F}-\u{9F}\u{AD}\u{34F}\u{61C}\u{115F}\u{1160}\u{17B4}\u{17B5}\u{180B}-\u{180F}\u{200B}-\u{200F}\u{2028}-\u{202E}\u{2060}-\u{206F}\u{3164}\u{D800}-\u{DFFF}\u{FE00}-\u{FE0F}\u{FEFF}\u{FFA0}\u{FFF0}-\u{FFFF}\u{E0000}-\u{E0FFF}]/u;
 
 /** The syntactic check for a room name. The room's rules also apply `roomName`. */
-export const nameText = (value) => typeof value === "string" && [...value].length <= 64;
+export const nameText = (value) => typeof value === "string" && [...value].length <= (value[0] === "@" ? 66 : 64);
+
+/** Return the two handles in a direct room's name, or null for any other name. */
+export function directHandles(name) {
+  const handles = name.slice(1).split(",");
+  return name[0] === "@" && handles.length === 2 && handles.every(handle) && handles[0] < handles[1] ? handles : null;
+}
 
 /** A room name: 1 to 64 code points, no invisible or bidirectional controls, no leading or trailing space. */
 export function roomName(value) {
   if (typeof value !== "string" || value.startsWith(" ") || value.endsWith(" ")) return false;
+  if (value.startsWith("@")) return directHandles(value) !== null;
   const length = [...value].length;
   return length >= 1 && length <= 64 && !INVISIBLE.test(value);
 }

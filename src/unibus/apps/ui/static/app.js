@@ -19,7 +19,7 @@ import { capitalize } from "./format.js";
 import { Audit, Cluster, Storage } from "./operations.js";
 import { resumeSending } from "./outbox.js";
 import { Invites, People } from "./people.js";
-import { createRoom } from "./room.js";
+import { answerInvitation, createRoom } from "./room.js";
 import { Welcome } from "./welcome.js";
 
 const PAGES = {
@@ -68,7 +68,7 @@ const openSwitcher = (rooms) =>
       const similar = rooms.filter((room) => room.label.toLowerCase().includes(name.toLowerCase()));
       const exact = similar.filter((room) => room.label === name);
       const [match, other] = exact.length ? exact : similar;
-      // Never guess: anyone can add this user to a room that imitates another's name.
+      // Never guess: a message must not go to the wrong room.
       if (other) throw new Error(`several rooms match “${name}”: choose one from the list`);
       if (!match) throw new Error(`no room matches “${name}”`);
       location.hash = `/${match.id}`;
@@ -95,6 +95,13 @@ function Sidebar({ state, route }) {
           (room) => html`
           <${Link} key=${room.id} to=${room.id} route=${route} title=${room.label} unread=${room.unread}
             icon=${room.archived || !room.role ? "archive" : "hash"} />`,
+        )}
+        ${state.invitations.length > 0 && html`<div class="section"><h2>Invitations</h2></div>`}
+        ${state.invitations.map(
+          (invitation) => html`
+          <button key=${invitation.id} class="link" onClick=${() => answerInvitation(invitation)}>
+            <${Icon} icon="ticket" /><span class="grow">${invitation.name}</span><small>from ${invitation.inviter}</small>
+          </button>`,
         )}
       </div>
       <div class="section"><h2>Bus</h2></div>

@@ -1,4 +1,4 @@
-// Creating a room, and managing its members and settings.
+// Creating or accepting a room, and managing its members and settings.
 import { post, useResource } from "./api.js";
 import { Avatar, confirmDanger, Field, html, Icon, IconButton, Loaded, openDialog, Select } from "./components.js";
 import { capitalize, formatDuration, formatSize } from "./format.js";
@@ -27,6 +27,19 @@ export const createRoom = () =>
     <${Select} label="New members can read" name="history" options=${HISTORY} />`,
     async action(values) {
       location.hash = `/${await post("rooms", values)}`;
+    },
+  });
+
+export const answerInvitation = ({ id, name, inviter, role }) =>
+  openDialog({
+    title: `Invitation from ${inviter}`,
+    submit: "Answer",
+    body: html`
+    <p><strong>${inviter}</strong> invites you to “${name}” as ${role}. Anyone can give a room any name, so accept only if you expect this from ${inviter}.</p>
+    <${Select} label="Your answer" name="answer" options=${{ accept: "Accept", decline: "Decline" }} />`,
+    async action({ answer }) {
+      await post(`invitations/${id}/${answer}`);
+      if (answer === "accept") location.hash = `/${id}`;
     },
   });
 
@@ -102,15 +115,15 @@ const leave = (room, others) =>
     action: (values) => change(room, "leave", values),
   });
 
-const Member = ({ room, member, manage }) => html`
+const Member = ({ room, member, manage, invited }) => html`
   <div class="row member">
     <${Avatar} handle=${member.handle} />
     <div class="grow">
       <strong>${member.handle}</strong>
-      <small>${capitalize(member.role)}${member.me && " · you"}${member.verified && " · verified"}</small>
+      <small>${capitalize(member.role)}${member.me && " · you"}${member.verified && " · verified"}${invited && " · invited"}</small>
     </div>
     ${manage && !member.me && html`<${IconButton} icon="x" label="Remove ${member.handle}" onClick=${() => remove(room, member)} />`}
-    ${manage && html`<${IconButton} icon="pencil" label="Change the role of ${member.handle}" onClick=${() => setRole(room, member)} />`}
+    ${manage && !invited && html`<${IconButton} icon="pencil" label="Change the role of ${member.handle}" onClick=${() => setRole(room, member)} />`}
     <${IconButton} icon="shield-check" label="Fingerprint of ${member.handle}" onClick=${() => compareFingerprint(member)} />
   </div>`;
 
@@ -120,11 +133,13 @@ const Action = ({ icon, children, ...props }) =>
 export function RoomDetails({ state, room }) {
   const resource = useResource(`rooms/${room.id}`, `${room.head} ${state.directory} ${state.verified}`);
   const manage = room.role === "owner" && !room.archived;
+  const manageMembers = manage && !room.direct;
   return html`
-    <${Loaded} resource=${resource}>${({ members, candidates, retention, history, epoch }) => html`
+    <${Loaded} resource=${resource}>${({ members, invited, candidates, retention, history, epoch }) => html`
       <h3>Members</h3>
-      ${members.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manage} />`)}
-      ${manage && html`<${Action} icon="plus" onClick=${() => addMember(room, candidates)}>Add a member<//>`}
+      ${members.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} />`)}
+      ${invited.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} invited />`)}
+      ${manageMembers && html`<${Action} icon="plus" onClick=${() => addMember(room, candidates)}>Add a member<//>`}
       <h3>Settings</h3>
       <dl>
         <dt>New members read</dt><dd>${HISTORY[history]}</dd>
@@ -136,9 +151,9 @@ export function RoomDetails({ state, room }) {
         manage &&
         html`
         <${Action} icon="clock" onClick=${() => setRetention(room, retention)}>Change retention<//>
-        <${Action} icon="key-round" onClick=${() => rotate(room)}>Rotate the key<//>
-        <${Action} icon="archive" onClick=${() => archive(room)}>Archive the room<//>`
+        <${Action} icon="key-round" onClick=${() => rotate(room)}>Rotate the key<//>`
       }
+      ${manageMembers && html`<${Action} icon="archive" onClick=${() => archive(room)}>Archive the room<//>`}
       <${Action} icon="log-out" onClick=${() =>
         leave(
           room,

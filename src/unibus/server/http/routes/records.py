@@ -16,6 +16,7 @@ from unibus.errors import (
     InviteRevokedError,
     InviteUnknownError,
     InviteUsedError,
+    LimitReachedError,
     MalformedRecordError,
     NameInvalidError,
     NotFoundError,
@@ -29,6 +30,8 @@ from unibus.model.api.schemas import (
     BusView,
     CreateBusRequest,
     HeadView,
+    InvitationList,
+    InvitationView,
     JoinRequest,
     JoinView,
     KeysPage,
@@ -42,7 +45,7 @@ from unibus.server.http.body import json_response, parse_model, read_body
 from unibus.server.http.forwarding import PUBLIC_URL
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
-from unibus.server.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM, page_size, query_int
+from unibus.server.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM, ROOM_NAME, page_size, query_int
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.membership import MembershipService
 from unibus.server.services.queries import QueryService, RawLogPage
@@ -184,7 +187,14 @@ class RecordsApi:
                 self.list_rooms,
                 Auth.USER,
                 [ResponseSpec(200, "A page of room ids", RoomsPage)],
-                parameters=(AFTER_ROOM, LIMIT),
+                parameters=(AFTER_ROOM, LIMIT, ROOM_NAME),
+            ),
+            Operation(
+                "GET",
+                "/v1/invitations",
+                self.list_invitations,
+                Auth.USER,
+                [ResponseSpec(200, "The unanswered invitations", InvitationList)],
             ),
             Operation(
                 "GET",
@@ -203,7 +213,7 @@ class RecordsApi:
                 [head],
                 request_body=AppendRequest,
                 parameters=(ROOM,),
-                errors=(*_APPEND_ERRORS, NotFoundError),
+                errors=(*_APPEND_ERRORS, NotFoundError, LimitReachedError),
             ),
             Operation(
                 "GET",
@@ -277,15 +287,22 @@ class RecordsApi:
         )
 
     async def list_rooms(self, request: web.Request) -> web.Response:
-        """List the ids of the caller's rooms."""
+        """List the ids of the caller's accepted rooms."""
         caller = await self._authenticator.authenticate(request)
         limit = page_size(request.query)
         after = request.query.get("after", "")
         if after:
             check_room_id(after)
-        room_ids = await self._authorizer.list_rooms(caller.user, after, limit + 1)
+        room_ids = await self._authorizer.list_rooms(caller.user, after, limit + 1, request.query.get("name"))
         has_more = len(room_ids) > limit
         return json_response(RoomsPage(rooms=room_ids[:limit], next=room_ids[limit - 1] if has_more else None))
+
+    async def list_invitations(self, request: web.Request) -> web.Response:
+        """List the caller's unanswered invitations to rooms, except those whose inviter was revoked."""
+        caller = await self._authenticator.authenticate(request)
+        records = await self._queries.get_invitations(caller.user)
+        views = [InvitationView(create=create.decode("ascii"), add=add.decode("ascii")) for create, add in records]
+        return json_response(InvitationList(invitations=views))
 
     async def list_room_records(self, request: web.Request) -> web.Response:
         """List a room's records. Former members see them up to their removal."""

@@ -1,0 +1,105 @@
+"""Answers invitations and opens direct rooms."""
+
+from collections.abc import Iterable, Sequence
+
+from unibus.client._context import ClientContext
+from unibus.client._logs.changes import SignedChange
+from unibus.client._logs.invitations import Invitation, fetch_invitations
+from unibus.client._logs.lookalikes import skeletons
+from unibus.client._logs.naming import choose_direct_room, find_user, how_to_free_name
+from unibus.errors import ConstraintError, InvalidInputError, NotFoundError
+from unibus.model.bodies import RoomAccept, RoomLeave
+from unibus.model.names import DIRECT_PREFIX, ROOM_ID, direct_room_name
+from unibus.model.records import room_log
+from unibus.model.room import VerifiedRoom
+
+
+async def accept_invitation(context: ClientContext, invitation: Invitation | str) -> str:
+    """Accept an invitation unless its name could be mistaken for another, and return the room's id."""
+    room = await _open_invitation(context, invitation)
+    if context.user not in room.roles:
+        if not room.is_direct:
+            _check_distinct(room.name, await context.resolver.fetch_all())
+        await _answer(context, room.id, RoomAccept())
+    return room.id
+
+
+async def decline_invitation(context: ClientContext, invitation: Invitation | str) -> None:
+    """Decline an invitation."""
+    await _answer(context, (await _open_invitation(context, invitation)).id, RoomLeave())
+
+
+async def open_direct_room(context: ClientContext, handle: str) -> str:
+    """Return the id of a direct room in which the other user is a member or invited. It is safe to interrupt."""
+    directory = await context.replica.sync_directory()
+    other = find_user(directory, handle)
+    if other.user == context.user:
+        raise InvalidInputError(f"{other.handle} is your own handle: a direct room needs another user")
+    name = direct_room_name(directory.handle_of(context.user), other.handle)
+    room = choose_direct_room(await context.resolver.find(name))
+    if room is None or other.user not in room.roles:
+        invitations = await fetch_invitations(context.api, context.replica)
+        if invitation := next((item for item in invitations if item.name == DIRECT_PREFIX + other.handle), None):
+            await accept_invitation(context, invitation)
+            room = choose_direct_room(await context.resolver.find(name))
+    log = context.room_log(room.id if room else await context.writer.create_room(name, "shared"))
+    if other.user not in log.state.participants(context.directory):
+        try:
+            await log.add(lambda: other.user, "owner")
+        except ConstraintError:
+            if other.user not in log.state.participants(context.directory):  # else another process was faster
+                raise
+    return log.id
+
+
+async def _open_invitation(context: ClientContext, invitation: Invitation | str) -> VerifiedRoom:
+    """Verify the log of an invitation's room. This identity may have accepted it already."""
+    if isinstance(invitation, str):
+        if ROOM_ID.fullmatch(invitation):
+            return await context.replica.sync_room(invitation, as_invitee=True)
+        invitation = _find_by_name(invitation, await fetch_invitations(context.api, context.replica))
+    room = await context.replica.sync_room(invitation.room_id, as_invitee=True)
+    pending = room.invitations.get(context.user)
+    if context.room_log(room.id).name != invitation.name or (
+        pending and context.directory.handle_of(pending.inviter) != invitation.inviter
+    ):
+        raise NotFoundError(
+            f"room {room.id} has no invitation to {invitation.name!r} from {invitation.inviter}: "
+            "see unibus room invitations"
+        )
+    return room
+
+
+def _find_by_name(name: str, invitations: Sequence[Invitation]) -> Invitation:
+    if not any(item.name == name for item in invitations):
+        raise NotFoundError(f"you have no invitation to a room called {name!r}: see unibus room invitations")
+    keys = skeletons(name)
+    matches = [item for item in invitations if keys & skeletons(item.name)]
+    if len(matches) > 1:
+        choices = ", ".join(f"{item.room_id} ({item.name!r} from {item.inviter})" for item in matches)
+        raise InvalidInputError(f"several invitations look like {name!r}; use one of these ids: {choices}")
+    return matches[0]
+
+
+def _check_distinct(name: str, rooms: Iterable[VerifiedRoom]) -> None:
+    keys = skeletons(name)
+    if any(key.startswith(DIRECT_PREFIX) for key in keys):
+        raise InvalidInputError(f"cannot accept {name!r}, which looks like a direct room but is not one: decline it")
+    for room in rooms:
+        if keys & skeletons(room.name):
+            raise InvalidInputError(
+                f"cannot accept {name!r}, which could be mistaken for your room {room.name!r}: "
+                f"decline it, or {how_to_free_name(room.id)}"
+            )
+
+
+async def _answer(context: ClientContext, room_id: str, body: RoomAccept | RoomLeave) -> None:
+    async def build() -> SignedChange | None:
+        room = context.replica.rooms[room_id]
+        if context.user not in room.roles:
+            return context.writer.signer().sign_room_record(room, context.directory, body)
+        if isinstance(body, RoomLeave):
+            raise ConstraintError(f"you are already a member of {room.name!r}: use unibus room leave")
+        return None
+
+    await context.writer.append(build, room_log(room_id), as_invitee=True)

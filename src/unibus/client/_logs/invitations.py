@@ -1,0 +1,62 @@
+"""Lists invitations from two signed records each. A room's log is fetched only to answer its invitation."""
+
+from dataclasses import dataclass
+from datetime import datetime
+
+from unibus.client._http.api import ControlApi
+from unibus.client._logs.replica import LogReplica
+from unibus.client.messages import from_unix_ms
+from unibus.errors import LogInvalidError, UnibusError
+from unibus.model.api.schemas import InvitationView
+from unibus.model.bodies import RoomAdd, RoomCreate, RoomRole
+from unibus.model.directory import Directory
+from unibus.model.names import direct_handles, display_name, is_valid_room_name
+from unibus.model.records import read_record, room_id, room_log
+
+
+@dataclass(frozen=True, slots=True)
+class Invitation:
+    """An unanswered invitation to a room, as returned by `Client.invitations`.
+
+    Attributes:
+        room_id: The room's id.
+        name: The room's name, which its creator chose. For a direct room, `@` and the inviter's handle.
+        inviter: The handle of the user who signed the invitation.
+        role: The role that accepting gives.
+        at: When it was signed, by the inviter's clock.
+    """
+
+    room_id: str
+    name: str
+    inviter: str
+    role: RoomRole
+    at: datetime
+
+
+async def fetch_invitations(api: ControlApi, replica: LogReplica) -> list[Invitation]:
+    """Return this identity's invitations from active users, sorted by name."""
+    views = (await api.list_invitations()).invitations
+    if views:
+        await replica.sync_directory()
+    verified = (_verify(view, replica.directory, replica.bus, replica.user) for view in views)
+    return sorted(filter(None, verified), key=lambda item: (item.name, item.room_id))
+
+
+def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> Invitation | None:
+    try:
+        create, add = read_record(view.create.encode()), read_record(view.add.encode())
+    except UnibusError as error:
+        raise LogInvalidError(f"the server returned an invalid invitation: {error}") from error
+    if not directory.is_active(add.signer):
+        return None
+    if isinstance(create.body, RoomCreate) and isinstance(add.body, RoomAdd):
+        room, name = room_id(bus, create.signer, create.body.salt), create.body.name
+        handle, inviter = directory.handle_of(user), directory.handle_of(add.signer)
+        if (
+            create.log == add.log == room_log(room)
+            and add.body.user == user
+            and is_valid_room_name(name)
+            and set(direct_handles(name)) in (set(), {handle, inviter})
+        ):
+            return Invitation(room, display_name(name, handle), inviter, add.body.role, from_unix_ms(add.at * 1000))
+    raise LogInvalidError("the server returned an invitation that is not for you, or not for the room that it names")

@@ -1,0 +1,30 @@
+"""Detects names that look alike, with the skeletons of Unicode Technical Standard 39, section 4."""
+
+import unicodedata
+from functools import cache
+
+
+@cache
+def _prototypes() -> dict[int, str]:
+    from confusable_homoglyphs.confusables import confusables_data  # loading takes 100 ms
+
+    # The library stores each mapping in both directions, with marks around right-to-left text. A prototype is the side
+    # with more entries. In a lone pair it is the sequence, and between two characters any fixed choice will do.
+    def rank(text: str) -> tuple[int, int, str]:
+        return len(confusables_data[text]), len(text.strip("\u200e")), text
+
+    return {
+        ord(char): max(text, glyphs[0]["c"], key=rank).strip("\u200e")
+        for text, glyphs in confusables_data.items()
+        if len(char := text.strip("\u200e")) == 1
+    }
+
+
+def _skeleton(text: str) -> str:
+    return unicodedata.normalize("NFKD", unicodedata.normalize("NFD", text).translate(_prototypes()))
+
+
+def skeletons(name: str) -> set[str]:
+    """Return keys of which two names share at least one if they look alike or differ only in case or spacing."""
+    # A capital I is both an i and an l, so case is folded before and after the mapping.
+    return {" ".join(_skeleton(text.casefold()).split()) for text in (name, _skeleton(_skeleton(name)))}

@@ -1,0 +1,100 @@
+"""The index that finds rooms without reading their logs. Every key ends with the room's ID."""
+
+from collections.abc import AsyncIterator
+from hashlib import sha256
+
+from unibus.crypto.encoding import b64u
+from unibus.model.bodies import (
+    RoomAccept,
+    RoomAdd,
+    RoomCreate,
+    RoomDelete,
+    RoomLeave,
+    RoomRemove,
+    RoomRetention,
+    RoomRole,
+    RoomSetRole,
+)
+from unibus.model.directory import Directory
+from unibus.model.records import Record
+from unibus.model.room import VerifiedRoom
+from unibus.server.services.erasure import erasure_index_key
+from unibus.server.store.interface import Store
+
+PAGE_SIZE = 500
+IndexChanges = dict[str, bytes | None]
+
+
+def member_index_key(user: str, room: str = "") -> str:
+    """Return the index key for a membership, or without `room` the prefix of all the user's memberships."""
+    return f"member/{user}/{room}"
+
+
+def name_index_key(user: str, name: str, room: str = "") -> str:
+    """Return the index key for a membership by the room's name, or without `room` the prefix for that name."""
+    return f"name/{user}/{b64u(sha256(name.encode('utf-8', 'surrogatepass')).digest()[:16])}/{room}"
+
+
+def invitation_index_key(user: str, inviter: str = "", room: str = "") -> str:
+    """Return the index key for an invitation, or a prefix of it. The value is the sequence of the `room.add` record.
+
+    The entries of a revoked inviter may remain, so readers must skip them.
+    """
+    return f"invitation/{user}/{inviter}/{room}" if inviter else f"invitation/{user}/"
+
+
+def vacant_index_key(room: str = "") -> str:
+    """Return the index key for a room that its last member has left, or without `room` the common prefix."""
+    return f"vacant/{room}"
+
+
+def retention_index_key(room: str = "") -> str:
+    """Return the index key for a room's retention policy, or without `room` the common prefix."""
+    return f"retention/{room}"
+
+
+async def scan_index(store: Store, prefix: str) -> AsyncIterator[tuple[str, bytes]]:
+    """Yield the entries under `prefix` in order, with the prefix removed from their keys."""
+    after = prefix
+    while page := await store.index_entries(prefix, after, PAGE_SIZE):
+        for key, value in page:
+            yield key.removeprefix(prefix), value
+        after = page[-1][0]
+
+
+def index_changes(record: Record, state: VerifiedRoom, directory: Directory) -> IndexChanges:
+    """Return the index entries that a room record changes, given the state before it. None deletes an entry."""
+    changes: IndexChanges = {}
+    match record.body:
+        case RoomCreate(name=name):
+            changes = _role_entries(state, record.signer, "owner", name)
+        case RoomAdd(user=user) if state.needs_consent(record, directory):
+            changes[invitation_index_key(user, record.signer, state.id)] = b"%d" % record.sequence
+        case RoomAccept():
+            changes = _role_entries(state, record.signer, state.invitations[record.signer].role)
+            changes[vacant_index_key(state.id)] = None
+        case RoomAdd(user=user, role=role) | RoomSetRole(user=user, role=role):
+            changes = _role_entries(state, user, role)
+        case RoomRemove(user=user):
+            changes = _role_entries(state, user, None)
+        case RoomDelete(offset=None) as deletion:
+            changes[erasure_index_key(state.id, record.sequence)] = deletion.model_dump_json().encode()
+        case RoomRetention() as body:
+            policy = body.model_dump_json().encode() if body.seconds or body.bytes else None
+            changes[retention_index_key(state.id)] = policy
+        case RoomLeave(successor=successor):
+            changes = _role_entries(state, record.signer, None)
+            changes |= _role_entries(state, successor, "owner") if successor else {}
+            if state.roles.keys() == {record.signer}:
+                changes[vacant_index_key(state.id)] = b""
+    return changes
+
+
+def _role_entries(state: VerifiedRoom, user: str, role: RoomRole | None, name: str | None = None) -> IndexChanges:
+    changes: IndexChanges = {
+        member_index_key(user, state.id): role.encode() if role else None,
+        name_index_key(user, name or state.name, state.id): b"" if role else None,
+    }
+    if invitation := state.invitations.get(user):
+        changes[invitation_index_key(user, invitation.inviter, state.id)] = None
+    return changes

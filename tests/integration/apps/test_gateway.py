@@ -18,6 +18,7 @@ import pytest
 import requests
 from yarl import URL
 
+from tests.support.builders import identity
 from tests.support.daemon import Daemon, fork
 from tests.support.gateway import AppBus, populate, run_gateway
 from tests.support.pki import LocalCA
@@ -295,10 +296,12 @@ async def test_revocation_ends_requests_in_flight(http: aiohttp.ClientSession, a
 
 async def test_token_stays_with_its_room(http: aiohttp.ClientSession, app_bus: AppBus) -> None:
     async with connect(app_bus.url, app_bus.ada) as client:
+        await client.add_user("eve", identity("eve").card(), "admin")
+    async with connect(app_bus.url, app_bus.ada) as client, connect(app_bus.url, identity("eve")) as eve:
         original = await client.create_room("builds")
         await original.add("app")
         headers = bearer(app_bus.add_token("builds", "--write", "builds"))
-        impostor = await client.create_room("builds")
+        impostor = await eve.create_room("builds")
         await impostor.add("app")
         assert (await post(http, "/builds", data="first", headers=headers))[0] == 200
         await original.remove("app")

@@ -30,7 +30,7 @@ def test_add_and_list_user(ada: CliUser, outsider: CliUser) -> None:
     assert first.err == (
         f"first contact with bus {bus_id}: compare this id with an admin's output of unibus identity show\n"
     )
-    assert first.out.split() == ["name", "members", "history", "state", "named", "by", "id"]
+    assert first.out.split() == ["name", "members", "history", "state", "id"]
     assert outsider.run_ok("identity", "show").splitlines()[2] == f"bus   {bus_id}"
 
 

@@ -37,7 +37,7 @@ class FakeControlPlane:
         self.rooms: list[str] | None = None
         self.requests: list[str] = []
 
-    async def handle(self, request: web.Request) -> web.StreamResponse:  # noqa: PLR0911 - one per route
+    async def handle(self, request: web.Request) -> web.StreamResponse:
         self.requests.append(f"{request.method} {request.path}")
         if request.path == "/v1/invitations" and request.path not in self.handlers:
             return web.json_response({"invitations": []})

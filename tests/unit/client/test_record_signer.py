@@ -140,8 +140,8 @@ def test_invalid_handle_is_rejected(world: World, handle: str) -> None:
 
 
 def test_invalid_room_name_is_rejected(world: World) -> None:
-    with pytest.raises(InvalidInputError):
-        world.signer("ada").create_room(world.directory, "pla\x1b[2Jns", "shared")
+    with pytest.raises(ConstraintError, match="unprintable"):
+        world.create_room("pla\x1b[2Jns")
 
 
 def test_room_requires_initialized_bus(world: World) -> None:

@@ -78,7 +78,9 @@ class Session:
             tasks = [asyncio.create_task(self._repeat(operation)) for operation in (self._follow_events, self._probe)]
             tasks.append(asyncio.create_task(self._save_preferences(path)))
             try:
-                await asyncio.gather(*tasks)
+                # Unlike gather, this does not cancel the tasks itself: a second cancellation would abort the last save.
+                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+                await asyncio.gather(*done)
             finally:
                 await cancel_tasks(*tasks)
                 await asyncio.gather(*(feed.close() for feed in self.feeds.values()))

@@ -69,8 +69,7 @@ class Directory(DirectoryState):
                 self.users[user] = replace(self.users[user], role=role)
                 self.changed_roles[user] = role
                 self._admin_intervals.setdefault(user, []).append(record.sequence)
-                if role != "admin":
-                    self.last_demotion = record.sequence
+                self.last_demotion = self.last_demotion if role == "admin" else record.sequence
                 self._withdraw_invites_by(user)
             case InviteCreate() as body:
                 if body.handle is not None:

@@ -88,10 +88,7 @@ class VerifiedRoom(RoomState):
             case RoomRemove(user=user):
                 self._set_role(user, None, record)
             case RoomLeave(successor=successor):
-                self._set_role(record.signer, None, record)
-                self._departed_holders.add(record.signer)
-                if successor is not None:
-                    self._set_role(successor, "owner", record)
+                self._leave(record, successor)
             case RoomRetention():
                 self.retention = body
                 self.retentions.append(body)
@@ -103,6 +100,12 @@ class VerifiedRoom(RoomState):
         self._update_key_holders(getattr(body, "epoch", None), recipients, sequence, signer)
         self._heads.append(record.head)
         self.directory_sequence = record.directory.sequence if record.directory else self.directory_sequence
+
+    def _leave(self, record: Record, successor: str | None) -> None:
+        self._set_role(record.signer, None, record)
+        self._departed_holders.add(record.signer)
+        if successor is not None:
+            self._set_role(successor, "owner", record)
 
     def _drop_void_invitations(self, record: Record, directory: Directory) -> None:
         if record.directory and record.directory.sequence > self.directory_sequence:

@@ -89,15 +89,11 @@ async def test_removal_with_invalid_key_succeeds_and_warns(
     assert "sealed-key-invalid" in caplog.text
 
 
-async def test_room_id_never_resolves_as_name(
-    server: FakeControlPlane, room_id: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Anyone can name a room after another room's id and add people to it."""
+async def test_room_id_never_resolves_as_name(server: FakeControlPlane, room_id: str) -> None:
+    """A modified client can name a room after another room's id."""
     world = server.world
-    with monkeypatch.context() as patch:
-        patch.setattr("unibus.client._logs.changes.check_room_name", str)  # an honest client rejects this name
-        trap = world.create_room(room_id, by="mallory")
-    world.add(trap, "bob", by="mallory")
+    trap = world.create_room(room_id)
+    world.add(trap, "bob")
     server.handlers[f"/v1/rooms/{room_id}/records"] = respond_with(404, NOT_FOUND)
     async with connect(server.url, BOB) as client:
         assert room_id in {room.name for room in await client.rooms()}

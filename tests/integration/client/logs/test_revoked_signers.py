@@ -18,7 +18,7 @@ from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import seal_to, sealed_digest
 from unibus.errors import LogInvalidError, NotFoundError
-from unibus.model.bodies import RoomAdd
+from unibus.model.bodies import RoomAdd, UserRole
 from unibus.model.records import room_log, write_record
 
 BOB = identity("bob")
@@ -53,6 +53,7 @@ async def test_record_is_rejected_after_grace_period(
     server: FakeControlPlane, state: Path, room_id: str, age: float, *, accepted: bool
 ) -> None:
     world = server.world
+    world.append(world.signer("ada").sign_directory_record(world.directory, UserRole(user=user("cyd"), role="admin")))
     old_head = world.directory.head
     world.revoke("cyd")
     async with connect(server.url, BOB, state=state) as client:

@@ -155,7 +155,9 @@ async def test_member_can_take_over_from_a_revoked_owner(endpoint: BusEndpoint) 
         room = await bob.create_room("ops")
         await room.add("cyd")
         await room.add("dan", "reader")
-        cyd_room = await cyd.room("ops")
+        async with endpoint.connect_as("dan") as dan:
+            await dan.accept("ops")
+        cyd_room = await cyd.accept("ops")
         with pytest.raises(ForbiddenError):
             await cyd_room.set_role("cyd", "owner")
         await ada.revoke_user("bob")

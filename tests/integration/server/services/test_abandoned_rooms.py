@@ -10,6 +10,7 @@ from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, user
 from unibus.crypto.encoding import b64u
 from unibus.errors import BrokerUnavailableError, ForbiddenError, NotFoundError, StorageUnavailableError
+from unibus.model.bodies import RoomAccept
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD, AbandonedRoomPurger
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.migration_log import MIGRATION_LOG
@@ -130,6 +131,7 @@ async def test_grace_period_starts_at_last_revocation(scenario: Scenario) -> Non
     other = RoomBuilder(scenario.dir_builder, "eve", name="two")
     await scenario.node.submit("eve", other, other.created)
     await scenario.node.commit("eve", other, other.sign_add("cyd", by="eve"))
+    await scenario.node.commit("cyd", other, other.sign("cyd", RoomAccept()))
     scenario.messages.counts[other.id] = 1
     await scenario.revoke("eve")
     scenario.dir_builder.at = SIGNED_AT + 200

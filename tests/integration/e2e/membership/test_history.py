@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.builders import user
+from tests.support.builders import identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
@@ -92,7 +92,9 @@ async def test_revocation_removes_access_and_rotates_every_room_key(endpoint: Bu
             await rooms[0].send("all three")
             assert await ops_reader.wait_for(1) == await bob_reader.wait_for(1) == ["all three"]
             connection = await context_of(cyd).connections.acquire()
-            await ada.revoke_user("cyd")
+            await ada.add_user("dan", identity("dan").card(), "admin")
+            async with endpoint.connect_as("dan") as dan:  # in neither room, so he cannot rotate their keys
+                await dan.revoke_user("cyd")
             await asyncio.wait_for(connection.closed.wait(), 5)
             assert isinstance(await ops_reader.wait_error(), UnknownUserError)
             assert isinstance(await plans_reader.wait_error(), UnknownUserError)

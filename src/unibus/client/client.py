@@ -47,10 +47,12 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
+from unibus.model.directory.rules import get_usable_invite
 from unibus.model.directory.state import DirectoryState, User
 from unibus.model.names import check_handle, check_room_id, check_room_name
 
 DEFAULT_INVITE_TTL = 3600
+_JOIN_POLL_INTERVAL = 1.0
 log = logging.getLogger("unibus.client")
 
 
@@ -209,6 +211,29 @@ class Client:
         expires = int(time.time()) + ttl
         await self._append(lambda: InviteCreate(invite=key.public, role=role, expires=expires, handle=fixed_handle))
         return InviteToken(self.id, key, ",".join(str(node).rstrip("/") for node in nodes), ca)
+
+    async def wait_for_join(self, invite: InviteToken) -> User:
+        """Wait until an invite has been used.
+
+        Args:
+            invite: The token.
+
+        Returns:
+            The user who used it, according to the verified directory.
+
+        Raises:
+            InviteExpiredError: It expired first.
+            InviteRevokedError: It was withdrawn.
+            InviteUnknownError: There is no such invite.
+        """
+        while True:
+            now = int(time.time())
+            directory = await self._context.replica.sync_directory()
+            entry = directory.invites.get(invite.key.public)
+            if entry is not None and entry.used_by is not None:
+                return directory.users[entry.used_by]
+            get_usable_invite(directory, invite.key.public, now)
+            await asyncio.sleep(_JOIN_POLL_INTERVAL)
 
     async def withdraw_invite(self, invite: InviteToken | str) -> None:
         """Withdraw an unused invite. Requires the admin role.

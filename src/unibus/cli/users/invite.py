@@ -1,17 +1,19 @@
 """`unibus user invite|invites|withdraw`."""
 
+import os
 import re
+import sys
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import click
 
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, local_time, print_json, print_line, print_note, print_qr
-from unibus.errors import InvalidInputError
+from unibus.cli.output import examples, local_time, print_json, print_line, print_note, print_qr, sanitize
+from unibus.errors import ForbiddenError, InvalidInputError, UnibusError
 
 if TYPE_CHECKING:
-    from unibus import Client, Role
+    from unibus import Client, InviteToken, Role, Room
 
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _MAX_QR_BYTES = 2331  # version 40 with error correction level M
@@ -41,33 +43,83 @@ role_option = click.option(
 @click.command(
     "invite",
     epilog=examples(
-        "unibus user invite --handle cyd --expires 7d", "unibus user invite --at https://bus.example:8470 --qr"
+        "unibus user invite --handle cyd --expires 7d",
+        "unibus user invite --at https://bus.example:8470 --qr",
+        "unibus user invite --handle echo --room ops | unibus join - --profile echo",
     ),
 )
 @role_option
 @click.option("--handle", help="Reserve this handle for the new user.")
+@click.option(
+    "--room",
+    "rooms",
+    multiple=True,
+    metavar="ROOM",
+    help="Wait for the join, then add the user to this room. Repeatable.",
+)
 @click.option("--expires", default="1h", show_default=True, metavar="DURATION", help="Lifetime, such as 30m, 1h or 7d.")
 @click.option("--at", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]")
 @click.option("--no-ca", is_flag=True, help="Omit your CA, because the --at address has a public certificate.")
 @click.option("--qr", is_flag=True, help="Also show the token as a QR code.")
 @pass_cli
 def invite(
-    cli: CliContext, role: "Role", handle: str | None, expires: str, url: str | None, no_ca: bool, qr: bool
+    cli: CliContext,
+    role: "Role",
+    handle: str | None,
+    rooms: tuple[str, ...],
+    expires: str,
+    url: str | None,
+    no_ca: bool,
+    qr: bool,
 ) -> None:
     """Create a single-use invite.
 
     Anyone who has the token can join the bus, so treat it like a password. If you use a private CA, the token
     includes its certificate.
     """
+    seconds = parse_duration(expires)
+
+    async def create(client: "Client") -> bool:
+        targets = {room.id: room for room in [await _open_own_room(client, name) for name in rooms]}
+        token = await client.invite(role, ttl=seconds, handle=handle, url=url, include_ca=not no_ca)
+        if cli.json:
+            print_json({"token": token.text, "invite": token.key.public, "role": role, "seconds": seconds})
+        else:
+            _print_invite(token, qr=qr)
+        return not targets or await _add_after_join(client, token, list(targets.values()))
+
+    if not cli.run_with_client(create):
+        raise click.exceptions.Exit(1)
+
+
+async def _open_own_room(client: "Client", name: str) -> "Room":
+    room = await client.room(name)
+    if room.state.roles[client.user] != "owner" or room.state.archived or room.state.is_direct:
+        raise ForbiddenError(f"cannot add members to {name!r}: choose a room that you own, not archived or direct")
+    return room
+
+
+async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[Room]") -> bool:
+    """Add whoever uses the invite to `rooms`, and return whether all additions succeeded."""
+    # `unibus join -` reads to the end of its input, so close the pipe before waiting for it.
+    sys.stdout.flush()
+    with open(os.devnull, "wb") as null:  # noqa: ASYNC230, PTH123 - does not block
+        os.dup2(null.fileno(), sys.stdout.fileno())
+    print_note("waiting for the join; if you stop this, the invite stays valid and you can use unibus room add later")
+    user, succeeded = await client.wait_for_join(token), True
+    for room in rooms:
+        try:
+            await room.add(user.user)
+            print_note(f"added {user.handle} to {sanitize(room.name)}")
+        except UnibusError as error:
+            print_note(sanitize(f"cannot add {user.handle} to {room.name}: {error.message}"))
+            succeeded = False
+    return succeeded
+
+
+def _print_invite(token: "InviteToken", *, qr: bool) -> None:
     from unibus.formats import is_local, parse_urls
 
-    seconds = parse_duration(expires)
-    token = cli.run_with_client(
-        lambda client: client.invite(role, ttl=seconds, handle=handle, url=url, include_ca=not no_ca)
-    )
-    if cli.json:
-        print_json({"token": token.text, "invite": token.key.public, "role": role, "seconds": seconds})
-        return
     print_line(f"unibus join {token.text}")
     if qr and len(token.text) > _MAX_QR_BYTES:
         print_note("the token is too long for a QR code: send it as text")

@@ -1,6 +1,7 @@
 """Tests for invites, `unibus join`, and changing a user's role."""
 
 import asyncio
+import json
 from datetime import datetime
 from pathlib import Path
 
@@ -101,3 +102,33 @@ def test_role_change_takes_effect(ada: CliUser, add_user: UserFactory) -> None:
     assert ada.run_json("user", "role", "bea", "member") == [{"handle": "bea", "role": "member"}]
     assert ada.run_error("user", "role", "bea", "member") == "bea already has the role member"
     assert "admin" in bea.run_error("user", "role", "bea", "admin")
+
+
+def test_piped_invite_adds_the_new_user_to_rooms(ada: CliUser, invitee: CliUser) -> None:
+    for name in ("piped", "piped too"):
+        ada.run_ok("room", "create", name)
+    inviter = ada.start("user", "invite", "--handle", "piper", "--room", "piped", "--room", "piped too")
+    try:
+        assert inviter.stdout is not None
+        invitee.run_ok("join", "-", stdin=inviter.stdout.read())
+    finally:
+        result = ada.finish(inviter)
+    assert (result.status, result.err.splitlines()[-1]) == (0, "added piper to piped too")
+    assert [room["name"] for room in invitee.run_json("room", "list")] == ["piped", "piped too"]
+
+
+def test_invite_to_a_room_fails_early_or_when_withdrawn(ada: CliUser) -> None:
+    for name in ("shut", "awaited"):
+        ada.run_ok("room", "create", name)
+    ada.run_ok("room", "archive", "shut")
+    before = invite_states(ada)
+    assert "cannot add members to 'shut'" in ada.run_error("user", "invite", "--room", "awaited", "--room", "shut")
+    assert invite_states(ada) == before
+    inviter = ada.start("--json", "user", "invite", "--room", "awaited")
+    try:
+        assert inviter.stdout is not None
+        ada.run_ok("user", "withdraw", json.loads(inviter.stdout.read())["invite"])
+    finally:
+        result = ada.finish(inviter)
+    assert result.status == 1
+    assert "withdrawn" in result.err

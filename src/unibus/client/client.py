@@ -23,7 +23,7 @@ from unibus.client._http.tls import read_certificates, resolve_tls_context
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.invitations import Invitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, MissingRoomHandler
-from unibus.client._logs.naming import find_user, pin_user
+from unibus.client._logs.naming import find_user
 from unibus.client._revocation import Revocation, update_rooms
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.outbox import SEND_TIMEOUT
@@ -171,8 +171,7 @@ class Client:
             ForbiddenError: This identity is not an admin.
             ConstraintError: The change is not allowed, such as demoting the last admin.
         """
-        user = pin_user(self._context.replica, handle)
-        await self._append(lambda: UserRole(user=user(), role=role))
+        await self._append(lambda: UserRole(user=self.find_user(handle).user, role=role))
 
     async def invite(
         self,

@@ -15,7 +15,7 @@ from unibus.client._blobs.upload import TransferProgress
 from unibus.client._context import ClientContext
 from unibus.client._deletion import build_deletion, count_remaining, delete_attachments
 from unibus.client._logs.history import RoomChange, fetch_changes
-from unibus.client._logs.naming import find_user, pin_user
+from unibus.client._logs.naming import find_user
 from unibus.client._reading.history import read_page
 from unibus.client._reading.reader import RewindRange, RoomReader
 from unibus.client._room_session import RoomSession
@@ -443,7 +443,7 @@ class Room:
             ConstraintError: The user is already a member or invited, or the room is full.
             LimitReachedError: The user has too many unanswered invitations from this identity.
         """
-        await self._log.add(pin_user(self._context.replica, handle), role)
+        await self._log.add(lambda: find_user(self._context.directory, handle).user, role)
 
     async def remove(self, handle: str) -> None:
         """Remove a member, disconnect them from the room and rotate its key. Requires the owner role.
@@ -455,7 +455,7 @@ class Room:
             NotFoundError: The room has no such member.
             ForbiddenError: This identity is not an owner.
         """
-        await self._log.remove(pin_user(self._context.replica, handle, self.id))
+        await self._log.remove(lambda: self._find_participant(handle))
 
     async def rotate(self) -> None:
         """Start a new epoch, with a new key for the current members.
@@ -475,10 +475,9 @@ class Room:
         Raises:
             ConstraintError: The room would be left without an owner.
         """
-        resolve_successor = (
-            pin_user(self._context.replica, successor, self.id) if successor is not None else lambda: None
+        await self._log.append(
+            lambda: RoomLeave(successor=None if successor is None else self._find_participant(successor))
         )
-        await self._log.append(lambda: RoomLeave(successor=resolve_successor()))
 
     async def set_role(self, handle: str, role: RoomRole) -> None:
         """Change a member's role, with immediate effect. Requires the owner role.
@@ -492,8 +491,11 @@ class Room:
             ForbiddenError: This identity is not an owner.
             ConstraintError: The change is not allowed, such as demoting the last owner.
         """
-        user = pin_user(self._context.replica, handle, self.id)
-        await self._log.append(lambda: RoomSetRole(user=user(), role=role))
+        await self._log.append(lambda: RoomSetRole(user=self._find_participant(handle), role=role))
+
+    def _find_participant(self, handle: str) -> str:
+        directory = self._context.directory
+        return find_user(directory, handle, among=self.state.participants(directory)).user
 
     async def set_retention(self, *, max_age: int | None, max_bytes: int | None) -> None:
         """Limit how much history the server keeps. Requires the owner role.

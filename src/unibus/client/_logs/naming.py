@@ -5,9 +5,8 @@ needed, but with a state file the rooms known under a name are checked too, so h
 """
 
 import logging
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
-from functools import cache
 
 from unibus._util.tasks import for_each
 from unibus.client._http.api import ControlApi
@@ -36,26 +35,10 @@ def find_user(directory: DirectoryState, handle: str, among: Collection[str] | N
         if candidate is not None and candidate.revoked is None:
             return candidate
         raise NotFoundError(f"there is no user {handle!r}: see unibus user list")
-    matches = [users[user] for user in among if handle in {user, users[user].handle}]
-    if not matches:
+    member = directory.owner_of(handle) or users.get(handle)
+    if member is None or member.user not in among:
         raise NotFoundError(f"{handle!r} is not in this room: see unibus room show ROOM")
-    # Handles can be reused, so prefer the active user.
-    return min(matches, key=lambda user: user.revoked is not None)
-
-
-def pin_user(replica: LogReplica, handle: str, room: str | None = None) -> Callable[[], str]:
-    """Return a function that resolves `handle` to a public nkey on its first call, and caches the result.
-
-    Call it only after syncing the logs. A change may be signed several times, and must keep its target even if the
-    handle is reassigned in between. `room` restricts the search to that room's members.
-    """
-    return cache(
-        lambda: (
-            find_user(
-                replica.directory, handle, replica.rooms[room].participants(replica.directory) if room else None
-            ).user
-        )
-    )
+    return member
 
 
 class RoomResolver:

@@ -1,4 +1,4 @@
-"""Vectors for invites, joining, role changes, consent, direct rooms, leaving, retention and archiving."""
+"""Vectors for invites, joining, role changes, consent, direct rooms, leaving, retention, deletion and archiving."""
 
 from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, SignedChange, identity, user
 from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_cases
@@ -20,6 +20,7 @@ from unibus.model.bodies import (
     InviteWithdraw,
     RoomAccept,
     RoomArchive,
+    RoomDelete,
     RoomLeave,
     RoomRetention,
     RoomRotate,
@@ -56,11 +57,14 @@ def change_vectors() -> Json:
         RoomRetention(seconds=86_400, bytes=2**20),
     ):
         live.apply(_sign(live, "ada", body))
+    live.apply(_sign(live, "zoe", _deletion("zoe", offset=1)))
+    live.apply(_sign(live, "ada", _deletion("cyd")))
     live.apply(_sign(live, "cyd", RoomLeave()))
     live.apply(_sign(live, "ada", RoomLeave(successor=user("bob"))))
     archived.add("zoe")
     archived.apply(_sign(archived, "ada", RoomArchive()))
     archived.apply(_sign(archived, "zoe", RoomLeave()))
+    archived.apply(_sign(archived, "ada", _deletion("ada")))
     _later_changes(dir_builder)
     ownerless = RoomBuilder(dir_builder, "gus", name="left behind")
     ownerless.apply(ownerless.sign_add("zoe", by="gus", role="reader"))
@@ -255,6 +259,12 @@ def _sign(room: RoomBuilder, by: str, body: StrictModel) -> SignedChange:
     )
 
 
+def _deletion(sender: str, offset: int | None = None) -> RoomDelete:
+    return RoomDelete(
+        frame="5a" * 20, sender=user(sender), session=b64u(bytes(16)), counter=3, number=17, offset=offset
+    )
+
+
 def _live_rejections(room: RoomBuilder) -> list[Rejection]:
     rows: list[tuple[str, str, StrictModel, type[UnibusError]]] = [
         ("a former member rotates", "cyd", RoomRotate(epoch=room.epoch(), sealed=ANY_DIGEST), ForbiddenError),
@@ -265,6 +275,8 @@ def _live_rejections(room: RoomBuilder) -> list[Rejection]:
         ("a successor who is not in the room", "bob", RoomLeave(successor=user("cyd")), ConstraintError),
         ("the last owner becomes a member", "bob", RoomSetRole(user=user("bob"), role="member"), ConstraintError),
         ("a reader sets retention", "zoe", RoomRetention(), ForbiddenError),
+        ("a reader deletes another's message", "zoe", _deletion("bob"), ForbiddenError),
+        ("a former member deletes their own message", "cyd", _deletion("cyd"), ForbiddenError),
         ("a reader archives", "zoe", RoomArchive(), ForbiddenError),
     ]
     return [(comment, _sign(room, by, body).raw, error) for comment, by, body, error in rows]

@@ -168,6 +168,20 @@ async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: 
         assert result["rejected"] == ["frame-missing", "frame-reordered"] * 2 + ["frame-missing", "frame-replayed"]
 
 
+async def test_hides_deleted_messages(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
+    await endpoint.bootstrap()
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
+        await join(client, ada, jay)
+        room = await ada.create_room("ops")
+        await room.add("jay")
+        await room.send("erased")
+        await asyncio.gather(room.send_nowait("hidden"), room.send_nowait("kept"))
+        erased, hidden, _ = await room.history()
+        assert (await erased.delete(), await hidden.delete()) == (0, 1)
+        result = await client.call("read", file=str(jay), room="ops", count=1)
+        assert ([item["text"] for item in result["messages"]], result["rejected"]) == (["kept"], [])
+
+
 async def test_resumes_after_a_restore(client: JsClient, tmp_path: Path, jay: Path) -> None:
     config = node_options(tmp_path / "bus")
     endpoint = BusEndpoint(f"http://127.0.0.1:{config.http_port}", config.data_dir)

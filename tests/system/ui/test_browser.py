@@ -128,6 +128,31 @@ async def test_screens_without_a_connection(node: RestartableNode, open_page: Op
         await see(page, "This page is locked")
 
 
+async def test_deleted_messages_leave_open_pages(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bus.bootstrap("bob")
+    async with node.bus.connect_as("ada") as client:
+        room = await client.create_room("ops")
+        await room.add("bob")
+        receipt, *_ = await asyncio.gather(*[room.send_nowait(text) for text in ("hunter2", "second", "third")])
+        await room.send("oops", reply_to=receipt)
+    ada, bob = [await open_page(account_of(name, node.bus.url, tmp_path)) for name in ("ada", "bob")]
+    await expect(bob.locator(".quote")).to_contain_text("hunter2")
+    await expect(bob.get_by_role("button", name="Delete")).to_have_count(0)
+    await press(ada.locator(".message").first, "Delete")
+    await check_screen(ada, "delete-message", "Also delete 2 other messages")
+    await submit(ada, "Delete")
+    await expect(bodies(bob)).to_have_text(["second", "third", "oops"])
+    await expect(bob.get_by_text("hunter2")).to_have_count(0)
+    await press(ada.locator(".message").first, "Delete")
+    await ada.get_by_label("Also delete 1 other message").check()
+    await submit(ada, "Delete")
+    await expect(bodies(bob)).to_have_text(["oops"])
+    await say(ada, "new")
+    await expect(bodies(bob)).to_have_text(["oops", "new"])
+    await ada.locator(".message").last.hover()
+    await check_screen(ada, "deleted-messages", "ada deleted a message")
+
+
 async def test_two_users_from_first_run_to_removal(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
     ada = await open_page(Account.load("ada", {}))
     await check_screen(ada, "first-run", "I have an invite")

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import aclosing
 
-from unibus import START, Client, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
+from unibus import START, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views import ID_HEADER, View, plain_text, summarize
@@ -18,6 +18,7 @@ RECENT_MESSAGES = 100
 SEARCH_PAGE_SIZE = 250
 MAX_SEARCHED = 5_000  # messages per request
 MAX_REMEMBERED_SENDS = 1_000
+MAX_REMEMBERED_DELETIONS = 100
 
 
 class RoomFeed:
@@ -30,6 +31,7 @@ class RoomFeed:
         self._on_change = on_change
         self._recent: deque[Message] = deque(maxlen=RECENT_MESSAGES)
         self._changes: list[RoomChange] = []
+        self._deleted: list[View] = []  # since `_timeline` changed; pages remove these messages
         self._sends: dict[str, asyncio.Task[Position]] = {}
         self._last_incoming: Message | None = None
         self._loaded = False
@@ -84,6 +86,16 @@ class RoomFeed:
                 self._timeline = secrets.token_hex(8)
         self._on_change()
 
+    def on_deleted(self, event: Event) -> None:
+        """Remove a deleted message here and from open pages."""
+        for message in [message for message in self._recent if message.deleted]:
+            self._recent.remove(message)
+        if self._last_incoming is not None and self._last_incoming.deleted:
+            self._last_incoming = None
+        self._deleted = [*self._deleted, {"sender": event.user, "id": event.message_id}]
+        if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
+            self._deleted, self._timeline = [], secrets.token_hex(8)
+
     def clamp(self, position: Position) -> Position:
         """Return `position`, or the room's last one if the bus has gone back to before it."""
         return min(position, self._last) if self._loaded else position
@@ -102,6 +114,7 @@ class RoomFeed:
             "loaded": self._loaded or not self.role,
             "error": self._error,
             "timeline": self._timeline,
+            "deleted": self._deleted,
             "last": str(self._last),
             "last_id": self._recent[-1].id if self._recent else None,
             "read": str(read),
@@ -110,10 +123,12 @@ class RoomFeed:
             and {"position": str(incoming.position), "handle": incoming.handle, "text": summarize(incoming)},
         }
 
-    def newer(self, after: Position) -> tuple[list[Message], bool]:
+    async def newer(self, after: Position) -> tuple[list[Message], bool]:
         """Return the messages after `after` and True, or only the latest page and False if there would be a gap."""
         if self._recent and self._recent[0].position <= after <= self._last:
             return [message for message in self._recent if message.position > after], True
+        if len(self._recent) < PAGE_SIZE and self.room.state.deletions.offsets and self.role:
+            return await self.history(PAGE_SIZE), False  # a short page would mean that nothing is older
         return list(self._recent)[-PAGE_SIZE:], False
 
     async def history(self, limit: int, before: Position | None = None) -> list[Message]:

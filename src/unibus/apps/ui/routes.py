@@ -165,7 +165,7 @@ async def _list_messages(request: web.Request) -> web.Response:
     if before := _position(request, "before"):
         messages, continues = await _feed(request).history(PAGE_SIZE, before), False
     else:
-        messages, continues = _feed(request).newer(_position(request, "after") or START)
+        messages, continues = await _feed(request).newer(_position(request, "after") or START)
     views = await _render(request, messages)
     return web.json_response({"messages": views, "more": len(views) == PAGE_SIZE, "continues": continues})
 
@@ -174,6 +174,23 @@ async def _list_messages(request: web.Request) -> web.Response:
 async def _get_message(request: web.Request) -> web.Response:
     message = await _feed(request).find(request.match_info["id"], _position(request, "near") or START)
     return web.json_response((await _render(request, [message]))[0])
+
+
+@routes.get("/api/rooms/{room}/frames/{position}")
+async def _count_frame(request: web.Request) -> web.Response:
+    return web.json_response(
+        {"messages": len(await _feed(request).room.frame_messages(request.match_info["position"]))}
+    )
+
+
+@routes.post("/api/rooms/{room}/messages/{id}/delete")
+async def _delete_message(request: web.Request) -> web.Response:
+    async def delete(near: str, *, whole_frame: bool) -> None:
+        message = await _feed(request).find(request.match_info["id"], parse_position(near))
+        await message.delete(whole_frame=whole_frame)
+
+    await _call(request, delete)
+    return web.json_response({})
 
 
 @routes.post("/api/rooms/{room}/messages")

@@ -105,6 +105,8 @@ class Session:
                 elif event.room_id not in self.feeds:
                     with suppress(NotFoundError):  # already removed again
                         self.follow(await self.client.room(event.room_id))
+                elif event.kind == "deleted":
+                    self.feeds[event.room_id].on_deleted(event)
                 self.notify()
 
     async def refresh_invitations(self) -> None:

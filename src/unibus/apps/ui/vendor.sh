@@ -23,7 +23,7 @@ copy inter @fontsource-variable/inter@5.3.2 LICENSE files/inter-latin-wght-norma
 copy lucide lucide-static@1.94.0 LICENSE \
     icons/{archive,arrow-down,bell,check,clock,cloud-off,copy,database,download,file,hash,key-round,lock}.svg \
     icons/{log-out,menu,messages-square,paperclip,pencil,plus,refresh-cw,reply,scroll-text,search}.svg \
-    icons/{send-horizontal,server,settings,shield-alert,shield-check,ticket,user-x,users,x}.svg
+    icons/{send-horizontal,server,settings,shield-alert,shield-check,ticket,trash,user-x,users,x}.svg
 
 rm -rf "$target"
 mv vendor "$target"

@@ -12,15 +12,16 @@ const ACK_SUBJECT = /^\$JS\.ACK\.[^.]+\.[^.]+\.\d+\.(\d+)\.(\d+)\.\d+\.\d+$/;
 
 /**
  * Yield `{number, subject, data}` for each frame after number `after`. When resuming, call `onLoss` once for each
- * restore or data loss that may have removed unread frames.
+ * restore or data loss that may have removed unread frames. Await `onOpen` with the sequence of the room's last record.
  */
-export async function* deliver(connection, identity, room, after, onLoss) {
+export async function* deliver(connection, identity, room, after, onLoss, onOpen) {
   let lastDiscontinuity = 0;
   for (;;) {
     const token = randomBytes(18).toString("base64url");
     const subscription = connection.subscribe(`dlv.${identity.user}.${token}`);
     try {
-      const { after: start, discontinuities = [] } = await open(connection, identity, { after, room, token });
+      const { after: start, discontinuities = [], log = 0 } = await open(connection, identity, { after, room, token });
+      await onOpen(log);
       for (const [, number] of discontinuities) {
         if (after > 0 && number > Math.max(after, lastDiscontinuity)) onLoss();
         lastDiscontinuity = Math.max(lastDiscontinuity, number);
@@ -48,9 +49,9 @@ async function open(connection, identity, request) {
   const response = await connection.request(`ctl.${identity.user}.deliver`, JSON.stringify(request), {
     timeout: 10_000,
   });
-  const { after, discontinuities, error } = response.json();
+  const { after, discontinuities, log, error } = response.json();
   if (error) throw new ProtocolError(error.code, error.message);
-  return { after, discontinuities };
+  return { after, discontinuities, log };
 }
 
 /** Yield frames until the delivery has to be reopened. */

@@ -116,8 +116,10 @@ class Member {
     const validator = new FrameValidator(this.logs, this.identity, room);
     const result = { messages: [], rejected: [] };
     const onLoss = () => result.rejected.push("frame-missing");
+    const onOpen = (log) => log > room.head.seq && this.logs.refreshRoom(room.id);
     await this.withConnection([], async (connection) => {
-      for await (const { number, subject, data } of deliver(connection, this.identity, room.id, after, onLoss)) {
+      const frames = deliver(connection, this.identity, room.id, after, onLoss, onOpen);
+      for await (const { number, subject, data } of frames) {
         const frame = await validator.accept(data, subject).catch((error) => {
           if (!(error instanceof ProtocolError)) throw error;
           result.rejected.push(error.code);

@@ -6,7 +6,7 @@
 
 import { b64u, ProtocolError, sha256 } from "./encoding.js";
 import { any, bytes, card, exactly, handle, head, integer, nullOr, object, oneOf, optional } from "./schemas.js";
-import { nameText, user } from "./schemas.js";
+import { nameText, text, user } from "./schemas.js";
 import { readJws, signJws } from "./signing.js";
 
 const RECORD_TYPE = "unibus-record+jws";
@@ -38,6 +38,14 @@ const ROOM = {
   "room.retention": object({
     seconds: optional(integer(60, 2 ** 32)),
     bytes: optional(integer(2 ** 16, 2 ** 50)),
+  }),
+  "room.delete": object({
+    frame: text(/^[0-9a-f]{40}$/),
+    sender: user,
+    session: bytes(16),
+    counter: integer(0, 2 ** 32 - 1),
+    number: integer(1, 2 ** 53 - 1),
+    offset: optional(integer(0, 999_999)),
   }),
   "room.archive": object({}),
 };

@@ -24,6 +24,7 @@ export class Room {
     this.states = []; // after each record: {roles, invited, archived, epoch, holders, dir}; roles: user → role
     this.epochs = []; // {number, commitment, previous, holders}, number 1 first
     this.retentions = []; // every policy so far: {seconds, bytes}
+    this.deletions = []; // the bodies of all room.delete records
     this.name = this.history = null;
   }
 
@@ -55,6 +56,21 @@ export class Room {
   couldWrite(user, seq) {
     const { roles, archived } = this.states[seq - 1];
     return !archived && ["owner", "member"].includes(roles.get(user));
+  }
+
+  /** Return whether a message is deleted. */
+  isDeleted(sender, frame, offset) {
+    return this.deletions.some(
+      (item) => item.sender === sender && item.frame === frame && (item.offset ?? offset) === offset,
+    );
+  }
+
+  /** Count the frames of a session that are deleted as a whole, between two counters (both exclusive). */
+  countErased(sender, session, after, before) {
+    const counters = this.deletions
+      .filter((item) => item.offset == null && item.sender === sender && item.session === session)
+      .map(({ counter }) => counter);
+    return new Set(counters.filter((counter) => after < counter && counter < before)).size;
   }
 
   /** Return when the user lost write access, or null if they still have it or never did. */
@@ -96,10 +112,15 @@ export class Room {
     const { archived } = this.state;
     const pair = directHandles(this.name);
     check(!pair || !["room.remove", "room.role", "room.archive"].includes(type), "not allowed in a direct room");
-    check(!archived || ["room.accept", "room.leave"].includes(type), "the room is archived");
+    check(!archived || ["room.accept", "room.leave", "room.delete"].includes(type), "the room is archived");
     const roles = new Map(this.state.roles);
     const invited = new Map([...this.state.invited].filter(([, { inviter }]) => onBus(inviter))); // user → {role, inviter}
     const result = (holders = []) => ({ roles, invited, archived: archived || type === "room.archive", holders });
+    if (type === "room.delete") {
+      const role = roles.get(signer);
+      check(role === "owner" || (role && signer === body.sender), "not the sender or an owner", "forbidden");
+      return result();
+    }
     if (type === "room.accept") {
       check(invited.has(signer), "the signer has no invitation", "forbidden");
       roles.set(signer, invited.get(signer).role);
@@ -184,6 +205,7 @@ export class Room {
     for (const user of holders) this.epochs.at(-1).holders.add(user);
     if (type === "room.create") this.history = body.history;
     if (type === "room.retention") this.retentions.push(body);
+    if (type === "room.delete") this.deletions.push(body);
     if (body.name !== undefined) this.name = body.name;
   }
 }

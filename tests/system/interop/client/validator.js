@@ -4,7 +4,7 @@
  * (docs/reference/protocol.md, "Frame validation")
  */
 
-import { ProtocolError } from "./encoding.js";
+import { b64u, ProtocolError } from "./encoding.js";
 import { MESSAGE, frameId, verifySignature, openFrame, readEnvelope } from "./frames.js";
 import { splitHeaders } from "./headers.js";
 
@@ -37,7 +37,7 @@ export class FrameValidator {
     if (await this.#hasExpired(content.sentAt)) return null;
     const id = frameId(frame, { bus: this.room.bus, room: this.room.id });
     const messages = content.messages.map((message, index) => ({ id: `${id}-${index}`, ...splitHeaders(message) }));
-    return { ...content, messages };
+    return { ...content, messages: messages.filter((_, index) => !this.room.isDeleted(content.sender, id, index)) };
   }
 
   /** Like `accept`, for any purpose and without the subject and replay checks. */
@@ -87,9 +87,12 @@ export class FrameValidator {
 
   // Record the frame's counter and detect a gap before it.
   async #trackOrder(frame, { sentAt }) {
-    const { sender, counter } = readEnvelope(frame);
+    const { sender, session: id, counter } = readEnvelope(frame);
     const session = this.#sessionOf(frame);
-    if (counter > session.newest + 1 && !(await this.#mayHaveExpired(session.sentAt))) this.missing.push(sender);
+    const skipped = counter - session.newest - 1;
+    if (skipped > 0 && !(await this.#mayHaveExpired(session.sentAt))) {
+      if (this.room.countErased(sender, b64u(id), session.newest, counter) < skipped) this.missing.push(sender);
+    }
     session.late = counter < session.newest;
     if (!session.late) Object.assign(session, { newest: counter, sentAt });
   }

@@ -3,7 +3,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { get, useResource } from "./api.js";
 import { Empty, Header, html, Icon, IconButton, Loaded, Panel, useWindowEvent } from "./components.js";
 import { plural } from "./format.js";
-import { Message } from "./message.js";
+import { isDeleted, Message } from "./message.js";
 import { send } from "./outbox.js";
 import { RoomDetails } from "./room.js";
 import { Timeline } from "./timeline.js";
@@ -63,7 +63,12 @@ function Results({ state, room, query, before = "" }) {
   return html`
     <${Loaded} resource=${resource}>${({ messages, searched, next }) => html`
       <p role="status"><small>${plural(messages.length, "result")} in ${plural(searched, "message")}</small></p>
-      ${messages.map((message) => html`<${Message} room=${room.id} message=${message} transfers=${state.transfers} dated />`)}
+      ${messages
+        .filter((message) => !isDeleted(room.deleted, message))
+        .map(
+          (message) =>
+            html`<${Message} room=${room.id} message=${message} deleted=${room.deleted} transfers=${state.transfers} dated />`,
+        )}
       ${next && older(next)}`}
     <//>`;
 }
@@ -88,7 +93,8 @@ function readOnlyReason(room) {
 
 export function Chat({ state, room }) {
   const [panel, setPanel] = useState();
-  const [reply, setReply] = useState();
+  const [replyTarget, setReply] = useState();
+  const reply = replyTarget && !isDeleted(room.deleted, replyTarget) ? replyTarget : null;
   const [following, setFollowing] = useState(true);
   const [dragging, setDragging] = useState(false);
   const changes = useResource(`rooms/${room.id}/changes`, `${room.head} ${state.directory} ${!state.error}`);

@@ -1,8 +1,8 @@
 // One message: its quote, alert header, body and attachment.
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { request, useResource } from "./api.js";
-import { Avatar, Badge, ErrorText, html, Icon, IconButton, useSeen } from "./components.js";
-import { formatDateTime, formatSize, formatTime } from "./format.js";
+import { get, post, request, useResource } from "./api.js";
+import { Avatar, Badge, ErrorText, html, Icon, IconButton, openDialog, useSeen } from "./components.js";
+import { formatDateTime, formatSize, formatTime, plural } from "./format.js";
 import { discard, enqueue } from "./outbox.js";
 
 const PRIORITIES = {
@@ -13,14 +13,41 @@ const PRIORITIES = {
   5: ["Urgent", "bad"],
 };
 
-function Quote({ room, id, near }) {
+/** Whether a message is among a room's `deleted`. An id without an offset stands for a whole frame. */
+export const isDeleted = (deleted, message) =>
+  deleted.some(({ sender, id }) => sender === message.sender && [message.id, message.id.split("-")[0]].includes(id));
+
+async function confirmDelete(room, message) {
+  // If this fails, the deletion itself will say why.
+  const { messages } = await get(`rooms/${room}/frames/${message.position}`).catch(() => ({ messages: 1 }));
+  openDialog({
+    title: "Delete this message?",
+    body: html`
+      <blockquote>${message.summary}</blockquote>
+      <p>It is deleted for everyone${message.attachment && ", with the file if its sender uploaded it"}. Earlier backups
+        and copies that members have made remain, so change any secret that it contains.</p>
+      ${
+        messages > 1 &&
+        html`
+        <p>Its ciphertext stays on the server, because it was sent and stored together with other messages.</p>
+        <label><input type="checkbox" name="all" />Also delete ${plural(messages - 1, "other message")}, and erase the ciphertext</label>`
+      }`,
+    submit: "Delete",
+    danger: true,
+    action: ({ all }) =>
+      post(`rooms/${room}/messages/${message.id}/delete`, { near: message.position, whole_frame: Boolean(all) }),
+  });
+}
+
+function Quote({ room, id, near, deleted }) {
   const element = useRef();
   const { data, error } = useResource(useSeen(element) && `rooms/${room}/messages/${id}?near=${near}`);
+  const gone = error || (data && isDeleted(deleted, data));
   const reveal = () => document.getElementById(`message-${id}`)?.focus();
   return html`
     <button class="quote" ref=${element} onClick=${reveal}>
       <${Icon} icon="reply" /><strong>${data?.handle}</strong>
-      <span class="grow">${error ? "The original message is not available" : (data?.summary ?? "Loading…")}</span>
+      <span class="grow">${gone ? "The original message is not available" : (data?.summary ?? "Loading…")}</span>
     </button>`;
 }
 
@@ -72,7 +99,7 @@ function Body({ message }) {
     </div>`;
 }
 
-export function Message({ room, message, continued, onReply, transfers, dated }) {
+export function Message({ room, message, continued, onReply, canDelete, deleted, transfers, dated }) {
   const progress = transfers[message.attachment?.id];
   return useMemo(
     () => html`
@@ -83,13 +110,14 @@ export function Message({ room, message, continued, onReply, transfers, dated })
         ${message.revoked && html`<${Badge} tone="bad">Revoked<//>`}
         <small>${(dated ? formatDateTime : formatTime)(message.at)}</small>
       </div>
-      ${message.reply_to && html`<${Quote} room=${room} ...${message.reply_to} />`}
+      ${message.reply_to && html`<${Quote} room=${room} deleted=${deleted} ...${message.reply_to} />`}
       <${Body} message=${message} />
       ${message.attachment && html`<${Attachment} room=${room} file=${message.attachment} progress=${progress} />`}
       ${message.mine && html`<span class="sent" role="img" aria-label="Sent" title="Sent"><${Icon} icon="check" /></span>`}
       ${onReply && html`<${IconButton} kind="reply" icon="reply" label="Reply" onClick=${() => onReply(message)} />`}
+      ${canDelete && html`<${IconButton} kind="reply delete" icon="trash" label="Delete" onClick=${() => confirmDelete(room, message)} />`}
     </div>`,
-    [message, continued, onReply, progress],
+    [message, continued, onReply, canDelete, deleted.length, progress],
   );
 }
 

@@ -3,7 +3,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { get, post, sleep } from "./api.js";
 import { ErrorText, html, Icon, Loading, useWindowEvent } from "./components.js";
 import { comparePositions, formatDay, formatTime } from "./format.js";
-import { Message, PendingMessage } from "./message.js";
+import { isDeleted, Message, PendingMessage } from "./message.js";
 import { discard, useOutbox } from "./outbox.js";
 
 const MAX_LIVE_MESSAGES = 200;
@@ -127,9 +127,10 @@ export function Timeline({ state, room, changes, onReply, following, setFollowin
     scrollTop.current = target.scrollTop;
   }
 
-  const items = page ? interleave(page, changes) : [];
+  const shown = page?.messages.filter((message) => !isDeleted(room.deleted, message));
+  const items = page ? interleave({ ...page, messages: shown }, changes) : [];
   const firstUnread =
-    readAtOpen && page?.messages.find((message) => !message.mine && comparePositions(message.position, readAtOpen) > 0);
+    readAtOpen && shown?.find((message) => !message.mine && comparePositions(message.position, readAtOpen) > 0);
   return html`
     <div class="timeline" role="log" aria-label="Messages" tabindex="0" ref=${scroller} onScroll=${onScroll}>
       <div>
@@ -148,7 +149,8 @@ export function Timeline({ state, room, changes, onReply, following, setFollowin
         ${items.map(
           (item, index) => html`
           <${Item} key=${item.position ?? `change-${item.sequence}`} item=${item} previous=${items[index - 1]} room=${room.id}
-            firstUnread=${item === firstUnread} onReply=${onReply} transfers=${state.transfers} />`,
+            firstUnread=${item === firstUnread} onReply=${onReply} deleted=${room.deleted}
+            canDelete=${room.role === "owner" || (room.role && item.mine)} transfers=${state.transfers} />`,
         )}
         ${outbox.filter((entry) => !arrived(entry)).map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}
       </div>

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.clients import TIMEOUT, BusEndpoint
-from tests.support.node_options import StartNode
+from tests.support.node_options import node_options
+from tests.support.restore import restore_backdated
 from tests.support.stored_frames import files_containing, read_frame
 from unibus import Client, Message, RejectedFrame, Room, StartPosition
 from unibus.client._deletion import build_deletion
@@ -18,7 +19,7 @@ from unibus.errors import ForbiddenError
 from unibus.model.bodies import RoomDelete
 from unibus.model.room.deletions import Deletions
 from unibus.model.subjects import STREAM
-from unibus.server.daemon.node import Node
+from unibus.server.daemon.node import Node, open_node
 
 
 @dataclass
@@ -171,29 +172,32 @@ async def test_erased_frames_do_not_count_towards_the_size_limit(scenario: Scena
         assert "".join(text[0] for text in await read(room)) == expected
 
 
+@pytest.mark.parametrize("restored", [False, True])
 async def test_interrupted_erasure_is_finished_at_start(
-    node: tuple[Node, BusEndpoint], node_stack: AsyncExitStack, start_node: StartNode, monkeypatch: pytest.MonkeyPatch
+    data_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restored: bool
 ) -> None:
-    server, endpoint = node
-
     async def crash(_room: str, _deletion: RoomDelete) -> bool:
         return False
 
-    await endpoint.bootstrap()
-    async with endpoint.connect_as("ada") as ada:
-        room = await ada.create_room("ops")
-        (erased,), (pending,) = await send(room, "a"), await send(room, "b")
-        await erased.delete()
-        monkeypatch.setattr(server.broker, "erase_frame", crash)
-        await pending.delete()
-        assert await read(room) == []
-    frame = await read_frame(server, pending.position.sequence)
-    assert frame is not None
-    await node_stack.aclose()
-    server = await start_node()
-    async with asyncio.timeout(TIMEOUT):
+    async with open_node(node_options(data_dir)) as server:
+        endpoint = BusEndpoint(f"http://127.0.0.1:{server.http_port}", data_dir)
+        await endpoint.bootstrap()
+        async with endpoint.connect_as("ada") as ada:
+            room = await ada.create_room("ops")
+            (pending,), (erased,) = await send(room, "a"), await send(room, "b")
+            await erased.delete()
+            monkeypatch.setattr(server.broker, "erase_frame", crash)
+            await pending.delete()
+            assert await read(room) == []
+            await ada.backup(tmp_path / "backup")
+        frame = await read_frame(server, pending.position.sequence)
+        assert frame is not None
+    if restored:
+        await restore_backdated(tmp_path / "backup", data_dir := tmp_path / "restored")
+    assert files_containing(data_dir, frame)
+    async with open_node(node_options(data_dir)) as server, asyncio.timeout(TIMEOUT):
         while await read_frame(server, pending.position.sequence):  # noqa: ASYNC110 - nothing announces it
             await asyncio.sleep(0.05)
-    await node_stack.aclose()
-    assert files_containing(endpoint.data_dir, frame) == []
-    assert (await start_node()).broker.status().data_loss is None
+    assert files_containing(data_dir, frame) == []
+    async with open_node(node_options(data_dir)) as server:
+        assert server.broker.status().data_loss is None

@@ -4,18 +4,20 @@ Everything is keyed by the sender that the record names. A member may name only 
 else's frame id or session hides nothing and explains no gap.
 """
 
+from dataclasses import dataclass, field
+
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.frames import Envelope
 from unibus.model.bodies import RoomDelete
 
 
+@dataclass(slots=True)
 class Deletions:
     """A room's `room.delete` records, indexed for readers."""
 
-    def __init__(self) -> None:
-        self.offsets: dict[tuple[str, str], set[int | None]] = {}
-        """The deleted offsets by sender and frame id. None stands for the whole frame."""
-        self._counters: dict[tuple[str, bytes], set[int]] = {}
+    offsets: dict[tuple[str, str], set[int | None]] = field(default_factory=dict)
+    """The deleted offsets by sender and frame id. None stands for the whole frame."""
+    _counters: dict[tuple[str, bytes], set[int]] = field(default_factory=dict)
 
     def add(self, body: RoomDelete) -> None:
         """Apply a valid record."""

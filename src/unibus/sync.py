@@ -174,6 +174,8 @@ class Room:
     request = _blocking(unibus.Room.request)
     add = _blocking(unibus.Room.add)
     remove = _blocking(unibus.Room.remove)
+    topic = _blocking(unibus.Room.topic)
+    set_topic = _blocking(unibus.Room.set_topic)
     put_blob = _blocking(unibus.Room.put_blob)
     get_blob = _blocking(unibus.Room.get_blob)
     blob = _blocking(unibus.Room.blob)

@@ -5,6 +5,7 @@ from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey
+from unibus.crypto.roomkey import encrypt_topic
 from unibus.errors import (
     ConstraintError,
     ForbiddenError,
@@ -25,6 +26,7 @@ from unibus.model.bodies import (
     RoomRetention,
     RoomRotate,
     RoomSetRole,
+    RoomTopic,
     StrictModel,
     UserJoin,
     UserRole,
@@ -55,6 +57,7 @@ def change_vectors() -> Json:
     for body in (
         RoomSetRole(user=user("zoe"), role="reader"),
         RoomRetention(seconds=86_400, bytes=2**20),
+        _topic(live, 1),
     ):
         live.apply(_sign(live, "ada", body))
     live.apply(_sign(live, "zoe", _deletion("zoe", offset=1)))
@@ -86,6 +89,7 @@ def change_vectors() -> Json:
             _invitation_case(dir_builder),
             _direct_case(dir_builder),
             _invalid_names(dir_builder),
+            _topic_cases(dir_builder),
         ],
     }
 
@@ -265,6 +269,23 @@ def _deletion(sender: str, offset: int | None = None) -> RoomDelete:
     )
 
 
+def _topic(room: RoomBuilder, epoch: int) -> RoomTopic:
+    data = encrypt_topic(room.key(epoch), room.state.epoch_ref(epoch), "Plans for the week", bytes(range(12)))
+    return RoomTopic(key_epoch=epoch, ciphertext=b64u(data))
+
+
+def _topic_cases(dir_builder: DirectoryBuilder) -> Json:
+    room = RoomBuilder(dir_builder, name="with a topic")
+    room.apply(room.sign_rotate())
+    room.apply(_sign(room, "ada", _topic(room, 2)))
+    short = RoomTopic.model_construct(key_epoch=2, ciphertext="A" * 37)
+    rejections: list[Rejection] = [
+        ("a topic under an earlier key", _sign(room, "ada", _topic(room, 1)).raw, ConstraintError),
+        ("a topic shorter than a nonce and a tag", _sign(room, "ada", short).raw, MalformedRecordError),
+    ]
+    return room_case(room, rejections)
+
+
 def _live_rejections(room: RoomBuilder) -> list[Rejection]:
     rows: list[tuple[str, str, StrictModel, type[UnibusError]]] = [
         ("a former member rotates", "cyd", RoomRotate(epoch=room.epoch(), sealed=ANY_DIGEST), ForbiddenError),
@@ -277,6 +298,8 @@ def _live_rejections(room: RoomBuilder) -> list[Rejection]:
         ("a reader sets retention", "zoe", RoomRetention(), ForbiddenError),
         ("a reader deletes another's message", "zoe", _deletion("bob"), ForbiddenError),
         ("a former member deletes their own message", "cyd", _deletion("cyd"), ForbiddenError),
+        ("a reader sets the topic", "zoe", _topic(room, 1), ForbiddenError),
+        ("a topic under a key that a former member has", "bob", _topic(room, 1), ConstraintError),
         ("a reader archives", "zoe", RoomArchive(), ForbiddenError),
     ]
     return [(comment, _sign(room, by, body).raw, error) for comment, by, body, error in rows]

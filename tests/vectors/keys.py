@@ -4,7 +4,16 @@ from dataclasses import asdict, replace
 
 from tests.support.builders import identity, user
 from unibus.crypto.encoding import b64u
-from unibus.crypto.roomkey import EpochRef, commitment, derive_pairwise_key, link, open_sealed, seal_to, sealed_digest
+from unibus.crypto.roomkey import (
+    EpochRef,
+    commitment,
+    derive_pairwise_key,
+    encrypt_topic,
+    link,
+    open_sealed,
+    seal_to,
+    sealed_digest,
+)
 from unibus.errors import SealedKeyInvalidError
 
 Json = dict[str, object]
@@ -84,6 +93,16 @@ def key_vectors(sealed: bytes) -> Json:
                 ("another key", PREVIOUS_KEY, linked),
                 ("leads to another key than the log commits to", KEY, link(KEY, EPOCH, KEY)),
             )
+        ],
+        "topics": [
+            {
+                "comment": comment,
+                **asdict(epoch),
+                "room_key_hex": KEY.hex(),
+                "ciphertext_hex": encrypt_topic(KEY, EPOCH, "Café at ten", bytes(range(12))).hex(),
+                "topic": topic,
+            }
+            for comment, epoch, topic in (("a topic", EPOCH, "Café at ten"), ("moved to another epoch", first, None))
         ],
         "pairs": [
             {

@@ -24,7 +24,7 @@ from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity, read_card
 from unibus.crypto.invites import read_token, verify_invite_proof
 from unibus.crypto.nats_login import verify_certificate
-from unibus.crypto.roomkey import EpochRef, derive_pairwise_key, follow_link, open_sealed, sealed_digest
+from unibus.crypto.roomkey import EpochRef, decrypt_topic, derive_pairwise_key, follow_link, open_sealed, sealed_digest
 from unibus.errors import BY_CODE, UnibusError
 from unibus.model.blobs import manifest_purpose
 from unibus.model.directory import Directory, reduce_directory
@@ -188,6 +188,12 @@ def previous_key(case: Case) -> bytes:
 @cases("room-keys.json", "links")
 def test_links(case: Case) -> None:
     assert previous_key(case).hex() == case["previous_key_hex"]
+
+
+@cases("room-keys.json", "topics")
+def test_topics(case: Case) -> None:
+    key, data = bytes.fromhex(case["room_key_hex"]), bytes.fromhex(case["ciphertext_hex"])
+    assert decrypt_topic(key, epoch(case), data) == case["topic"]
 
 
 @cases("room-keys.json", "pairs")

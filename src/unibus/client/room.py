@@ -16,6 +16,7 @@ from unibus.client._context import ClientContext
 from unibus.client._deletion import build_deletion, count_remaining, delete_attachments
 from unibus.client._logs.history import RoomChange, fetch_changes
 from unibus.client._logs.naming import find_user
+from unibus.client._logs.topic import check_topic
 from unibus.client._reading.history import read_page
 from unibus.client._reading.reader import RewindRange, RoomReader
 from unibus.client._room_session import RoomSession
@@ -496,6 +497,31 @@ class Room:
     def _find_participant(self, handle: str) -> str:
         directory = self._context.directory
         return find_user(directory, handle, among=self.state.participants(directory)).user
+
+    async def topic(self) -> str:
+        """Decrypt the topic in `state`.
+
+        Returns:
+            One line of printable text. It is empty if there is no topic, or it was not encrypted for this identity.
+
+        Raises:
+            VerificationError: The server withholds the room key, or the key is invalid.
+        """
+        return await self._log.topic()
+
+    async def set_topic(self, text: str) -> None:
+        """Set the topic, which the server cannot read. Requires the owner role.
+
+        Args:
+            text: One line of at most 256 printable characters. An empty string clears the topic. Earlier topics stay
+                in the room's log.
+
+        Raises:
+            ForbiddenError: This identity is not an owner.
+            InvalidInputError: The text is too long or not printable.
+        """
+        check_topic(text)
+        await self._log.set_topic(text)
 
     async def set_retention(self, *, max_age: int | None, max_bytes: int | None) -> None:
         """Limit how much history the server keeps. Requires the owner role.

@@ -1,6 +1,6 @@
-"""Room keys: commitments, sealing to members, and the link to the previous epoch's key.
+"""Room keys: commitments, sealing to members, the link to the previous epoch's key, and the encrypted topic.
 
-All three are bound to bus, room and epoch. The commitment is part of the signed record, which proves to each recipient
+All are bound to bus, room and epoch. The commitment is part of the signed record, which proves to each recipient
 that every member got the same key and that the signer chose it.
 """
 
@@ -18,7 +18,8 @@ from unibus.crypto.sealing import seal
 from unibus.errors import SealedKeyInvalidError
 
 KEY_BYTES = 32
-_ZERO_NONCE = bytes(12)  # safe because each link key encrypts exactly one message
+NONCE_BYTES = 12
+_ZERO_NONCE = bytes(NONCE_BYTES)  # safe because each link key encrypts exactly one message
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +85,23 @@ def follow_link(key: bytes, epoch: EpochRef, ciphertext: bytes, expected_commitm
 
 def _link_key(key: bytes, epoch: EpochRef) -> bytes:
     return hmac.digest(key, epoch.bind("unibus previous epoch v1"), "sha256")
+
+
+def encrypt_topic(key: bytes, epoch: EpochRef, topic: str, nonce: bytes) -> bytes:
+    """Return `nonce`, which must be `NONCE_BYTES` random bytes, followed by the topic encrypted with AES-256-GCM."""
+    return nonce + _topic_cipher(key, epoch).encrypt(nonce, topic.encode(), None)
+
+
+def decrypt_topic(key: bytes, epoch: EpochRef, data: bytes) -> str | None:
+    """Decrypt the result of `encrypt_topic`. Return None if that fails, or if the plaintext is not UTF-8."""
+    try:
+        return _topic_cipher(key, epoch).decrypt(data[:NONCE_BYTES], data[NONCE_BYTES:], None).decode()
+    except (InvalidTag, ValueError):
+        return None
+
+
+def _topic_cipher(key: bytes, epoch: EpochRef) -> AESGCM:
+    return AESGCM(hmac.digest(key, epoch.bind("unibus topic v1"), "sha256"))
 
 
 def sealed_digest(sealed: Mapping[str, bytes]) -> bytes:

@@ -196,6 +196,13 @@ class RoomDelete(StrictModel):
         return self.frame if self.offset is None else f"{self.frame}-{self.offset}"
 
 
+class RoomTopic(StrictModel):
+    """An owner sets the topic, encrypted under the key of epoch `key_epoch`, which must be the current one."""
+
+    key_epoch: Annotated[int, Field(ge=1, le=2**32 - 1)]
+    ciphertext: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{38,1403}$")]  # nonce, at most 1,024 bytes, and tag
+
+
 class RoomArchive(StrictModel):
     """An owner makes the room permanently read-only."""
 
@@ -219,5 +226,6 @@ ROOM_TYPES: dict[str, type[StrictModel]] = {
     "room.role": RoomSetRole,
     "room.retention": RoomRetention,
     "room.delete": RoomDelete,
+    "room.topic": RoomTopic,
     "room.archive": RoomArchive,
 }

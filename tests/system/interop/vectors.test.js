@@ -10,7 +10,7 @@ import { cardOf, fingerprint, identityOf, identitySeed, natsLogin, readCard } fr
 import { seedKey, seedOf, userKey, userOf } from "./client/nkeys.js";
 import { signedHeaders } from "./client/requests.js";
 import { Room } from "./client/room.js";
-import { commitment, followLink, openSealed, pairKey, sealedDigest } from "./client/roomkeys.js";
+import { commitment, decryptTopic, followLink, openSealed, pairKey, sealedDigest } from "./client/roomkeys.js";
 import { verify } from "./client/signing.js";
 import { testEach, hex, load, assertRejects } from "./cases.js";
 
@@ -99,6 +99,9 @@ testEach("room-keys", "links", async (vector) =>
   assert.deepEqual(await previousKey(vector), hex(vector.previous_key_hex)),
 );
 testEach("room-keys", "links_invalid", (vector) => assertRejects(vector.error, () => previousKey(vector)));
+testEach("room-keys", "topics", (vector) =>
+  assert.equal(decryptTopic(hex(vector.room_key_hex), epochOf(vector), hex(vector.ciphertext_hex)), vector.topic),
+);
 testEach("room-keys", "pairs", async (vector) => {
   const other = await identityOf(vector.other_seed);
   const result = pairKey(hex(vector.room_key_hex), await identityOf(vector.seed), other.sealingKey);

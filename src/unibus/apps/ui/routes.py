@@ -129,7 +129,7 @@ async def _answer_invitation(request: web.Request) -> web.Response:
     return web.json_response({})
 
 
-@routes.post("/api/rooms/{room}/{method:add|remove|set_role|set_retention|rotate|archive|leave}")
+@routes.post("/api/rooms/{room}/{method:add|remove|set_role|set_topic|set_retention|rotate|archive|leave}")
 async def _change_room(request: web.Request) -> web.Response:
     return await _call_method(request, _feed(request).room)
 
@@ -149,6 +149,11 @@ async def _get_room(request: web.Request) -> web.Response:
             "epoch": state.epoch.number,
         }
     )
+
+
+@routes.get("/api/rooms/{room}/topic")
+async def _get_topic(request: web.Request) -> web.Response:
+    return web.json_response(await _feed(request).room.topic())
 
 
 @routes.get("/api/rooms/{room}/changes")

@@ -29,6 +29,7 @@ _CHANGES = {
     "leave": "{0.actor} left",
     "role": "{0.actor} changed the role of {0.handle} to {0.role}",
     "rotate": "{0.actor} rotated the key",
+    "topic": "{0.actor} set the topic",
     "retention": "{0.actor} changed the retention",
     "delete": "{0.actor} deleted a message",
     "archive": "{0.actor} archived the room",

@@ -15,6 +15,7 @@ from unibus.cli.rooms.room_changes import (
     retain,
     role,
     rotate,
+    topic,
 )
 
 if TYPE_CHECKING:
@@ -143,5 +144,5 @@ def remove(cli: CliContext, room: str, handle: str) -> None:
     cli.print_result({"room": room, "removed": handle}, f"removed {handle} from {room} and rotated the room key")
 
 
-for subcommand in (invitations, accept, decline, leave, role, rotate, retain, archive, purge):
+for subcommand in (invitations, accept, decline, leave, role, topic, rotate, retain, archive, purge):
     command.add_command(subcommand)

@@ -1,4 +1,4 @@
-"""`unibus room leave|role|rotate|retain|archive|purge`."""
+"""`unibus room leave|role|topic|rotate|retain|archive|purge`."""
 
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
@@ -7,6 +7,7 @@ import click
 
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_duration
+from unibus.cli.text_arguments import TextCommand
 from unibus.cli.users.invite import parse_duration
 from unibus.formats import check_room_id, format_size, parse_size
 
@@ -46,6 +47,23 @@ def role(cli: CliContext, room: str, handle: str, role: "RoomRole") -> None:
     """
     text = f"{handle} is now {role} in {room}"
     _apply_change(cli, room, lambda target: target.set_role(handle, role), text, handle=handle, role=role)
+
+
+@click.command("topic", cls=TextCommand, epilog=examples("unibus room topic ops 'On call: bob'"))
+@click.argument("room")
+@click.argument("text", required=False)
+@pass_cli
+def topic(cli: CliContext, room: str, text: str | None) -> None:
+    """Show or set a room's topic.
+
+    The topic is encrypted, and only owners can set it. An empty TEXT clears it.
+    """
+    if text is None:
+        current = cli.run_in_room(room, lambda target: target.topic())
+        cli.print_result({"room": room, "topic": current}, *([current] if current else []))
+    else:
+        done = f"{'set' if text else 'cleared'} the topic of {room}"
+        _apply_change(cli, room, lambda target: target.set_topic(text), done, topic=text)
 
 
 @click.command("rotate")

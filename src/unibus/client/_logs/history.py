@@ -19,8 +19,8 @@ class RoomChange:
 
     Attributes:
         sequence: The record's number, from 1.
-        kind: "create", "add", "invite", "accept", "remove", "leave", "role", "rotate", "retention", "delete" or
-            "archive".
+        kind: "create", "add", "invite", "accept", "remove", "leave", "role", "rotate", "retention", "topic",
+            "delete" or "archive".
         at: When it was signed, by the signer's clock.
         actor: The signer's handle.
         handle: The affected member. For "leave", the new owner, if any.

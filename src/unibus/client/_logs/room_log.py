@@ -1,5 +1,6 @@
 """One room's log: its verified state, its current key, and the changes that this identity appends to it."""
 
+import logging
 import secrets
 from collections.abc import Callable
 from copy import copy
@@ -7,13 +8,16 @@ from copy import copy
 from unibus.client._logs.changes import LogWriter, SignedChange
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.replica import LogReplica
+from unibus.client._logs.topic import build_topic, read_topic
 from unibus.client.messages import RejectedFrame, log_rejection
 from unibus.crypto.roomkey import KEY_BYTES
-from unibus.errors import SealedKeyInvalidError
+from unibus.errors import SealedKeyInvalidError, UnibusError
 from unibus.model.bodies import RoomLeave, RoomRole, StrictModel
 from unibus.model.names import display_name
 from unibus.model.records import room_log
 from unibus.model.room import VerifiedRoom
+
+log = logging.getLogger("unibus.client")
 
 
 class RoomLog:
@@ -76,6 +80,28 @@ class RoomLog:
             key = await self.get_current_key()
             return self._writer.signer().add(self.state, self._replica.directory, key, user(), role)
 
+        await self._writer.append(build, room_log(self.id))
+        if self.state.history == "since-join" and self.state.encrypted_topic is not None:
+            try:
+                await self.set_topic(None)
+            except UnibusError as error:  # the user was added, so the call must not appear to have failed
+                log.warning("the new member cannot read the topic until it is set again: %s", error.message)
+
+    async def topic(self) -> str:
+        """Return the topic as of the last sync or announcement."""
+        return await read_topic(self.state, self._keyring)
+
+    async def set_topic(self, text: str | None) -> None:
+        """Set the topic, first rotating the key if that is due. None encrypts the same topic under the current key."""
+
+        async def build() -> SignedChange | None:
+            topic = await self.topic() if text is None else text
+            if text is None and not topic:
+                return None
+            key = await self.get_current_key()
+            return self._sign(build_topic(self.state, key, topic))
+
+        await self.rotate(only_if_due=True)
         await self._writer.append(build, room_log(self.id))
 
     async def remove(self, user: Callable[[], str]) -> None:

@@ -30,6 +30,7 @@ from unibus.model.bodies import (
     RoomRetention,
     RoomRole,
     RoomSetRole,
+    RoomTopic,
 )
 from unibus.model.directory import Directory
 from unibus.model.records import Record, check_chain, room_log
@@ -89,13 +90,8 @@ class VerifiedRoom(RoomState):
                 self._set_role(user, None, record)
             case RoomLeave(successor=successor):
                 self._leave(record, successor)
-            case RoomRetention():
-                self.retention = body
-                self.retentions.append(body)
-            case RoomDelete():
-                self.deletions.add(body)
-            case RoomArchive():
-                self.archived, self._archived_at = sequence, record.at
+            case _:
+                self._apply_setting(record)
         signer = directory.users[record.signer].user  # share one string between records to save memory
         self._update_key_holders(getattr(body, "epoch", None), recipients, sequence, signer)
         self._heads.append(record.head)
@@ -106,6 +102,19 @@ class VerifiedRoom(RoomState):
         self._departed_holders.add(record.signer)
         if successor is not None:
             self._set_role(successor, "owner", record)
+
+    def _apply_setting(self, record: Record) -> None:
+        """Apply a record that does not change the members."""
+        match record.body:
+            case RoomRetention() as body:
+                self.retention = body
+                self.retentions.append(body)
+            case RoomDelete() as body:
+                self.deletions.add(body)
+            case RoomTopic() as body:
+                self.encrypted_topic = body
+            case RoomArchive():
+                self.archived, self._archived_at = record.sequence, record.at
 
     def _drop_void_invitations(self, record: Record, directory: Directory) -> None:
         if record.directory and record.directory.sequence > self.directory_sequence:

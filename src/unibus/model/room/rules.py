@@ -21,6 +21,7 @@ from unibus.model.bodies import (
     RoomRetention,
     RoomRotate,
     RoomSetRole,
+    RoomTopic,
     StrictModel,
 )
 from unibus.model.directory import Directory
@@ -201,6 +202,15 @@ def _check_delete(context: RuleContext, body: RoomDelete) -> None:
     check_may_delete(context.state, context.signer, body.sender)
 
 
+def _check_topic(context: RuleContext, body: RoomTopic) -> None:
+    context.require_owner("change the topic")
+    state = context.state
+    if body.key_epoch != state.epoch.number:
+        raise ConstraintError(f"the topic must use the key of epoch {state.epoch.number}, not {body.key_epoch}")
+    if not state.holders() <= state.key_recipients(context.directory, context.directory_head.sequence):
+        raise ConstraintError("a former member has the room's key: rotate it before changing the topic")
+
+
 def _check_archive(context: RuleContext, _body: RoomArchive) -> None:
     context.require_owner("archive the room")
 
@@ -215,6 +225,7 @@ RULES: Mapping[type[StrictModel], Callable[[RuleContext, Any], None]] = {
     RoomSetRole: _check_set_role,
     RoomRetention: _check_retention,
     RoomDelete: _check_delete,
+    RoomTopic: _check_topic,
     RoomArchive: _check_archive,
 }
 

@@ -7,7 +7,7 @@ from itertools import zip_longest
 
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
-from unibus.model.bodies import History, RoomAdd, RoomCreate, RoomRemove, RoomRetention, RoomRole
+from unibus.model.bodies import History, RoomAdd, RoomCreate, RoomRemove, RoomRetention, RoomRole, RoomTopic
 from unibus.model.directory.state import DirectoryState
 from unibus.model.log_heads import LogHeads
 from unibus.model.names import direct_handles
@@ -46,6 +46,7 @@ class RoomState:
         self.id = room
         self.name = ""
         self.history: History = "shared"
+        self.encrypted_topic: RoomTopic | None = None
         self.retention = UNLIMITED_RETENTION
         self.retentions: list[RoomRetention] = []  # all past policies: any of them may explain deleted frames
         self.roles: dict[str, RoomRole] = {}

@@ -102,3 +102,10 @@ def test_admin_purges_abandoned_room(ada: CliUser, add_user: UserFactory, room: 
     active_room_id = ada.run_json("room", "show", room)[0]["room"]
     assert ada.run_error("room", "purge", active_room_id) == expected_error
     assert re.match("a room id must be", ada.run_error("room", "purge", room))
+
+
+def test_topic(ada: CliUser) -> None:
+    ada.run_ok("room", "create", "topical")
+    assert ada.run_ok("room", "topic", "topical") == ""
+    assert ada.run_ok("room", "topic", "topical", "-5 °C") == "set the topic of topical\n"
+    assert ada.run_ok("room", "topic", "topical") == "-5 °C\n"

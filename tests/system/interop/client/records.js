@@ -47,6 +47,7 @@ const ROOM = {
     number: integer(1, 2 ** 53 - 1),
     offset: optional(integer(0, 999_999)),
   }),
+  "room.topic": object({ key_epoch: integer(1, 2 ** 32 - 1), ciphertext: text(/^[A-Za-z0-9_-]{38,1403}$/) }),
   "room.archive": object({}),
 };
 

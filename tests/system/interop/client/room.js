@@ -180,6 +180,13 @@ export class Room {
         check(body.role === "owner" || hasOtherOwner(body.user), "cannot demote the last owner");
         roles.set(body.user, body.role);
         return result();
+      case "room.topic":
+        check(body.key_epoch === this.epochs.length, "the topic is not under the current key");
+        check(
+          [...this.state.holders].every((user) => onBus(user) && (roles.has(user) || invited.has(user))),
+          "a former member has the current key",
+        );
+        return result();
       default: // room.retention, room.archive
         return result();
     }

@@ -57,6 +57,18 @@ export async function followLink(key, epoch, link, committed) {
 
 const wrappingKey = (key, epoch) => hmac(key, epochTranscript("unibus previous epoch v1", epoch));
 
+/** Decrypt a topic, or return null if it is invalid. */
+export function decryptTopic(key, epoch, data) {
+  try {
+    const topicKey = hmac(key, epochTranscript("unibus topic v1", epoch));
+    const cipher = createDecipheriv("aes-256-gcm", topicKey, data.subarray(0, 12)).setAuthTag(data.subarray(-16));
+    const plaintext = Buffer.concat([cipher.update(data.subarray(12, -16)), cipher.final()]);
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(plaintext);
+  } catch {
+    return null;
+  }
+}
+
 /** Compute a record's digest over its sealed keys, `{user: bytes}`. */
 export function sealedDigest(sealed) {
   const parts = Object.keys(sealed)

@@ -98,6 +98,7 @@ export function Chat({ state, room }) {
   const [following, setFollowing] = useState(true);
   const [dragging, setDragging] = useState(false);
   const changes = useResource(`rooms/${room.id}/changes`, `${room.head} ${state.directory} ${!state.error}`);
+  const topic = useResource(`rooms/${room.id}/topic`, `${room.head} ${!state.error}`).data;
   const readOnly = readOnlyReason(room);
   const toggle = (name) => ({ "aria-expanded": panel === name, onClick: () => setPanel(panel === name ? null : name) });
 
@@ -122,7 +123,7 @@ export function Chat({ state, room }) {
   return html`
     <div class="chat" onDragOver=${onDrag} onDragLeave=${onDrag} onDrop=${onDrag}>
       <div class="conversation">
-        <${Header} title=${room.label} subtitle="${plural(room.members, "member")} · End-to-end encrypted">
+        <${Header} title=${room.label} subtitle="${plural(room.members, "member")} · End-to-end encrypted${topic ? ` · ${topic}` : ""}">
           ${
             room.role &&
             html`
@@ -145,7 +146,7 @@ export function Chat({ state, room }) {
         room.role &&
         html`
         <${Panel} key=${panel} title=${panel} onClose=${() => setPanel(null)}>
-          <${panel === "Search" ? Search : RoomDetails} state=${state} room=${room} />
+          <${panel === "Search" ? Search : RoomDetails} state=${state} room=${room} topic=${topic} />
         <//>`
       }
     </div>`;

@@ -71,6 +71,14 @@ const remove = (room, member) =>
     () => change(room, "remove", { handle: member.user }),
   );
 
+const setTopic = (room, topic) =>
+  openDialog({
+    title: "Topic",
+    submit: "Save",
+    body: html`<${Field} label="Topic" name="text" maxlength="256" defaultValue=${topic} hint="Only members can read it." />`,
+    action: (values) => change(room, "set_topic", values),
+  });
+
 const setRetention = (room, { seconds, bytes }) =>
   openDialog({
     title: "Retention",
@@ -130,12 +138,13 @@ const Member = ({ room, member, manage, invited }) => html`
 const Action = ({ icon, children, ...props }) =>
   html`<button class="link" ...${props}><${Icon} icon=${icon} />${children}</button>`;
 
-export function RoomDetails({ state, room }) {
+export function RoomDetails({ state, room, topic }) {
   const resource = useResource(`rooms/${room.id}`, `${room.head} ${state.directory} ${state.verified}`);
   const manage = room.role === "owner" && !room.archived;
   const manageMembers = manage && !room.direct;
   return html`
     <${Loaded} resource=${resource}>${({ members, invited, candidates, retention, history, epoch }) => html`
+      ${topic && html`<h3>Topic</h3><p>${topic}</p>`}
       <h3>Members</h3>
       ${members.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} />`)}
       ${invited.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} invited />`)}
@@ -150,6 +159,7 @@ export function RoomDetails({ state, room }) {
       ${
         manage &&
         html`
+        <${Action} icon="pencil" onClick=${() => setTopic(room, topic)}>Change the topic<//>
         <${Action} icon="clock" onClick=${() => setRetention(room, retention)}>Change retention<//>
         <${Action} icon="key-round" onClick=${() => rotate(room)}>Rotate the key<//>`
       }

@@ -45,7 +45,7 @@ role_option = click.option(
     epilog=examples(
         "unibus user invite --handle cyd --expires 7d",
         "unibus user invite --at https://bus.example:8470 --qr",
-        "unibus user invite --handle echo --room ops | unibus join - --profile echo",
+        "unibus user invite --handle echo --room ops",
     ),
 )
 @role_option

@@ -62,7 +62,10 @@ async def update_rooms(context: ClientContext, revoked: User) -> Revocation:
     """Rotate the key of each room that `revoked` has been in, where that is due. One failure does not stop the rest."""
     result = Revocation(revoked.handle)
     try:
-        rooms = await context.resolver.fetch_all(lambda error: result.errors.append(error.message))
+        # The revoked user must not be able to protect all rooms from rotation by breaking the log of one.
+        rooms = await context.resolver.fetch_all(
+            lambda error: result.errors.append(error.message), lambda _, error: result.errors.append(error.message)
+        )
     except UnibusError as error:
         result.errors.append(error.message)
         return result

@@ -85,7 +85,8 @@ async def test_stock_client_reads_and_writes_frames(c_client: Path, daemon: Daem
         first = bytes.fromhex(str(result.pop("first")))
         assert first[5:37] == nkeys.decode_public(user("ada"))
         acks = [{"stream": "ROOMS", "seq": sequence} for sequence in (2, 3)]
-        assert result == {"opened": {"after": 0}, "stored": acks, "rejected": forbidden}
+        opened = {"after": 0, "log": room.state.head.sequence}
+        assert result == {"opened": opened, "stored": acks, "rejected": forbidden}
         await room.send("again")
         async with tail(await bob.room("ops")) as bob_reader:
             assert await bob_reader.wait_for(2) == ["hello", "again"]

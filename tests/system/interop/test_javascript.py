@@ -275,7 +275,8 @@ async def test_stock_client_reads_and_writes_frames(
         assert status == 0
         result = json.loads(stdout)
         assert unb64u(result.pop("first"))[5:37] == nkeys.decode_public(user("ada"))
-        assert result == {"opened": {"after": 0}, "stored": [2, 3], "rejected": forbidden}
+        opened = {"after": 0, "log": room.state.head.sequence}
+        assert result == {"opened": opened, "stored": [2, 3], "rejected": forbidden}
         await room.send("again")
         async with tail(await bob.room("ops")) as bob_reader:
             assert await bob_reader.wait_for(2) == ["hello", "again"]

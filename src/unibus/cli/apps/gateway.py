@@ -112,7 +112,7 @@ def command(
     run(run_gateway(options, host, port, tls, on_ready))
 
 
-@command.command("init", epilog=examples("TOKEN=$(unibus gateway init --room ops)"))
+@command.command("init", epilog=examples("unibus gateway init --room ops"))
 @click.option("--room", "rooms", metavar="ROOM", multiple=True, required=True, help="A room for alerts. Repeatable.")
 @click.option("--name", default=DEFAULT_NAME, show_default=True, help="The gateway's handle and profile.")
 @pass_cli

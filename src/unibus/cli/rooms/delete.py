@@ -19,11 +19,7 @@ MAX_SHOWN = 10
 
 @click.command(
     "delete",
-    epilog=examples(
-        "unibus tail ops --positions --no-follow",
-        "unibus delete ops 17.0",
-        "unibus delete ops 17.0 --whole-frame --yes",
-    ),
+    epilog=examples("unibus delete ops 17.0", "unibus delete ops 17.0 --whole-frame --yes"),
 )
 @click.argument("room")
 @click.argument("position")
@@ -32,6 +28,8 @@ MAX_SHOWN = 10
 @pass_cli
 def command(cli: CliContext, room: str, position: str, *, whole_frame: bool, yes: bool) -> None:
     """Delete the message at POSITION and its attachment, for everyone. Only its sender or a room owner can.
+
+    `unibus tail ROOM --positions` shows positions.
 
     Messages that were sent together share a frame: 17.0 and 17.1 are both in frame 17. The server erases a frame once
     all its messages are deleted. Earlier backups and members' own copies remain, so change a secret that has leaked.

@@ -10,6 +10,7 @@ from tests.support.world import base_world
 from unibus import connect
 from unibus.errors import VerificationError
 from unibus.model.bodies import UserRole
+from unibus.model.records import room_log
 
 
 async def test_revoked_owner_cannot_add_a_member_afterwards() -> None:
@@ -50,3 +51,14 @@ async def test_revocation_reports_what_remains_and_can_be_finished_by_a_member()
         async with connect(server.url, identity("bob")) as bob:
             assert (await bob.revoke_user("cyd")).complete
     assert [world.rooms[room].epoch.number for room in (news, ops, plans)] == [2, 2, 2]
+
+
+async def test_one_invalid_log_does_not_keep_other_rooms_from_rotating() -> None:
+    world = base_world()
+    (plans,) = world.rooms
+    broken = world.create_room("broken")
+    world.logs[room_log(broken)].append(world.logs[room_log(plans)][-1])
+    async with serve_control_plane(world) as server, connect(server.url, identity("ada")) as ada:
+        result = await ada.revoke_user("cyd")
+    assert not result.complete
+    assert [(room.name, room.status) for room in result.rooms] == [("plans", "rotated")]

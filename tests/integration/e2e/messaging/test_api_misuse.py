@@ -12,7 +12,7 @@ from tests.support.builders import identity
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from unibus import connect, join_bus, load_identity, new_identity
-from unibus.client.messages import Message, Position
+from unibus.client.messages import Message, Receipt
 from unibus.errors import (
     ForbiddenError,
     InvalidInputError,
@@ -101,7 +101,7 @@ async def test_invalid_arguments_fail_only_their_own_call(endpoint: BusEndpoint)
         room = await ada.create_room("ops")
         invalid_send = room.send({"a", 1})  # type: ignore[arg-type]  # deliberate
         results = await asyncio.gather(room.send("one"), invalid_send, room.send("two"), return_exceptions=True)
-        assert [type(result) for result in results] == [Position, InvalidInputError, Position]
+        assert [type(result) for result in results] == [Receipt, InvalidInputError, Receipt]
         with pytest.raises(InvalidInputError, match="utf-8"):
             await room.send(json.loads('"\\ud800"'))  # a lone surrogate, which untrusted JSON can contain
         assert repr(room) == f"<Room 'ops', {room.id}>"

@@ -44,8 +44,8 @@ async def ada(bus: BusEndpoint, tmp_path: Path) -> AsyncIterator[Client]:
 
 
 @pytest.fixture
-async def room(ada: Client) -> Room:
-    return await ada.create_room("ops")
+async def room(ada: Client, tmp_path: Path) -> Room:
+    return await ada.create_room(tmp_path.name)  # the tests share one bus
 
 
 async def test_headers_arrive_and_are_encrypted(bus: BusEndpoint, room: Room) -> None:

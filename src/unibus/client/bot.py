@@ -296,6 +296,8 @@ class Bot:
         role = room.state.role(sender, directory)
         if role is None and not self._include_removed:
             return "the sender is no longer in the room"
+        if role == "owner" and room.state.is_direct:  # anyone whom the bot writes to owns their direct room
+            role = "member"
         for allow in allow_lists:
             if not allow.permits(directory.handle_of(sender), role):
                 return f"the sender is not in allow={allow.entries}"

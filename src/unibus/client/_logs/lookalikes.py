@@ -24,7 +24,11 @@ def _skeleton(text: str) -> str:
     return unicodedata.normalize("NFKD", unicodedata.normalize("NFD", text).translate(_prototypes()))
 
 
+def _is_visible(char: str) -> bool:
+    return unicodedata.category(char) != "Cf" and not char.isspace() and char != "\N{BRAILLE PATTERN BLANK}"
+
+
 def skeletons(name: str) -> set[str]:
     """Return keys of which two names share at least one if they look alike or differ only in case or spacing."""
     # A capital I is both an i and an l, so case is folded before and after the mapping.
-    return {" ".join(_skeleton(text.casefold()).split()) for text in (name, _skeleton(_skeleton(name)))}
+    return {"".join(filter(_is_visible, _skeleton(text.casefold()))) for text in (name, _skeleton(_skeleton(name)))}

@@ -35,7 +35,7 @@ async def test_name_resolves_only_after_accepting(endpoint: BusEndpoint) -> None
         assert [message.text for message in await (await fresh.room(room.name)).history(5)] == ["welcome"]
 
 
-@pytest.mark.parametrize("name", ["billing", "biIling", "BILLING", "b\u0456lling", "\uff20ada"])
+@pytest.mark.parametrize("name", ["billing", "biIling", "BILLING", "b\u0456lling", "billing\u2800", "\uff20ada"])
 async def test_lookalike_cannot_be_accepted(endpoint: BusEndpoint, name: str) -> None:
     await endpoint.bootstrap("bob", "mallory")
     async with (
@@ -88,6 +88,10 @@ async def run_bot(url: str, home: Path, rooms: list[str] | None = None) -> Async
     async def record(message: Message) -> None:
         handled.put_nowait(message.text)
 
+    @bot.command("restart", allow=["role:owner"])
+    async def restart(message: Message, _text: str) -> None:
+        handled.put_nowait(message.text)
+
     task = asyncio.create_task(bot.serve(Profile("bob", url, home / "bob.nk"), on_ready=ready.set))
     try:
         async with asyncio.timeout(TIMEOUT):
@@ -123,6 +127,18 @@ async def test_bot_neither_serves_nor_fetches_invitations(endpoint: BusEndpoint,
         await ada.revoke_user("mallory")
         async with run_bot(endpoint.url, tmp_path) as handled:
             await check_only_ops_is_served(handled, "after the revocation")
+
+
+async def test_direct_room_does_not_grant_an_owners_commands(endpoint: BusEndpoint, tmp_path: Path) -> None:
+    await endpoint.bootstrap("bob", "mallory")
+    save_identity(identity("bob"), tmp_path / "bob.nk")
+    async with endpoint.connect_as("bob") as bob, endpoint.connect_as("mallory") as mallory:
+        await bob.direct("mallory")  # as a bot does to answer in private
+        room = await mallory.direct("bob")
+        async with run_bot(endpoint.url, tmp_path) as handled:
+            await room.send("/restart")
+            await room.send("hello")
+            assert await handled.get() == "hello"
 
 
 class CorruptingProxy(Proxy):

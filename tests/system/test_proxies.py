@@ -38,6 +38,7 @@ from unibus.errors import ConstraintError, DataDamagedError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
 from unibus.server.backup import export
 from unibus.server.backup.verify import verify
+from unibus.server.daemon.conversion import convert
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.store.blobs.files import FileBlobStore
 
@@ -307,7 +308,7 @@ async def test_rotation_in_a_full_room(site: Site, store: str) -> None:
     if store == "kv":
         async with site.node():  # creates the message stream
             pass
-        site.user("operator", site.url).run_ok("migrate-to-kv", "--data-dir", str(site.home / "data"))
+        await convert(site.home / "data", nats_url=None, nats_server=None, progress=lambda *_: None, dry_run=False)
     async with site.node(store=store):
         async with connect(site.url, identity("ada"), ca=site.authority.ca) as ada:
             room = await ada.room(full.id)
@@ -394,7 +395,8 @@ def test_errors_name_the_cause(site: Site) -> None:
     assert named
     assert "--ca" in problems(CliUser(site.home / "eve", site.url), 1)["tls"]
     assert "connection refused" in problems(site.user("eve", f"http://127.0.0.1:{site.spare_port}"), 1)["http"]
-    assert list(problems(site.user("eve", f"http://{'a' * 64}.invalid"), 1)) == ["dns"]
+    too_long = f"{'a' * 63}." * 5 + "invalid"  # fails without a query
+    assert list(problems(site.user("eve", f"http://{too_long}"), 1)) == ["dns"]
 
 
 def test_reverse_proxy_responses_are_explained(site: Site) -> None:

@@ -7,6 +7,7 @@ import signal
 from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from pathlib import Path
+from typing import cast
 
 import nats.errors
 import pytest
@@ -44,7 +45,9 @@ async def call_api(broker: Broker, call: str, body: object = None) -> dict[str, 
 
 
 async def consumers(broker: Broker) -> object:
-    return (await call_api(broker, f"CONSUMER.NAMES.{STREAM}"))["consumers"]
+    """List the deliveries' consumers. The scrubber's come and go at any time."""
+    names = cast("list[str]", (await call_api(broker, f"CONSUMER.NAMES.{STREAM}"))["consumers"])
+    return [name for name in names if not name.startswith("scrub-")]
 
 
 async def consumer_is_gone(broker: Broker, token: str) -> bool:

@@ -40,8 +40,8 @@ def run_with_file_limit(size: int, cli_user: CliUser, *arguments: str) -> str:
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (size, hard)),
     )
     assert (result.returncode, result.stdout) == (1, ""), result
-    (line,) = result.stderr.splitlines()
-    return line
+    assert result.stderr.count("\n") == 1, result.stderr
+    return result.stderr.rstrip("\n")
 
 
 @pytest.fixture

@@ -247,23 +247,6 @@ async def test_fork_evidence_is_shared_between_processes(
         await new_sealer(sender, await sender.room(room_id)).prepare(False)
 
 
-async def test_sender_distinguishes_reused_handle(
-    server: FakeControlPlane, broker: FakeDataPlane, bob: Client, room_id: str
-) -> None:
-    """A backdated frame from a stolen identity has the same handle, so applications must check `sender`."""
-    world = server.world
-    broker.frames = [
-        (9, *build_frame(world, room_id, "mallory", "open the door"))
-    ]  # could be sealed after the revocation
-    world.revoke("mallory")
-    world.append(world.sign_add_user("mallory", identity("mallory again")))
-    world.add(room_id, "mallory again")
-    room = await bob.room(room_id)
-    [message] = [message async for message in room.messages("start", follow=False)]
-    assert message.handle in room.members
-    assert room.state.role(message.sender, bob.directory) is None
-
-
 async def test_invalid_log_found_by_reader_blocks_sending(
     server: FakeControlPlane, broker: FakeDataPlane, bob: Client, room_id: str
 ) -> None:

@@ -55,8 +55,10 @@ async def test_concurrent_sends_to_many_rooms(tmp_path: Path) -> None:
 @pytest.mark.timeout(120)
 @pytest.mark.system
 async def test_login_size_depends_on_requested_rooms_and_is_limited(member: ManyRooms, tmp_path: Path) -> None:
-    for start in range(0, MAX_LOGIN_ROOMS, 50):  # warm the cache: loading all rooms in one login would time out
-        assert await login_error(member, member.rooms[start : start + 50]) == ""
+    # Warm the cache, because loading all rooms in one login would time out. The default set has the lowest ids.
+    used = list({*member.rooms[:MAX_LOGIN_ROOMS], *sorted(member.rooms)[:MAX_LOGIN_ROOMS]})
+    for start in range(0, len(used), 50):
+        assert await login_error(member, used[start : start + 50]) == ""
     smallest, largest = await measure_login(member, 1), await measure_login(member, MAX_LOGIN_ROOMS)
     assert smallest.connect < 1_024, "CONNECT must not grow with the number of rooms that the user is in"
     assert largest.connect < 16_384

@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from unibus._util.tasks import retrieve_exception
+
 BATCH_BYTES = 2**21
 FLUSH_DELAY = 1.0
 """Seconds before a partial batch is flushed, so that a stalled sender does not pin memory."""
@@ -55,6 +57,7 @@ class DoubleBuffer:
     def _start_batch(self) -> None:
         blocks, self._blocks, self._buffered_bytes = self._blocks, [], 0
         self._task = asyncio.ensure_future(self._process(blocks))
+        self._task.add_done_callback(retrieve_exception)  # nobody asks for it after a cancellation
 
     async def _wait_batch(self) -> None:
         if self._task is not None:
@@ -78,5 +81,4 @@ class DoubleBuffer:
 
 
 def _failed(task: "asyncio.Future[None]") -> bool:
-    """Return whether the task failed. Also retrieves its exception, so that asyncio does not log it."""
     return task.cancelled() or task.exception() is not None

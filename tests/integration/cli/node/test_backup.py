@@ -191,11 +191,13 @@ def test_backup_does_not_follow_planted_links(ada: CliUser, tmp_path: Path, name
 
 @pytest.mark.usefixtures("large_blob")
 @pytest.mark.system
-def test_full_local_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser) -> None:
+def test_full_local_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser, room: str) -> None:
     line = run_with_file_limit(500_000, ada, "backup", "full.backup")
     assert line == "unibus: cannot write full.backup: file too large"
     assert not [name for name in list_names(ada.home) if "full" in name]
     assert "backup" not in list_names(daemon.data_dir)
+    for _ in range(3):  # blobs are restored concurrently, so several writes fail
+        ada.run_ok("blob", "put", room, "noise")
     ada.run_ok("backup", "whole.backup")
     line = run_with_file_limit(500_000, ada, "restore", "whole.backup", "--data-dir", "full")
     assert "the disk is full" in line

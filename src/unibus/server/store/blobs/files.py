@@ -17,6 +17,7 @@ from typing import TypeVar, TypeVarTuple
 from weakref import WeakValueDictionary
 
 from unibus._util.file_streaming import DoubleBuffer
+from unibus._util.tasks import retrieve_exception
 from unibus.crypto.blobs import Hasher
 from unibus.crypto.encoding import b64u
 from unibus.errors import (
@@ -53,6 +54,7 @@ def _storage_error(error: OSError) -> StorageUnavailableError:
 async def _run_to_completion(operation: Awaitable[T]) -> T:
     """Await `operation`, deferring the caller's cancellation until it completes."""
     task = asyncio.ensure_future(operation)
+    task.add_done_callback(retrieve_exception)
     try:
         return await asyncio.shield(task)
     except asyncio.CancelledError:

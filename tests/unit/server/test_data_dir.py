@@ -21,7 +21,7 @@ def test_writable_directory_is_rejected_untouched(tmp_path: Path, mode: int) -> 
 
 
 @pytest.mark.parametrize("data", ["unibus.sqlite3", "replica.sqlite3", "blobs/held/x", "nats/x", "restored/nats/x"])
-@pytest.mark.parametrize("marker", [(), ("format-3",)], ids=["older", "newer"])
+@pytest.mark.parametrize("marker", [(), ("format-4",)], ids=["older", "newer"])
 def test_other_format_is_rejected_untouched(tmp_path: Path, data: str, marker: tuple[str, ...]) -> None:
     for name in (data, "backup/leftover", *marker):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

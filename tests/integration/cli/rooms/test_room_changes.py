@@ -55,17 +55,14 @@ def test_last_owner_needs_successor_to_leave(ada: CliUser, dee: CliUser, room: s
     assert ada.run_ok("room", "leave", room, "--successor", f"dee-{room}") == f"you left {room}\n"
     (info,) = dee.run_json("room", "show", room)
     assert info["members"] == {f"dee-{room}": "owner"}
-    prefix = f"'{room}' referred to room {info['room']}, which is now inaccessible"
-    assert (
-        ada.run_error("room", "show", room)
-        == f"{prefix}, and you are not in a room called '{room}': see unibus room list"
-    )
+    assert ada.run_error("room", "show", room) == f"you are not in a room called '{room}': see unibus room list"
 
 
 def test_member_can_take_over_ownerless_room(ada: CliUser, add_user: UserFactory, room: str) -> None:
     fay = add_user(f"fay-{room}")
     fay.run_ok("room", "create", f"fay-{room}")
     fay.run_ok("room", "add", f"fay-{room}", "ada")
+    ada.run_ok("room", "accept", f"fay-{room}")
     ada.run_ok("user", "revoke", f"fay-{room}")
     output = ada.run_error("room", "archive", f"fay-{room}")
     assert output == "only an owner can archive the room, and none is left: become one with `unibus room role`"

@@ -12,7 +12,7 @@ MAX_DEPTH = 16
 _LINK = re.compile(r"<(https?://[^<>|\s]+)\|([^<>]+)>")
 _BOLD = re.compile(r"(```.*?```|`[^`\n]*`)|(?<![\w*])\*([^\s*][^*\n]*)\*(?![\w*])", re.DOTALL)
 _LAYOUT_FIELDS = frozenset(
-    "type block_id action_id callback_id color style mrkdwn_in parse ts thread_ts channel icon_emoji link_names "  # noqa: SIM905
+    "type block_id action_id callback_id color style mrkdwn_in parse ts thread_ts channel icon_emoji link_names "  # noqa: SIM905 - a list would take a line per name
     "indent offset border unicode attachment_type response_type".split()
 )
 

@@ -51,7 +51,7 @@ class Draft:
 
 
 @dataclass(frozen=True, slots=True)
-class Receipt:
+class PublishResult:
     """A stored message."""
 
     position: Position
@@ -83,7 +83,7 @@ class Publisher:
         """Stop reading keys from rooms."""
         await cancel_tasks(*self._key_loaders.values())
 
-    async def publish(self, draft: Draft, check_access: Callable[[], object]) -> Receipt:
+    async def publish(self, draft: Draft, check_access: Callable[[], object]) -> PublishResult:
         """Store a draft, unless an earlier request did. `check_access` is called right before it is queued.
 
         Raises:
@@ -106,7 +106,7 @@ class Publisher:
 
     async def _publish(
         self, room: Room, draft: Draft, name: str, request: str, check_access: Callable[[], object]
-    ) -> Receipt:
+    ) -> PublishResult:
         lifetime = KEY_LIFETIME if draft.key else RETRY_WINDOW
         attachment = None
         if (earlier := self._attempts.get(name)) and earlier.expires_at > time.time():
@@ -116,7 +116,7 @@ class Publisher:
                     raise ConstraintError("this Idempotency-Key was used for another message: send a new key")
                 if not draft.key:
                     self._attempts.pop(name, None)  # the next identical request is a new alert
-                return Receipt(position, earlier.attachment)
+                return PublishResult(position, earlier.attachment)
             attachment = earlier.attachment if earlier.request == request else None
             self._attempts.pop(name, None)
         if draft.upload is not None and attachment is None:
@@ -141,7 +141,7 @@ class Publisher:
             raise
         if draft.key:
             remember(position)
-        return Receipt(position, attachment)
+        return PublishResult(position, attachment)
 
     def _remember(self, name: str, attempt: _Attempt) -> None:
         self._attempts[name] = attempt

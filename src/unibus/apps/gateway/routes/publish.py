@@ -24,7 +24,7 @@ from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
 from unibus.apps.gateway.formats.payload import MAX_FORM_FIELDS, MAX_JSON_BYTES, MAX_TEXT_BYTES
 from unibus.apps.gateway.formats.slack import from_slack
 from unibus.apps.gateway.notification import MARKDOWN, Notification, shorten
-from unibus.apps.gateway.publisher import Draft, Publisher, Receipt, Upload
+from unibus.apps.gateway.publisher import Draft, Publisher, PublishResult, Upload
 from unibus.apps.gateway.routes.request import files_url, read_options
 from unibus.apps.gateway.tokens import Token
 from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError, describe_os_error
@@ -145,8 +145,8 @@ class PublishRoutes:
             fields = payload.parse_object(body) if body.lstrip().startswith(b"{") else payload.parse_form(body)
         query = {name: value for name, value in request.query.items() if name in GotifyMessage.model_fields}
         message = GotifyMessage.model_validate({**query, **fields})
-        _, receipt = await self._send(request, token, topic, from_gotify(message))
-        stored = {"id": events.gotify_id(receipt.position), "appid": 1, "date": datetime.now(UTC).isoformat()}
+        _, result = await self._send(request, token, topic, from_gotify(message))
+        stored = {"id": events.gotify_id(result.position), "appid": 1, "date": datetime.now(UTC).isoformat()}
         content = {"message": message.message, "title": message.title or token.name, "priority": message.priority or 0}
         return web.json_response(stored | content)
 
@@ -162,17 +162,17 @@ class PublishRoutes:
     async def _respond(
         self, request: web.Request, token: Token, topic: str, notification: Notification, upload: Upload | None = None
     ) -> web.Response:
-        draft, receipt = await self._send(request, token, topic, notification, upload)
-        event = events.describe_event("message", topic, receipt.position, time.time())
+        draft, result = await self._send(request, token, topic, notification, upload)
+        event = events.describe_event("message", topic, result.position, time.time())
         event |= events.describe_content(draft.body, draft.headers, draft.content_type)
         files = partial(files_url, request, draft.room_id)
-        if receipt.attachment is not None:
-            event["attachment"] = events.describe_file(receipt.attachment, files())
+        if result.attachment is not None:
+            event["attachment"] = events.describe_file(result.attachment, files())
         return web.Response(body=events.encode_event(event, MAX_RECEIPT_BYTES, files), content_type=_JSON)
 
     async def _send(
         self, request: web.Request, token: Token, topic: str, notification: Notification, upload: Upload | None = None
-    ) -> tuple[Draft, Receipt]:
+    ) -> tuple[Draft, PublishResult]:
         room_id, body = token.authorize("write", topic), notification.body
         if upload is None and len(notification.text) + len(notification.title) > MAX_TEXT_BYTES:
             upload = _upload_bytes("message.txt", body.encode())

@@ -7,6 +7,7 @@ bot = unibus.Bot()
 
 @bot.command("echo")
 async def echo(message: unibus.Message, text: str) -> None:
+    """Repeat the text."""
     await message.reply(text)
 
 

@@ -15,7 +15,8 @@ from typing import Any, TypeVar
 from unibus._util.files import replace
 from unibus._util.tasks import BackgroundTasks, wait_first
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
-from unibus.client._bot_policy import AllowList, explain_command_age, explain_earlier
+from unibus.client._bot_chain import MAX_BOT_DEPTH, handling
+from unibus.client._bot_policy import AllowList, explain_bot_mark, explain_command_age, explain_earlier
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, bookmark_after
@@ -72,7 +73,9 @@ class Bot:
             no limit, for commands that are queued jobs. It does not apply to `on_message`.
         prefix: What commands start with.
         handler_timeout: Seconds until a handler is cancelled, or None for no limit.
-        include_own: Also handle this identity's own messages.
+        include_bots: Also handle messages from bots and AI agents; see `Message.bot`.
+        max_bot_depth: With `include_bots`, the length at which a chain of bot replies is cut off.
+        include_own: Also handle this identity's own messages. Those that a bot sent need `include_bots` too.
         include_removed: Also handle messages whose sender is no longer in the room.
     """
 
@@ -85,6 +88,8 @@ class Bot:
         max_command_age: float | None = 3600.0,
         prefix: str = "/",
         handler_timeout: float | None = 300.0,
+        include_bots: bool = False,
+        max_bot_depth: int = MAX_BOT_DEPTH,
         include_own: bool = False,
         include_removed: bool = False,
     ) -> None:
@@ -98,6 +103,8 @@ class Bot:
         self._rooms = [rooms] if isinstance(rooms, str) else rooms
         self._prefix = prefix
         self._handler_timeout = handler_timeout
+        self._include_bots = include_bots
+        self._max_bot_depth = max_bot_depth
         self._include_own = include_own
         self._include_removed = include_removed
         self._message_handlers: list[_Handler] = []
@@ -122,6 +129,8 @@ class Bot:
 
     def command(self, name: str, *, allow: Sequence[str] | None = None) -> Callable[[C], C]:
         """Register `async def handler(message, text)` for messages of the form `/name text`.
+
+        `/help` lists the commands that its sender may run, each with the first paragraph of its handler's docstring.
 
         Args:
             name: The command, with or without the prefix.
@@ -189,7 +198,7 @@ class Bot:
         profile = resolve_profile(profile)
         for delay in backoff_delays(1.0, 10.0):
             try:
-                async with connect(profile=profile) as self._client:
+                async with connect(profile=profile, bot=True) as self._client:
                     for allow in (self._allow, *(allow for _, allow in self._commands.values())):
                         allow.check_handles(self._client.directory)
                     self._first_run = await asyncio.to_thread(_record_first_run, profile.state_path, self._name)
@@ -269,7 +278,7 @@ class Bot:
                 if self._workers.stopping:
                     return
                 if self._include_own or message.sender != self.client.user:
-                    with self._workers.busy():
+                    with self._workers.busy(), handling(message):
                         await self._dispatch(room, message, joined)
 
     async def _dispatch(self, room: Room, message: Message, joined: datetime) -> None:
@@ -277,19 +286,34 @@ class Bot:
         word, *rest = message.text.split(maxsplit=1) or [""]
         stored_at = bookmark_after(message).checkpoint.stored_at / 1e6
         reason = explain_earlier(message.sent_at, stored_at, self._first_run, joined)
-        if word in self._commands:
-            handler, allow = self._commands[word]
+        reason = reason or explain_bot_mark(message.bot_depth, self._max_bot_depth, include_bots=self._include_bots)
+        if command := self._find_command(word):
+            handler, allow = command
             reason = reason or self._explain_refusal(room, message.sender, self._allow, allow)
             if reason := reason or explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age):
                 log.warning("skipped %s, %s: %s", word, label, reason)
             else:
                 await self._call(label, handler, message, "".join(rest))
+        elif message.bot and not self._include_bots:  # too common for a warning
+            log.debug("skipped %s: %s", label, reason)
         elif self._message_handlers:
             if reason := reason or self._explain_refusal(room, message.sender, self._allow):
                 log.warning("skipped %s: %s", label, reason)
             else:
                 for handler in self._message_handlers:
                     await self._call(label, handler, message)
+
+    def _find_command(self, word: str) -> tuple[_Handler, AllowList] | None:
+        is_help = self._commands and word == f"{self._prefix}help"
+        return self._commands.get(word, (self._send_help, AllowList(None)) if is_help else None)
+
+    async def _send_help(self, message: Message, _text: str) -> None:
+        room, lines = await self.client.room(message.room), []
+        for word, (handler, allow) in sorted(self._commands.items()):
+            if self._explain_refusal(room, message.sender, allow) is None:
+                summary = " ".join((inspect.getdoc(handler) or "").partition("\n\n")[0].split())
+                lines.append(f"{word} - {summary}" if summary else word)
+        await message.reply("\n".join(lines) or "you may not run any of this bot's commands")
 
     def _explain_refusal(self, room: Room, sender: str, *allow_lists: AllowList) -> str | None:
         directory = self.client.directory

@@ -73,9 +73,12 @@ class Client:
         sessions: dict[str, RoomSession],
         ca: Path | str | None = None,
         send_timeout: float = SEND_TIMEOUT,
+        *,
+        bot: bool = False,
     ) -> None:
         self.id = context.bus_id
         self.identity = context.identity
+        self._bot = bot
         self._ca = ca
         self._send_timeout = send_timeout
         self._context = context
@@ -507,7 +510,7 @@ class Client:
     def _open_room(self, room_id: str) -> Room:
         if room_id not in self._rooms:
             session = self._sessions[room_id] = RoomSession(self._context, room_id, self._send_timeout)
-            self._rooms[room_id] = Room(self._context, session)
+            self._rooms[room_id] = Room(self._context, session, bot=self._bot)
             self._context.connections.add_room(room_id)
         return self._rooms[room_id]
 
@@ -527,6 +530,7 @@ async def connect(
     ca: Path | str | None = None,
     client_cert: Path | str | None = None,
     allow_plaintext_nats: bool = False,
+    bot: bool = False,
 ) -> AsyncIterator[Client]:
     """Connect to a bus. The NATS connection is opened when the first message is sent or read.
 
@@ -550,6 +554,7 @@ async def connect(
         client_cert: PEM file with a client certificate and its key, for mutual TLS.
         allow_plaintext_nats: Allow NATS without TLS on an https node. Otherwise sending or reading through such a node
             raises `TlsDowngradedError`.
+        bot: Mark every message as a bot's, so that other bots skip it. Set it in programs that answer messages.
 
     Yields:
         The client. Leaving the block closes it and fails any messages that are still queued.
@@ -600,7 +605,7 @@ async def connect(
                     "this identity is not on the bus: "
                     "ask an admin for an invite, or give them the output of `unibus identity show --card`"
                 )
-            yield Client(context, sessions, ca, send_timeout)
+            yield Client(context, sessions, ca, send_timeout, bot=bot)
         finally:
             close_task = asyncio.create_task(_close(context, sessions), name="close client")
             try:

@@ -143,6 +143,7 @@ def encode_message(
     reply_to: "Message | Receipt | str | None" = None,
     attachment: Attachable | None = None,
     headers: Mapping[str, str] | None = None,
+    bot_depth: int | None = None,
 ) -> bytes:
     """Serialize the arguments of `Room.send`."""
     if isinstance(data, dict | list | BaseModel):
@@ -156,6 +157,7 @@ def encode_message(
         **({} if reply_to is None else _reply_fields(reply_to)),
         "attachment": attachment and {"id": attachment.id, "name": attachment.name, "size": attachment.size},
         "headers": dict(headers) if headers else None,
+        "bot_depth": bot_depth,
     }
     return add_headers(fields, to_bytes(data)) if any(fields.values()) else to_bytes(data)
 
@@ -260,6 +262,16 @@ class Message:
     def headers(self) -> dict[str, str]:
         """The application's own headers."""
         return dict(self._block.headers or {}) if self._block else {}
+
+    @property
+    def bot(self) -> bool:
+        """Whether the sender marked this as sent by a bot or an AI agent. A program can omit the mark."""
+        return self.bot_depth > 0
+
+    @property
+    def bot_depth(self) -> int:
+        """How many bot messages in a row led to this one, including itself. It is 0 without the bot mark."""
+        return self._block.bot_depth or 0 if self._block else 0
 
     @property
     def deleted(self) -> bool:

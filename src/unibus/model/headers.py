@@ -47,6 +47,7 @@ class HeaderBlock(StrictModel):
     reply_to: Annotated[str, Field(pattern=MESSAGE_ID)] | None = None
     reply_hint: _Number | None = None
     attachment: Attachment | None = None
+    bot_depth: _Number | None = None
     headers: dict[_Name, _Value] | None = None
 
 

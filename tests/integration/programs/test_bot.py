@@ -138,6 +138,53 @@ def test_allow_rejects_what_anyone_could_become(bus: TemporaryBus, handle: str) 
         pass
 
 
+def test_bots_skip_each_other(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    room.add("bob")
+    with bus.run_bot(echo_bot(), handle), bus.run_bot(echo_bot(name=handle, rooms=[room.id]), "bob"):
+        for text in ("hello", "again"):  # each bot reads the other's reply before the second message
+            sent = room.send(text)
+            assert [message.reply_to for message in room.messages(sent, limit=2, timeout=TIMEOUT)] == [sent.id] * 2
+    assert [message.bot for message in room.history()] == [False, True, True] * 2
+
+
+def test_chain_of_bots_is_cut_off(
+    bus: TemporaryBus, room: sync.Room, handle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    forwarder = Bot(handle, rooms=[room.id], include_bots=True)
+
+    @forwarder.on_message
+    async def forward(message: Message) -> None:
+        if message.bot:
+            await (await forwarder.client.room(room.id)).send(message.text)  # not a reply
+
+    room.add("bob")
+    with bus.run_bot(echo_bot(include_bots=True), handle), bus.run_bot(forwarder, "bob"):
+        for text in ("hello", "again"):
+            chain = room.messages(room.send(text), limit=5, timeout=TIMEOUT)
+            assert [(message.text, message.bot_depth) for message in chain] == [(text, n) for n in range(1, 6)]
+    assert "cut off a chain of 5 bot messages" in caplog.text
+
+
+def test_help_lists_the_senders_commands(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    bot = echo_bot(prefix="!")
+
+    @bot.command("status")
+    async def status(*_: object) -> None:
+        """Show the status.
+
+        Notes for developers.
+        """
+
+    @bot.command("ping")
+    @bot.command("deploy", allow=["bob"])
+    async def undocumented(*_: object) -> None:
+        pass
+
+    with bus.run_bot(bot, handle):
+        room.send("!help")
+        assert replies(room) == ["!ping\n!status - Show the status."]
+
+
 def test_failing_handlers(bus: TemporaryBus, room: sync.Room, handle: str, caplog: pytest.LogCaptureFixture) -> None:
     bot = echo_bot()
     failures = [ValueError(), asyncio.CancelledError(), SystemExit(), BrokerUnavailableError()]

@@ -207,6 +207,7 @@ def print_message(message: "Message | EphemeralMessage", *, as_json: bool, with_
         "reply_to": reply_to,
         "attachment": attachment and attachment.model_dump(),
         "headers": headers,
+        "bot": getattr(message, "bot", None),
     }
     print_json(
         {

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from unibus.deploy import certificates
-from unibus.deploy.layout import AUTHORITIES, CLIENT_CA, KINDS, ROUTE_CA, CertificateKind, PairPaths, pair_paths
+from unibus.crypto import issuing
+from unibus.deploy.layout import AUTHORITIES, CLIENT_CA, KINDS, ROUTE_CA, PairPaths, pair_paths
 from unibus.deploy.nodes import ClusterSpec, IpAddress, NodeSpec
 from unibus.deploy.staging import NewFile
 from unibus.errors import InvalidInputError
@@ -44,7 +44,7 @@ def certificate_paths(cluster: ClusterSpec) -> Iterator[PairPaths]:
 
 
 def plan_certificates(
-    cluster: ClusterSpec, existing: FileContents, mode: RenewalMode, now: float, random: certificates.RandomBytes
+    cluster: ClusterSpec, existing: FileContents, mode: RenewalMode, now: float, random: issuing.RandomBytes
 ) -> dict[str, NewFile]:
     """Generate the certificates and keys that are missing or that `mode` replaces.
 
@@ -65,7 +65,7 @@ def plan_certificates(
     client_ca = _load_or_create_ca(f"{cluster.name} client authority", CLIENT_CA, existing, new_files, now, random)
     reusable = {} if mode is RenewalMode.FORCE else existing
     route_ca = _load_or_create_ca(f"{cluster.name} route authority", ROUTE_CA, reusable, new_files, now, random)
-    if certificates.public_key_bytes(client_ca.certificate) == certificates.public_key_bytes(route_ca.certificate):
+    if issuing.public_key_bytes(client_ca.certificate) == issuing.public_key_bytes(route_ca.certificate):
         raise InvalidInputError(
             f"{ROUTE_CA.certificate} has the same key as {CLIENT_CA.certificate}, so anyone with a "
             "client certificate could join as a node: use --force to create a separate route CA"
@@ -80,8 +80,8 @@ def plan_certificates(
                     raise InvalidInputError(f"{paths.certificate} {problem}: use --renew to reissue it")
                 continue
             try:
-                key_pair = certificates.issue_leaf(
-                    kind, node.name, node_hosts(node), key or certificates.generate_key(random), issuer, now, random
+                key_pair = issuing.issue_leaf(
+                    kind, node.name, node_hosts(node), key or issuing.generate_key(random), issuer, now, random
                 )
             except InvalidInputError as error:  # the CAs were validated above, so the node's key is at fault
                 raise InvalidInputError(f"{paths.key}: {error.message}") from error
@@ -103,7 +103,7 @@ def check_certificates(cluster: ClusterSpec, existing: FileContents, now: float)
             problems[paths.certificate] = _check_leaf(node, kind, paths, existing, now)
     rows = [_build_check(path, problem, existing, now) for path, problem in problems.items()]
     ca_keys = [
-        certificates.public_key_bytes(existing[name])
+        issuing.public_key_bytes(existing[name])
         for paths in AUTHORITIES.values()
         if _is_parsable(name := paths.certificate, existing)
     ]
@@ -132,27 +132,27 @@ def _load_or_create_ca(
     existing: FileContents,
     new_files: dict[str, NewFile],
     now: float,
-    random: certificates.RandomBytes,
-) -> certificates.PemPair:
+    random: issuing.RandomBytes,
+) -> issuing.PemPair:
     if paths.certificate not in existing and paths.key not in existing:
-        key_pair = certificates.create_ca(name, certificates.generate_key(random), now, random)
+        key_pair = issuing.create_ca(name, issuing.generate_key(random), now, random)
         new_files |= _to_files(paths, key_pair)
         return key_pair
     if problem := _check_ca(paths, existing, now):
         raise InvalidInputError(
             f"{paths.certificate} {problem}: restore the certificate and key, or remove both to create a new CA"
         )
-    return certificates.PemPair(existing[paths.certificate], existing[paths.key])
+    return issuing.PemPair(existing[paths.certificate], existing[paths.key])
 
 
 def _check_ca(paths: PairPaths, existing: FileContents, now: float) -> str:
     if problem := _check_readable(paths, existing):
         return problem
-    if not certificates.is_ca(existing[paths.certificate]):
+    if not issuing.is_ca(existing[paths.certificate]):
         return "is not a CA certificate"
-    if not certificates.matches_key(existing[paths.certificate], existing[paths.key]):
+    if not issuing.matches_key(existing[paths.certificate], existing[paths.key]):
         return f"does not match {paths.key}"
-    return "has expired" if certificates.expires_at(existing[paths.certificate]) <= now else ""
+    return "has expired" if issuing.expires_at(existing[paths.certificate]) <= now else ""
 
 
 def _check_readable(paths: PairPaths, existing: FileContents) -> str:
@@ -162,7 +162,7 @@ def _check_readable(paths: PairPaths, existing: FileContents) -> str:
     if key is None:
         return f"is missing its key {paths.key}"
     try:
-        certificates.matches_key(certificate, key)
+        issuing.matches_key(certificate, key)
     except InvalidInputError as error:
         return f"or {paths.key} is damaged: {error.message}"
     return ""
@@ -179,31 +179,33 @@ def _reusable_key(paths: PairPaths, reusable: FileContents, mode: RenewalMode) -
     return reusable.get(paths.key)
 
 
-def _check_leaf(node: NodeSpec, kind: CertificateKind, paths: PairPaths, existing: FileContents, now: float) -> str:
+def _check_leaf(
+    node: NodeSpec, kind: issuing.CertificateKind, paths: PairPaths, existing: FileContents, now: float
+) -> str:
     if problem := _check_readable(paths, existing):
         return problem
     certificate, issuer = existing[paths.certificate], existing.get(AUTHORITIES[kind].certificate)
-    if not certificates.matches_key(certificate, existing[paths.key]):
+    if not issuing.matches_key(certificate, existing[paths.key]):
         return f"does not match {paths.key}"
-    if issuer is None or not certificates.is_signed_by(certificate, issuer):
+    if issuer is None or not issuing.is_signed_by(certificate, issuer):
         return f"is not signed by {AUTHORITIES[kind].certificate}"
-    if missing := sorted({str(host) for host in node_hosts(node)} - certificates.subject_alt_names(certificate)):
+    if missing := sorted({str(host) for host in node_hosts(node)} - issuing.subject_alt_names(certificate)):
         return f"is not valid for {', '.join(missing)}"
-    return "has expired" if certificates.expires_at(certificate) <= now else ""
+    return "has expired" if issuing.expires_at(certificate) <= now else ""
 
 
 def _build_check(name: str, problem: str, existing: FileContents, now: float) -> CertificateCheck:
-    expires = certificates.expires_at(existing[name]) if _is_parsable(name, existing) else None
+    expires = issuing.expires_at(existing[name]) if _is_parsable(name, existing) else None
     if not problem and expires is not None and expires - now < EXPIRY_WARNING_SECONDS:
         problem = "expires soon: renew it"
     return CertificateCheck(name, expires, problem)
 
 
 def _is_parsable(certificate: str, existing: FileContents) -> bool:
-    return certificate in existing and certificates.is_certificate(existing[certificate])
+    return certificate in existing and issuing.is_certificate(existing[certificate])
 
 
-def _to_files(paths: PairPaths, key_pair: certificates.PemPair) -> dict[str, NewFile]:
+def _to_files(paths: PairPaths, key_pair: issuing.PemPair) -> dict[str, NewFile]:
     return {
         paths.certificate: NewFile(key_pair.certificate, secret=False),
         paths.key: NewFile(key_pair.key, secret=True),

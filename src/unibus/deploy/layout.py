@@ -1,7 +1,8 @@
 """Paths of a cluster's files on the operator's machine and on the nodes, and which of them are secret."""
 
 from dataclasses import dataclass
-from typing import Literal
+
+from unibus.crypto.issuing import CertificateKind
 
 NODES = "cluster/nodes.env"
 SECRETS = "cluster/secrets"
@@ -11,7 +12,6 @@ NATS_SERVER = "cluster/nats-server"
 INSTALLER = "cluster/install-node"
 UNIT = "cluster/membershipd-cluster.service"
 
-CertificateKind = Literal["route", "server"]
 KINDS: tuple[CertificateKind, ...] = ("route", "server")
 
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path, PurePosixPath
 
+from unibus.crypto.issuing import RandomBytes
 from unibus.deploy import certificate_plan, layout
-from unibus.deploy.certificates import RandomBytes
 from unibus.deploy.nodes import MAX_NODES, ClusterSpec, NodeSpec
 from unibus.deploy.staging import lock_directory, write
 from unibus.deploy.workspace import plan_settings, read_certificates

@@ -5,7 +5,7 @@
 
 from ipaddress import IPv6Address
 
-from unibus.deploy.certificates import RandomBytes
+from unibus.crypto.issuing import RandomBytes
 from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
 from unibus.model.addresses import is_loopback
 

@@ -8,8 +8,8 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from unibus.crypto.issuing import RandomBytes
 from unibus.deploy import certificate_plan, layout, settings
-from unibus.deploy.certificates import RandomBytes
 from unibus.deploy.nodes import ClusterSpec, parse
 from unibus.deploy.staging import NewFile, lock_directory, read, write
 from unibus.errors import InvalidInputError, describe_os_error

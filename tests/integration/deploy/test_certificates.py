@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 
 from tests.support.example_cluster import GOLDEN, NAMES, NODES, NOW, example_cluster, random_bytes
+from unibus.crypto import issuing
 from unibus.crypto.certificates import load_certified_key
-from unibus.deploy import certificates
 from unibus.deploy.certificate_plan import (
     EXPIRY_WARNING_SECONDS,
     CertificateCheck,
@@ -57,7 +57,7 @@ def problems(existing: Mapping[str, bytes], now: float = NOW) -> dict[str, str]:
 
 def describe(certificate: bytes) -> list[str]:
     """Describe a certificate, omitting its keys, serial number and signature."""
-    parsed = certificates.load(certificate)
+    parsed = issuing.load(certificate)
     lines = [f"subject {parsed.subject.rfc4514_string()}", f"issuer {parsed.issuer.rfc4514_string()}"]
     lines += [f"from {parsed.not_valid_before_utc:%F %T} to {parsed.not_valid_after_utc:%F %T}"]
     ca = parsed.extensions.get_extension_for_class(x509.BasicConstraints)
@@ -67,7 +67,7 @@ def describe(certificate: bytes) -> list[str]:
     if not ca.value.ca:
         purposes = parsed.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         lines.append(f"for {', '.join(sorted(purpose.dotted_string for purpose in purposes))}")
-        lines.append(f"names {', '.join(sorted(certificates.subject_alt_names(certificate)))}")
+        lines.append(f"names {', '.join(sorted(issuing.subject_alt_names(certificate)))}")
     return lines
 
 
@@ -98,7 +98,7 @@ def test_renew_keeps_keys_and_cas(initial_files: dict[str, bytes]) -> None:
     assert changed_files(initial_files, renewed) == {name for name in LEAVES if name.endswith(".crt")}
     assert problems(renewed, later) == {}
     assert all(
-        certificates.expires_at(renewed[name]) > certificates.expires_at(initial_files[name])
+        issuing.expires_at(renewed[name]) > issuing.expires_at(initial_files[name])
         for name in LEAVES
         if name.endswith(".crt")
     )
@@ -113,7 +113,7 @@ def test_force_keeps_only_client_ca(initial_files: dict[str, bytes]) -> None:
 def test_existing_ed25519_ca_is_used(initial_files: dict[str, bytes]) -> None:
     key = Ed25519PrivateKey.generate()
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "existing CA")])
-    template = certificates.load(initial_files[CLIENT_CA.certificate])
+    template = issuing.load(initial_files[CLIENT_CA.certificate])
     builder = x509.CertificateBuilder(
         name, name, key.public_key(), 1, template.not_valid_before_utc, template.not_valid_after_utc
     )
@@ -129,7 +129,7 @@ def test_existing_ed25519_ca_is_used(initial_files: dict[str, bytes]) -> None:
 
 def test_rejects_cas_with_same_key(initial_files: dict[str, bytes]) -> None:
     key = initial_files[CLIENT_CA.key]
-    other = certificates.create_ca("another name", key, NOW, random_bytes(3))
+    other = issuing.create_ca("another name", key, NOW, random_bytes(3))
     mixed = {**initial_files, ROUTE_CA.certificate: other.certificate, ROUTE_CA.key: key}
     with pytest.raises(InvalidInputError, match="could join as a node"):
         generate(mixed)
@@ -199,19 +199,19 @@ def test_new_address_requires_renewal(initial_files: dict[str, bytes]) -> None:
 
 
 def test_check_reports_expiry(initial_files: dict[str, bytes]) -> None:
-    end = NOW + certificates.NODE_VALIDITY.total_seconds()
+    end = NOW + issuing.NODE_VALIDITY.total_seconds()
     leaves = {name for name in LEAVES if name.endswith(".crt")}
     assert problems(initial_files, end - EXPIRY_WARNING_SECONDS + 1) == dict.fromkeys(leaves, "expires soon: renew it")
     assert problems(initial_files, end) == dict.fromkeys(leaves, "has expired")
     assert CertificateCheck(
-        ROUTE_CA.certificate, int(NOW + certificates.CA_VALIDITY.total_seconds()), ""
+        ROUTE_CA.certificate, int(NOW + issuing.CA_VALIDITY.total_seconds()), ""
     ) in check_certificates(example_cluster(), initial_files, NOW)
 
 
 def test_leaf_does_not_outlive_ca(initial_files: dict[str, bytes]) -> None:
-    later = NOW + certificates.CA_VALIDITY.total_seconds() - DAY
+    later = NOW + issuing.CA_VALIDITY.total_seconds() - DAY
     renewed = generate(initial_files, RenewalMode.RENEW, later, 2)
-    assert {certificates.expires_at(renewed[name]) for name in LEAVES if name.endswith(".crt")} == {int(later + DAY)}
+    assert {issuing.expires_at(renewed[name]) for name in LEAVES if name.endswith(".crt")} == {int(later + DAY)}
     with pytest.raises(InvalidInputError, match="has expired"):
         generate(initial_files, RenewalMode.RENEW, later + DAY, 2)
 
@@ -285,9 +285,9 @@ def test_openssl_enforces_purpose_and_host(
 @pytest.mark.system
 def test_node_cannot_issue_certificates(initial_files: dict[str, bytes], tmp_path: Path) -> None:
     paths = pair_paths("homer", "route")
-    stolen = certificates.PemPair(initial_files[paths.certificate], initial_files[paths.key])
-    forged = certificates.issue_leaf(
-        "route", "intruder", ["intruder"], certificates.generate_key(random_bytes(5)), stolen, NOW, random_bytes(6)
+    stolen = issuing.PemPair(initial_files[paths.certificate], initial_files[paths.key])
+    forged = issuing.issue_leaf(
+        "route", "intruder", ["intruder"], issuing.generate_key(random_bytes(5)), stolen, NOW, random_bytes(6)
     )
     for name, content in (("leaf", forged.certificate), ("middle", stolen.certificate)):
         (tmp_path / name).write_bytes(content)

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.example_cluster import GOLDEN, NAMES, NODES, create_deploy_dir, example_cluster, random_bytes
+from unibus.crypto.issuing import NODE_VALIDITY
 from unibus.deploy.certificate_plan import RenewalMode
-from unibus.deploy.certificates import NODE_VALIDITY
 from unibus.deploy.deployment import DesiredState, StepKind, plan
 from unibus.deploy.health import HealthCheckResult
 from unibus.deploy.host_facts import UNIT_PATH, HostFacts, parse_facts

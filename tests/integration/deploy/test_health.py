@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.example_cluster import create_deploy_dir
+from unibus.crypto.issuing import NODE_VALIDITY
 from unibus.deploy.certificate_plan import RenewalMode
-from unibus.deploy.certificates import NODE_VALIDITY
 from unibus.deploy.health import HealthCheckResult, can_lose, fetch_node_health, parse_health
 from unibus.deploy.layout import CLIENT_CA, ROUTE_CA, PairPaths, pair_paths
 from unibus.deploy.nodes import parse

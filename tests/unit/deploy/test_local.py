@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.example_cluster import NOW, random_bytes
+from unibus.crypto.issuing import public_key_bytes, subject_alt_names
 from unibus.deploy import layout
-from unibus.deploy.certificates import public_key_bytes, subject_alt_names
 from unibus.deploy.local import LocalNode, assign_ports, environment, prepare
 from unibus.errors import InvalidInputError, KeyStoreError
 from unibus.server.daemon.config.flags import click_options

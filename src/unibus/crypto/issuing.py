@@ -1,7 +1,7 @@
-"""Creates a cluster's two certificate authorities (CAs) and its node certificates (RFC 5280). Does no I/O.
+"""Creates private certificate authorities (CAs) and node certificates (RFC 5280). Does no I/O.
 
-The route CA only authenticates nodes to each other. The client CA authenticates nodes to clients, and may be an
-existing CA with another key type. New keys are P-256, because browsers do not accept Ed25519 certificates. Node
+A route certificate authenticates nodes to each other, and a server certificate authenticates a node to clients. An
+existing CA may have another key type. New keys are P-256, because browsers do not accept Ed25519 certificates. Node
 certificates must not be able to sign others.
 
 Certificates and keys are passed as PEM, and times as Unix timestamps. Malformed input raises `InvalidInputError`.
@@ -10,6 +10,8 @@ Certificates and keys are passed as PEM, and times as Unix timestamps. Malformed
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from ipaddress import IPv4Address, IPv6Address
+from typing import Literal
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
@@ -23,10 +25,9 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from unibus.deploy.layout import CertificateKind
-from unibus.deploy.nodes import IpAddress
 from unibus.errors import InvalidInputError
 
+CertificateKind = Literal["route", "server"]
 RandomBytes = Callable[[int], bytes]
 _Signer = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 
@@ -57,11 +58,11 @@ def generate_key(random: RandomBytes) -> bytes:
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
-def create_ca(name: str, key: bytes, now: float, random: RandomBytes) -> PemPair:
-    """Create a self-signed CA that is valid for ten years."""
+def create_ca(name: str, key: bytes, now: float, random: RandomBytes, validity: timedelta = CA_VALIDITY) -> PemPair:
+    """Create a self-signed CA."""
     private_key = _load_ec_key(key)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name[-64:])])  # the limit in RFC 5280
-    builder = _new_builder(subject, subject, private_key.public_key(), now, CA_VALIDITY, random)
+    builder = _new_builder(subject, subject, private_key.public_key(), now, validity, random)
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
     builder = builder.add_extension(_key_usage(ca=True), critical=True)
     return PemPair(builder.sign(private_key, SHA256()).public_bytes(Encoding.PEM), key)
@@ -70,7 +71,7 @@ def create_ca(name: str, key: bytes, now: float, random: RandomBytes) -> PemPair
 def issue_leaf(
     kind: CertificateKind,
     node: str,
-    hosts: Sequence[IpAddress | str],
+    hosts: Sequence[IPv4Address | IPv6Address | str],
     key: bytes,
     ca: PemPair,
     now: float,

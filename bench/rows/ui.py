@@ -48,6 +48,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         sender = asyncio.create_task(_send_steadily(room))
         try:
             await page.goto(json.loads(await process.stdout.readline())["url"])
+            await page.get_by_role("button", name="Jump to latest").click()
             await page.get_by_text("live").first.wait_for()
             yield Case(
                 (

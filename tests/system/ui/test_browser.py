@@ -124,10 +124,10 @@ async def test_screens_without_a_connection(node: RestartableNode, open_page: Op
     await check_screen(page, "stopped", "unibus ui has stopped")
 
     async def imitate(_: web.Request) -> web.Response:
-        return web.Response(text='data: {"launch": "guess", "phase": "setup", "warnings": []}\n\n')
+        return web.json_response({"id": "guess", "proof": "guess"})
 
     impostor = web.Application()
-    impostor.router.add_get("/api/events", imitate)
+    impostor.router.add_get("/api/launch", imitate)
     async with serve(impostor, port=URL(link).port or 0):
         await see(page, "This page is locked")
 
@@ -275,12 +275,16 @@ async def test_history_notifications_and_retry(node: RestartableNode, open_page:
         await asyncio.gather(*(busy.send(f"m{number}") for number in range(70)))
         await quiet.send("earlier")
         page = await open_page(account_of("ada", node.bus.url, tmp_path))
+        await press(page, "Jump to latest")
+        await expect(bodies(page).last).to_be_in_viewport()
+        await expect(page).to_have_title("(1) unibus")
+        await page.reload()
         await expect(bodies(page).last).to_be_in_viewport()
         await page.get_by_role("log").evaluate("(log) => log.scrollTo(0, 0)")
         await expect(bodies(page)).to_have_text([f"m{number}" for number in range(70)])
         await expect(page.get_by_text("m20")).to_be_in_viewport()
         await busy.send("latest")
-        await press(page, "New messages")
+        await press(page, "Jump to latest")
         await expect(page.get_by_text("latest", exact=True)).to_be_in_viewport()
 
         await expect(page).to_have_title("(1) unibus")
@@ -295,7 +299,7 @@ async def test_history_notifications_and_retry(node: RestartableNode, open_page:
         await visit(page, "quiet")
         await expect(page).to_have_title("unibus")
 
-        await page.route("**/messages", lambda route: route.abort(), times=1)
+        await page.route("**/messages", lambda route: route.fulfill(status=403, json={"message": "no"}), times=1)
         await say(page, "pong")
         await check_screen(page, "failed", "Not sent")
         await press(page, "Retry")

@@ -3,13 +3,14 @@
 import asyncio
 import secrets
 from collections import deque
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
-from unibus import START, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
+from unibus import START, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, RoomRole, UnibusError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.trust import Warnings
-from unibus.apps.ui.views import ID_HEADER, View, plain_text, summarize
+from unibus.apps.ui.views.messages import ID_HEADER, plain_text, summarize
+from unibus.apps.ui.views.state import DeletionView, NotificationView, RoomView
 from unibus.errors import NotFoundError, UnknownUserError
 
 PAGE_SIZE = 50
@@ -30,8 +31,9 @@ class RoomFeed:
         self._warnings = warnings
         self._on_change = on_change
         self._recent: deque[Message] = deque(maxlen=RECENT_MESSAGES)
+        self._recent_after = START  # `_recent` has every message after this position
         self._changes: list[RoomChange] = []
-        self._deleted: list[View] = []  # since `_timeline` changed; pages remove these messages
+        self._deleted: list[DeletionView] = []  # since `_timeline` changed; pages remove these messages
         self._sends: dict[str, asyncio.Task[Position]] = {}
         self._last_incoming: Message | None = None
         self._loaded = False
@@ -44,7 +46,7 @@ class RoomFeed:
         await cancel_tasks(self._task, *self._sends.values())
 
     @property
-    def role(self) -> str | None:
+    def role(self) -> RoomRole | None:
         """This user's role, or None after a removal."""
         return self.room.state.role(self._client.user, self._client.directory)
 
@@ -67,16 +69,22 @@ class RoomFeed:
 
     async def _follow(self) -> None:
         if not self._loaded:
-            self._recent.extend(await self.history(RECENT_MESSAGES))
+            for message in await self.history(RECENT_MESSAGES + 1):
+                self._remember(message)
         self._loaded, self._error = True, None
         self._on_change()
         start = self._recent[-1] if self._recent else START
         async with aclosing(self.room.messages(start, on_rejected=self._on_rejected)) as messages:
             async for message in messages:
-                self._recent.append(message)
+                self._remember(message)
                 if message.sender != self._client.user:
                     self._last_incoming = message
                 self._on_change()
+
+    def _remember(self, message: Message) -> None:
+        if len(self._recent) == RECENT_MESSAGES:
+            self._recent_after = self._recent[0].position
+        self._recent.append(message)
 
     def _on_rejected(self, rejection: RejectedFrame) -> None:
         self._warnings.report(rejection.error, self.room.name)
@@ -84,6 +92,7 @@ class RoomFeed:
             while self._recent and self._last.sequence >= rejection.sequence:
                 self._recent.pop()
                 self._timeline = secrets.token_hex(8)
+            self._recent_after = min(self._recent_after, Position(rejection.sequence, 0))
         self._on_change()
 
     def on_deleted(self, event: Event) -> None:
@@ -92,7 +101,7 @@ class RoomFeed:
             self._recent.remove(message)
         if self._last_incoming is not None and self._last_incoming.deleted:
             self._last_incoming = None
-        self._deleted = [*self._deleted, {"sender": event.user, "id": event.message_id}]
+        self._deleted.append(DeletionView(sender=event.user or "", id=event.message_id or ""))
         if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
             self._deleted, self._timeline = [], secrets.token_hex(8)
 
@@ -100,49 +109,74 @@ class RoomFeed:
         """Return `position`, or the room's last one if the bus has gone back to before it."""
         return min(position, self._last) if self._loaded else position
 
-    def view(self, read: Position) -> View:
+    def view(self, read: Position) -> RoomView:
         """Describe the room for a user who has read up to `read`."""
-        state, user, incoming = self.room.state, self._client.user, self._last_incoming
-        return {
-            "id": state.id,
-            "name": self.room.name,
-            "direct": state.is_direct,
-            "role": self.role,
-            "archived": bool(state.archived),
-            "head": state.head.sequence,
-            "members": len(state.members(self._client.directory)),
-            "loaded": self._loaded or not self.role,
-            "error": self._error,
-            "timeline": self._timeline,
-            "deleted": self._deleted,
-            "last": str(self._last),
-            "last_id": self._recent[-1].id if self._recent else None,
-            "read": str(read),
-            "unread": sum(message.position > read and message.sender != user for message in self._recent),
-            "notification": incoming
-            and {"position": str(incoming.position), "handle": incoming.handle, "text": summarize(incoming)},
-        }
+        state, user = self.room.state, self._client.user
+        return RoomView(
+            id=state.id,
+            name=self.room.name,
+            label=self.room.name,
+            direct=state.is_direct,
+            role=self.role,
+            archived=bool(state.archived),
+            head=state.head.sequence,
+            members=len(state.members(self._client.directory)),
+            loaded=self._loaded or not self.role,
+            error=self._error,
+            timeline=self._timeline,
+            deleted=self._deleted,
+            last=str(self._last),
+            read=str(read),
+            unread=sum(message.position > read and message.sender != user for message in self._recent),
+            notification=self._notification_view(),
+        )
 
-    async def newer(self, after: Position) -> tuple[list[Message], bool]:
-        """Return the messages after `after` and True, or only the latest page and False if there would be a gap."""
-        if self._recent and self._recent[0].position <= after <= self._last:
-            return [message for message in self._recent if message.position > after], True
-        if len(self._recent) < PAGE_SIZE and self.room.state.deletions.offsets and self.role:
-            return await self.history(PAGE_SIZE), False  # a short page would mean that nothing is older
-        return list(self._recent)[-PAGE_SIZE:], False
+    def _notification_view(self) -> NotificationView | None:
+        if (message := self._last_incoming) is None:
+            return None
+        return NotificationView(position=str(message.position), handle=message.handle, text=summarize(message))
+
+    def is_recent(self, position: Position) -> bool:
+        """Return whether all messages after `position` are in memory. A former member can read no others."""
+        return position >= self._recent_after or not self.role
+
+    async def older(self, before: Position | None) -> list[Message]:
+        """Return the page before a position, or the latest one. It is short only if nothing is older."""
+        cached = [message for message in self._recent if before is None or message.position < before]
+        if len(cached) >= PAGE_SIZE or self.is_recent(START):
+            return cached[-PAGE_SIZE:]
+        return await self.history(PAGE_SIZE, before)
+
+    async def newer(self, after: Position) -> list[Message]:
+        """Return the messages that follow a position: all if they are in memory, and otherwise one page."""
+        if self.is_recent(after):
+            return [message for message in self._recent if message.position > after]
+        page = self.room.messages(after, follow=False, limit=PAGE_SIZE, on_rejected=self._on_rejected)
+        async with aclosing(page):
+            return [message async for message in page]
 
     async def history(self, limit: int, before: Position | None = None) -> list[Message]:
         """Fetch stored messages, oldest first."""
         return await self.room.history(limit, before, on_rejected=self._on_rejected)
 
-    async def find(self, message_id: str, near: Position) -> Message:
-        """Return the message with an id, if it is recent, at the position `near` or shortly before it."""
-        for limit in (0, 1, SEARCH_PAGE_SIZE):
-            messages = await self.history(limit, Position(near.sequence, near.offset + 1)) if limit else self._recent
-            for message in messages:
-                if message.id == message_id:
-                    return message
+    async def find(self, message_id: str, near: Position, *, exhaustive: bool = False) -> Message:
+        """Return the message with an id, if it is recent, at `near`, or before it: shortly, unless `exhaustive`."""
+        async with aclosing(self._pages_back_from(near, exhaustive=exhaustive)) as pages:
+            async for page in pages:
+                for message in page:
+                    if message.id == message_id:
+                        return message
         raise NotFoundError("the message is not available: it was deleted, has expired, or is from before you joined")
+
+    async def _pages_back_from(self, near: Position, *, exhaustive: bool) -> AsyncGenerator[list[Message], None]:
+        yield list(self._recent)
+        before = Position(near.sequence, near.offset + 1)
+        yield await self.history(1, before)
+        while page := await self.history(SEARCH_PAGE_SIZE, before):
+            yield page
+            if not exhaustive:
+                return
+            before = page[0].position
 
     async def search(self, query: str, before: Position | None) -> tuple[list[Message], int, Position | None]:
         """Find messages with all words of `query`, newest first. Also return how many were read and where to resume."""
@@ -165,12 +199,17 @@ class RoomFeed:
         self._changes = known + await self.room.changes(len(known))
         return self._changes
 
-    async def send(self, message_id: str, text: str, reply_to: Message | str | None, blob: str | None) -> Position:
-        """Send a message once, however often it is submitted. Sending continues if the page goes away."""
+    async def send(
+        self, message_id: str, text: str, reply_to: Message | str | None, blob: str | None, *, attempted: bool
+    ) -> Position:
+        """Send a message once, however often it is submitted. Sending continues if the page goes away.
+
+        `attempted` means that the page has submitted it before, possibly to an earlier launch.
+        """
         previous = self._sends.get(message_id)
 
         async def attempt() -> Position:
-            if previous is not None:  # it failed, but the message may have been stored
+            if attempted or previous is not None:  # the message may have been stored
                 for message in await self.history(SEARCH_PAGE_SIZE):
                     if message.sender == self._client.user and message.headers.get(ID_HEADER) == message_id:
                         return message.position

@@ -1,4 +1,4 @@
-"""What the interface remembers between launches. Browser storage cannot hold it, because the port changes."""
+"""What the interface remembers between launches. It is the same in every browser and on every port."""
 
 import logging
 from pathlib import Path
@@ -15,9 +15,10 @@ _log = logging.getLogger(__name__)
 
 
 class Preferences(BaseModel):
-    """The theme, the last read position by room id, and the fingerprints that the user has compared."""
+    """The theme, the last room used, the read position by room id, and the compared fingerprints."""
 
     theme: Theme = "system"
+    last_room: str | None = None
     read: dict[str, Position] = {}
     verified: set[str] = set()
 
@@ -37,11 +38,3 @@ class Preferences(BaseModel):
             files.replace(path, self.model_dump_json().encode())
         except OSError as error:
             _log.warning("cannot save %s: %s", path, describe_os_error(error))
-
-    def set_theme(self, theme: Theme) -> None:
-        """Choose the theme."""
-        self.theme = theme
-
-    def set_verified(self, fingerprint: str, verified: bool) -> None:
-        """Record whether the user has compared a fingerprint."""
-        self.verified = self.verified | {fingerprint} if verified else self.verified - {fingerprint}

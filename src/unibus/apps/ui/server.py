@@ -19,7 +19,9 @@ from unibus._util import files
 from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import error_middleware, serve
 from unibus.apps.ui.account import Account
-from unibus.apps.ui.routes import SESSION, routes
+from unibus.apps.ui.launch import Launch, new_secret
+from unibus.apps.ui.routes import routes
+from unibus.apps.ui.routes.table import LAUNCH, SESSION
 from unibus.apps.ui.session import Session
 from unibus.errors import VerificationError
 
@@ -43,19 +45,24 @@ _HEADERS = {
 
 
 @asynccontextmanager
-async def serve_ui(account: Account, port: int = 0) -> AsyncIterator[str]:
-    """Serve the interface for the duration of the block, and yield its secret link."""
-    token = secrets.token_urlsafe(32)
-    app = web.Application(middlewares=[error_middleware, _guard(token), _report_verification_errors])
+async def serve_ui(account: Account, port: int = 0, resume_key: str | None = None) -> AsyncIterator[str]:
+    """Serve the interface for the duration of the block, and yield its secret link.
+
+    Pages that are still open from a launch with the same port and `resume_key` continue with this one.
+    """
+    launch = Launch(resume_key or new_secret())
+    app = web.Application(middlewares=[error_middleware, _guard(launch.token), _report_verification_errors])
     session = app[SESSION] = Session(account)
+    app[LAUNCH] = launch
     app.router.add_get("/", _get_index, name="index")
     app.router.add_static("/static", STATIC, name="static")
+    app.router.add_get("/api/launch", _prove_launch, name="launch")
     app.add_routes(routes)
     app.on_response_prepare.append(_add_headers)
     task = asyncio.create_task(session.run(), name="ui session")
     try:
         async with serve(app, HOST, port) as url:
-            yield f"{url}/#token={token}"
+            yield f"{url}/#token={launch.token}"
     finally:
         await cancel_tasks(task)
 
@@ -68,7 +75,7 @@ def write_redirect(link: str, directory: Path) -> str:
 
 
 def _is_public(request: web.Request) -> bool:
-    return request.match_info.route.name in {"index", "static"}
+    return request.match_info.route.name in {"index", "static", "launch"}
 
 
 def _guard(token: str) -> Middleware:
@@ -99,6 +106,12 @@ async def _report_verification_errors(request: web.Request, handler: Handler) ->
 
 async def _get_index(_request: web.Request) -> web.Response:
     return web.Response(text=_INDEX, content_type="text/html")
+
+
+async def _prove_launch(request: web.Request) -> web.Response:
+    launch = request.app[LAUNCH]
+    proof = launch.prove(f"http://{request.host}", request.query.get("nonce", ""))  # the guard has checked the host
+    return web.json_response({"id": launch.id, "proof": proof})
 
 
 async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:

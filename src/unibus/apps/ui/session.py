@@ -1,7 +1,6 @@
 """Keeps the user connected, follows their rooms, and publishes the state that every open page shows."""
 
 import asyncio
-import secrets
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress
@@ -13,7 +12,7 @@ from unibus.apps.ui.account import Account
 from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
 from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
-from unibus.apps.ui.views import View
+from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, RoomView, StateView
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UnreachableError
 
 # In seconds.
@@ -38,7 +37,6 @@ class Session:
         self.feeds: dict[str, RoomFeed] = {}
         self.invitations: list[Invitation] = []
         self.node_names: dict[str, str] = {}
-        self._launch = secrets.token_urlsafe()  # lets a page detect another program on this port
         self._client: Client | None = None
         self._error: UnibusError | None = None
         self._transfers: dict[str, float] = {}
@@ -164,7 +162,7 @@ class Session:
         for watcher in self._watchers:
             watcher.set()
 
-    async def states(self) -> AsyncGenerator[View, None]:
+    async def states(self) -> AsyncGenerator[StateView, None]:
         """Yield the state whenever it changes. A slow page skips states, so nothing queues up."""
         changed, previous = asyncio.Event(), None
         self._watchers.add(changed)
@@ -181,37 +179,40 @@ class Session:
         finally:
             self._watchers.discard(changed)
 
-    def _view(self) -> View:
-        state: View = {
-            "launch": self._launch,
-            "theme": self.preferences.theme,
-            "error": self._error.message if self._error else None,
-            "warnings": list(self.warnings.active.values()),
-        }
+    def _view(self) -> StateView:
+        state = StateView(
+            phase="connecting" if self.account.profile else "setup",
+            theme=self.preferences.theme,
+            error=self._error.message if self._error else None,
+            warnings=list(self.warnings.active.values()),
+        )
         if isinstance(self._error, UnknownUserError):
-            return state | {"phase": "revoked"}
-        if self._client is None:
-            return state | {"phase": "connecting" if self.account.profile else "setup"}
+            state.phase = "revoked"
+        if self._client is None or state.phase == "revoked":
+            return state
+        state.phase = "ready"
         directory, user = self._client.directory, self._client.user
-        return state | {
-            "phase": "ready",
-            "bus": self._client.id,
-            "me": {"handle": directory.handle_of(user), "admin": directory.is_admin(user)},
-            "directory": directory.head.sequence,
-            "verified": len(self.preferences.verified),
-            "transfers": dict(self._transfers),
-            "rooms": self._room_views(),
-            "invitations": [
-                {"id": item.room_id, "name": item.name, "inviter": item.inviter, "role": item.role}
+        return ReadyView(
+            **dict(state),
+            bus=self._client.id,
+            me=AccountView(handle=directory.handle_of(user), admin=directory.is_admin(user)),
+            last_room=self.preferences.last_room,
+            directory=directory.head.sequence,
+            verified=len(self.preferences.verified),
+            transfers=self._transfers,
+            rooms=self._room_views(),
+            invitations=[
+                InvitationView(id=item.room_id, name=item.name, inviter=item.inviter, role=item.role)
                 for item in self.invitations
             ],
-        }
+        )
 
-    def _room_views(self) -> list[View]:
+    def _room_views(self) -> list[RoomView]:
         read = self.preferences.read
         read |= {room_id: feed.clamp(read[room_id]) for room_id, feed in self.feeds.items() if room_id in read}
         rooms = [feed.view(read.get(room_id, START)) for room_id, feed in self.feeds.items()]
-        names = Counter(room["name"] for room in rooms)
-        for room in rooms:  # an admin can add this user to a second room with the same name
-            room["label"] = room["name"] if names[room["name"]] == 1 else f"{room['name']} ({room['id'][:8]})"
-        return sorted(rooms, key=lambda room: (room["archived"] or not room["role"], room["label"].casefold()))
+        names = Counter(room.name for room in rooms)
+        for room in rooms:
+            if names[room.name] > 1:  # an admin can add this user to a second room with the same name
+                room.label = f"{room.name} ({room.id[:8]})"
+        return sorted(rooms, key=lambda room: (room.archived or not room.role, room.label.casefold()))

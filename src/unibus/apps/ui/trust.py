@@ -1,6 +1,7 @@
 """Explains verification failures and what to do about them."""
 
 from unibus import errors
+from unibus.apps.ui.views.state import WarningView
 
 _ROLLBACK_TITLE = "The server has rolled back"
 _ROLLBACK_ADVICE = (
@@ -36,7 +37,7 @@ class Warnings:
     """The latest warning of each kind for each room. Each stays until the user dismisses it."""
 
     def __init__(self) -> None:
-        self.active: dict[str, dict[str, str]] = {}
+        self.active: dict[str, WarningView] = {}
         self.rolled_back = False
 
     def report(self, error: errors.UnibusError, room: str = "") -> None:
@@ -52,7 +53,7 @@ class Warnings:
                 return
 
     def _add(self, title: str, advice: str, error: errors.UnibusError) -> None:
-        self.active[title] = {"id": title, "title": title, "advice": advice, "detail": error.message}
+        self.active[title] = WarningView(id=title, title=title, advice=advice, detail=error.message)
 
     def end_rollback(self) -> None:
         """Remove the warning about a rollback, which was accepted."""

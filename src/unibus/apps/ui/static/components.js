@@ -139,6 +139,14 @@ export function useWindowEvent(name, listener) {
   }, [name]);
 }
 
+/** Return whether this tab has the focus. */
+export function useFocused() {
+  const [focused, setFocused] = useState(document.hasFocus());
+  useWindowEvent("focus", () => setFocused(true));
+  useWindowEvent("blur", () => setFocused(false));
+  return focused;
+}
+
 /** Return whether the element has been scrolled into view. */
 export function useSeen(element) {
   const [seen, setSeen] = useState(false);

@@ -11,6 +11,9 @@ export const formatDateTime = formatter({ dateStyle: "medium", timeStyle: "short
 export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 export const plural = (count, noun) => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 
+/** The server stops counting at 100. */
+export const formatUnread = (count) => (count > 99 ? "99+" : `${count}`);
+
 export function formatSize(bytes) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
   return `${Number((bytes / 1024 ** power).toFixed(1))} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;

@@ -37,7 +37,12 @@ const Connecting = ({ error }) =>
 
 const Locked = () => html`
   <${Empty} icon="lock" title="This page is locked">
-    <p>Open the link that <code>unibus ui</code> printed in your terminal. It changes at every start.</p>
+    <p>Run <code>unibus ui</code> in a terminal to unlock it.</p>
+  <//>`;
+
+const Impostor = () => html`
+  <${Empty} icon="shield-alert" title="This page is locked">
+    <p>Another program has taken its port, and was given nothing. Do not reload: close this tab and run <code>unibus ui</code>.</p>
   <//>`;
 
 const Revoked = () => html`
@@ -46,7 +51,7 @@ const Revoked = () => html`
     <code>unibus ui --profile NAME</code>
   <//>`;
 
-const SCREENS = { setup: Setup, connecting: Connecting, locked: Locked, revoked: Revoked };
+const SCREENS = { setup: Setup, connecting: Connecting, locked: Locked, impostor: Impostor, revoked: Revoked };
 
 export const Welcome = ({ state }) => html`
   <main class="welcome">

@@ -1,9 +1,9 @@
 // One message: its quote, alert header, body and attachment.
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { get, post, request, useResource } from "./api.js";
-import { Avatar, Badge, ErrorText, html, Icon, IconButton, openDialog, useSeen } from "./components.js";
-import { formatDateTime, formatSize, formatTime, plural } from "./format.js";
-import { discard, enqueue } from "./outbox.js";
+import { get, post, request } from "../api.js";
+import { Avatar, Badge, ErrorText, html, Icon, IconButton, openDialog, useSeen } from "../components.js";
+import { formatDateTime, formatSize, formatTime, plural } from "../format.js";
+import { discard, isBlocked, retry } from "./outbox.js";
 
 const PRIORITIES = {
   1: ["Minimal", ""],
@@ -13,13 +13,9 @@ const PRIORITIES = {
   5: ["Urgent", "bad"],
 };
 
-/** Whether a message is among a room's `deleted`. An id without an offset stands for a whole frame. */
-export const isDeleted = (deleted, message) =>
-  deleted.some(({ sender, id }) => sender === message.sender && [message.id, message.id.split("-")[0]].includes(id));
-
 async function confirmDelete(room, message) {
   // If this fails, the deletion itself will say why.
-  const { messages } = await get(`rooms/${room}/frames/${message.position}`).catch(() => ({ messages: 1 }));
+  const messages = await get(`rooms/${room}/frames/${message.position}`).catch(() => 1);
   openDialog({
     title: "Delete this message?",
     body: html`
@@ -39,15 +35,33 @@ async function confirmDelete(room, message) {
   });
 }
 
-function Quote({ room, id, near, deleted }) {
+const QUOTE_STATES = {
+  loading: "Loading…",
+  distant: "Find the original message",
+  missing: "The original message is not available",
+};
+
+/** The message that a reply refers to. Without a hint, finding it can mean reading the whole room, so that takes a click. */
+function Quote({ store, quoted, id, near, hinted, onReveal }) {
   const element = useRef();
-  const { data, error } = useResource(useSeen(element) && `rooms/${room}/messages/${id}?near=${near}`);
-  const gone = error || (data && isDeleted(deleted, data));
-  const reveal = () => document.getElementById(`message-${id}`)?.focus();
+  const seen = useSeen(element);
+  const [status, setStatus] = useState("loading");
+  useEffect(() => {
+    if (seen && !quoted) store.find(id, near).catch(() => setStatus(hinted ? "missing" : "distant"));
+  }, [seen, quoted]);
+
+  async function reveal() {
+    setStatus("loading");
+    try {
+      onReveal(quoted ?? (await store.find(id, near, true)));
+    } catch {
+      setStatus("missing");
+    }
+  }
   return html`
     <button class="quote" ref=${element} onClick=${reveal}>
-      <${Icon} icon="reply" /><strong>${data?.handle}</strong>
-      <span class="grow">${gone ? "The original message is not available" : (data?.summary ?? "Loading…")}</span>
+      <${Icon} icon="reply" /><strong>${quoted?.handle}</strong>
+      <span class="grow">${quoted?.summary ?? QUOTE_STATES[status]}</span>
     </button>`;
 }
 
@@ -99,32 +113,40 @@ function Body({ message }) {
     </div>`;
 }
 
-export function Message({ room, message, continued, onReply, canDelete, deleted, transfers, dated }) {
+export function Message({ room, store, message, continued, onReply, onReveal, canDelete, transfers, dated }) {
+  const quoted = store.get(message.reply_to?.id);
+  const revealed = !dated && store.target?.id === message.id;
   const progress = transfers[message.attachment?.id];
   return useMemo(
     () => html`
-    <div class="message ${continued ? "continued" : ""}" id=${dated ? null : `message-${message.id}`} tabindex="-1">
+    <div class="message ${continued ? "continued" : ""} ${revealed ? "revealed" : ""}" data-id=${message.id} tabindex="-1">
       ${!continued && html`<${Avatar} handle=${message.handle} />`}
       <div class=${continued ? "sr-only" : "byline"}>
         <strong>${message.handle}</strong>
         ${message.revoked && html`<${Badge} tone="bad">Revoked<//>`}
         <small>${(dated ? formatDateTime : formatTime)(message.at)}</small>
       </div>
-      ${message.reply_to && html`<${Quote} room=${room} deleted=${deleted} ...${message.reply_to} />`}
+      ${message.reply_to && html`<${Quote} store=${store} quoted=${quoted} onReveal=${onReveal} ...${message.reply_to} />`}
       <${Body} message=${message} />
       ${message.attachment && html`<${Attachment} room=${room} file=${message.attachment} progress=${progress} />`}
       ${message.mine && html`<span class="sent" role="img" aria-label="Sent" title="Sent"><${Icon} icon="check" /></span>`}
       ${onReply && html`<${IconButton} kind="reply" icon="reply" label="Reply" onClick=${() => onReply(message)} />`}
       ${canDelete && html`<${IconButton} kind="reply delete" icon="trash" label="Delete" onClick=${() => confirmDelete(room, message)} />`}
     </div>`,
-    [message, continued, onReply, canDelete, deleted.length, progress],
+    [message, quoted, revealed, continued, onReply, canDelete, progress],
   );
+}
+
+function pendingStatus(entry) {
+  if (entry.error) return null;
+  if (entry.position) return "Sent";
+  return isBlocked(entry) ? "Waiting for the message above" : "Sending…";
 }
 
 export const PendingMessage = ({ entry, state }) => html`
   <div class="message pending">
     <${Avatar} handle=${state.me.handle} />
-    <div class="byline"><strong>${state.me.handle}</strong><small>${!entry.error && (entry.position ? "Sent" : "Sending…")}</small></div>
+    <div class="byline"><strong>${state.me.handle}</strong><small>${pendingStatus(entry)}</small></div>
     <p class="plain">${entry.text ?? entry.name}</p>
     ${entry.file && !entry.error && html`<progress aria-label="Uploading" value=${entry.blob ? 1 : (state.transfers[entry.id] ?? 0)} />`}
     ${
@@ -132,7 +154,7 @@ export const PendingMessage = ({ entry, state }) => html`
       html`
       <div class="row notice bad" role="alert">
         <span>Not sent: ${entry.error}</span>
-        <button class="quiet" onClick=${() => enqueue(entry)}>Retry</button>
+        <button class="quiet" onClick=${() => retry(entry)}>Retry</button>
         <button class="quiet" onClick=${() => discard(entry)}>Discard</button>
       </div>`
     }

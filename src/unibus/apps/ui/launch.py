@@ -1,0 +1,36 @@
+"""The secrets of one run of the server. `connection.js` is the other side, and decision 0067 gives the reasons."""
+
+import hashlib
+import hmac
+import secrets
+from dataclasses import dataclass, field
+
+
+def new_secret() -> str:
+    """Return 256 random bits as text."""
+    return secrets.token_urlsafe(32)
+
+
+@dataclass(frozen=True, slots=True)
+class Launch:
+    """One run of the server.
+
+    Attributes:
+        resume_key: Shared by successive launches and by the pages that stay open across them.
+        id: Public.
+    """
+
+    resume_key: str = field(default_factory=new_secret, repr=False)
+    id: str = field(default_factory=new_secret)
+
+    @property
+    def token(self) -> str:
+        """The bearer token. It is worthless by the time another program can take the port and ask for it."""
+        return self._sign(f"token {self.id}")
+
+    def prove(self, origin: str, nonce: str) -> str:
+        """Answer a page's challenge. With the origin in it, a program on another port cannot relay the answer."""
+        return self._sign(f"proof {origin} {self.id} {nonce}")
+
+    def _sign(self, text: str) -> str:
+        return hmac.new(self.resume_key.encode(), text.encode(errors="replace"), hashlib.sha256).hexdigest()

@@ -1,0 +1,5 @@
+"""The page's private API. `server.py` authenticates every request before it gets here."""
+
+from unibus.apps.ui.routes import admin, files, messages, rooms, state
+
+routes = [*state.routes, *rooms.routes, *messages.routes, *files.routes, *admin.routes]

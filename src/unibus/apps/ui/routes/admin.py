@@ -1,0 +1,126 @@
+"""Users, invites, the audit log and the nodes. The bus enforces the permissions."""
+
+import time
+from collections import deque
+
+from unibus import Revocation, Role
+from unibus.apps.ui.routes.table import Call, Params, RouteTable
+from unibus.apps.ui.views.operations import AuditEntryView, AuditView, NodeView, RoomStorageView
+from unibus.apps.ui.views.people import InviteView, UserView, invite_views, user_views
+from unibus.apps.ui.views.rooms import retention_view
+
+MAX_AUDIT_ENTRIES = 200
+routes = RouteTable()
+
+
+@routes.get("/api/users")
+async def _list_users(call: Call) -> list[UserView]:
+    return user_views(call.client, call.session.preferences.verified)
+
+
+class _User(Params):
+    handle: str
+
+
+@routes.post("/api/directory/revoke_user")
+async def _revoke_user(call: Call, params: _User) -> Revocation:
+    return await call.client.revoke_user(params.handle)
+
+
+class _UserRole(_User):
+    role: Role
+
+
+@routes.post("/api/directory/set_role")
+async def _set_role(call: Call, params: _UserRole) -> None:
+    await call.client.set_role(params.handle, params.role)
+
+
+@routes.get("/api/invites")
+async def _list_invites(call: Call) -> list[InviteView]:
+    return invite_views(call.client, time.time())
+
+
+class _NewInvite(Params):
+    role: Role
+    ttl: int
+    handle: str | None = None
+    url: str | None = None
+
+
+@routes.post("/api/invites")
+async def _create_invite(call: Call, params: _NewInvite) -> str:
+    return (await call.client.invite(params.role, ttl=params.ttl, handle=params.handle, url=params.url)).text
+
+
+@routes.post("/api/invites/{invite}/withdraw")
+async def _withdraw_invite(call: Call) -> None:
+    await call.client.withdraw_invite(call.path("invite"))
+
+
+class _AuditFilter(Params, str_strip_whitespace=True, str_to_lower=True):
+    actor: str = ""
+    text: str = ""
+    outcome: str = ""
+
+    def matches(self, entry: AuditEntryView) -> bool:
+        searchable = f"{entry.action} {entry.origin} {entry.actor} {entry.target} {entry.details}".lower()
+        return self.actor in entry.actor.lower() and self.outcome in entry.outcome and self.text in searchable
+
+
+@routes.get("/api/audit")
+async def _search_audit_log(call: Call, params: _AuditFilter) -> AuditView:
+    matches: deque[AuditEntryView] = deque(maxlen=MAX_AUDIT_ENTRIES)
+    after = total = 0
+    while (entries := await call.client.audit_log(after)) and entries[-1].number > after:
+        after = entries[-1].number
+        for entry in entries:
+            view = AuditEntryView(
+                number=entry.number,
+                at=entry.at,
+                actor=_label(call, entry.actor),
+                action=entry.action,
+                target=_label(call, entry.target or ""),
+                outcome=entry.outcome,
+                origin=entry.origin,
+                details=", ".join(f"{name}: {_label(call, str(value))}" for name, value in entry.details.items()),
+            )
+            if params.matches(view):
+                matches.appendleft(view)
+                total += 1
+    return AuditView(entries=list(matches), total=total)
+
+
+def _label(call: Call, value: str) -> str:
+    """Replace a known user key, invite key or room id with a short name."""
+    directory = call.client.directory
+    if feed := call.session.feeds.get(value.removeprefix("room/")):
+        return feed.room.name
+    return directory.handle_of(value) if value in directory.users or value in directory.invites else value
+
+
+@routes.get("/api/nodes")
+async def _list_nodes(call: Call) -> list[NodeView]:
+    names = call.session.node_names
+    nodes: dict[str, NodeView] = {}
+    for node in await call.client.health():
+        if node.health:
+            names[node.url] = node.health.node
+        name = names.get(node.url, node.url)
+        if node.health or name not in nodes:  # a node can have several URLs
+            health = node.health.model_dump(mode="json") if node.health else None
+            nodes[name] = NodeView(
+                name=name, url=node.url, health=health, error=node.error.message if node.error else None
+            )
+    return [nodes[name] for name in sorted(nodes)]
+
+
+@routes.get("/api/storage")
+async def _list_room_storage(call: Call) -> list[RoomStorageView]:
+    rooms = []
+    for room in await call.client.rooms():
+        sizes = [blob.size for blob in await room.blobs()]
+        rooms.append(
+            RoomStorageView(name=room.name, files=len(sizes), bytes=sum(sizes), retention=retention_view(room))
+        )
+    return rooms

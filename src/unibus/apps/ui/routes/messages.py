@@ -1,0 +1,120 @@
+"""Reading, searching, sending and deleting messages."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+from unibus import START, Message, Position
+from unibus.apps.ui.feed import PAGE_SIZE
+from unibus.apps.ui.routes.table import Call, Params, PositionText, RouteTable
+from unibus.apps.ui.views.messages import MessageView, PageView, SearchView, message_views
+from unibus.errors import NotFoundError
+
+routes = RouteTable()
+_RENDERER = ThreadPoolExecutor(1, "render")  # the Markdown parser's link detection is not thread-safe
+
+
+async def _render(call: Call, messages: list[Message]) -> list[MessageView]:
+    return await asyncio.get_running_loop().run_in_executor(_RENDERER, message_views, messages, call.client)
+
+
+class _Before(Params):
+    before: PositionText | None = None
+
+
+@routes.get("/api/rooms/{room}/older")
+async def _list_older(call: Call, params: _Before) -> PageView:
+    messages = await call.feed.older(params.before)
+    return PageView(messages=await _render(call, messages), older=len(messages) == PAGE_SIZE)
+
+
+class _Position(Params):
+    position: PositionText
+
+
+@routes.get("/api/rooms/{room}/around")
+async def _list_around(call: Call, params: _Position) -> PageView:
+    sequence, offset = params.position
+    older, newer = await asyncio.gather(
+        call.feed.older(Position(sequence, offset + 1)), call.feed.newer(params.position)
+    )
+    return PageView(messages=await _render(call, older + newer), older=len(older) == PAGE_SIZE)
+
+
+class _After(Params):
+    after: PositionText
+    live: bool = False
+
+
+@routes.get("/api/rooms/{room}/newer")
+async def _list_newer(call: Call, params: _After) -> list[MessageView] | None:
+    """Return the next messages, or None to a `live` page that has fallen behind and should skip to the latest."""
+    if params.live and not call.feed.is_recent(params.after):
+        return None
+    return await _render(call, await call.feed.newer(params.after))
+
+
+class _Lookup(Params):
+    near: PositionText
+    exhaustive: bool = False
+
+
+@routes.get("/api/rooms/{room}/messages/{id}")
+async def _get_message(call: Call, params: _Lookup) -> MessageView:
+    message = await call.feed.find(call.path("id"), params.near, exhaustive=params.exhaustive)
+    return (await _render(call, [message]))[0]
+
+
+class _Search(_Before):
+    query: str
+
+
+@routes.get("/api/rooms/{room}/search")
+async def _search(call: Call, params: _Search) -> SearchView:
+    matches, searched, last = await call.feed.search(params.query, params.before)
+    return SearchView(messages=await _render(call, matches), searched=searched, next=str(last) if last else None)
+
+
+@routes.post("/api/rooms/{room}/read")
+async def _mark_read(call: Call, params: _Position) -> None:
+    read = call.session.preferences.read
+    read[call.room.id] = max(read.get(call.room.id, START), params.position)
+
+
+class _Reference(Params):
+    id: str
+    near: PositionText
+
+
+class _Draft(Params):
+    id: str
+    text: str = ""
+    reply_to: _Reference | None = None
+    blob: str | None = None
+    attempted: bool = False
+
+
+@routes.post("/api/rooms/{room}/messages")
+async def _send_message(call: Call, params: _Draft) -> str:
+    reply_to: Message | str | None = None
+    if target := params.reply_to:
+        try:
+            reply_to = await call.feed.find(target.id, target.near)
+        except NotFoundError:
+            reply_to = target.id  # the reply is still sent, without a hint
+    return str(await call.feed.send(params.id, params.text, reply_to, params.blob, attempted=params.attempted))
+
+
+@routes.get("/api/rooms/{room}/frames/{position}")
+async def _count_frame_messages(call: Call) -> int:
+    return len(await call.room.frame_messages(call.path("position")))
+
+
+class _Deletion(Params):
+    near: PositionText
+    whole_frame: bool
+
+
+@routes.post("/api/rooms/{room}/messages/{id}/delete")
+async def _delete_message(call: Call, params: _Deletion) -> None:
+    message = await call.feed.find(call.path("id"), params.near)
+    await message.delete(whole_frame=params.whole_frame)

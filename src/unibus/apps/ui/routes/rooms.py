@@ -1,0 +1,121 @@
+"""Rooms, their members and their settings. The bus enforces the permissions."""
+
+from unibus import History, Invitation, RoomRole
+from unibus.apps.ui.routes.table import Call, Params, RouteTable
+from unibus.apps.ui.views.people import user_views
+from unibus.apps.ui.views.rooms import ChangeView, RoomDetailsView, change_views, room_details_view
+from unibus.errors import NotFoundError
+
+routes = RouteTable()
+
+
+class _NewRoom(Params):
+    name: str
+    history: History = "shared"
+
+
+@routes.post("/api/rooms")
+async def _create_room(call: Call, params: _NewRoom) -> str:
+    room = await call.client.create_room(params.name, params.history)
+    call.session.follow(room)
+    return room.id
+
+
+@routes.post("/api/invitations/{room}/accept")
+async def _accept(call: Call) -> None:
+    call.session.follow(await call.client.accept(_invitation(call)))
+    await call.session.refresh_invitations()
+
+
+@routes.post("/api/invitations/{room}/decline")
+async def _decline(call: Call) -> None:
+    await call.client.decline(_invitation(call))
+    await call.session.refresh_invitations()
+
+
+def _invitation(call: Call) -> Invitation:
+    for invitation in call.session.invitations:
+        if invitation.room_id == call.path("room"):
+            return invitation
+    raise NotFoundError("this invitation is no longer open")
+
+
+@routes.get("/api/rooms/{room}")
+async def _get_room(call: Call) -> RoomDetailsView:
+    return room_details_view(call.room, user_views(call.client, call.session.preferences.verified))
+
+
+@routes.post("/api/rooms/{room}/visit")
+async def _visit(call: Call) -> None:
+    call.session.preferences.last_room = call.room.id
+
+
+@routes.get("/api/rooms/{room}/changes")
+async def _list_changes(call: Call) -> list[ChangeView]:
+    return change_views(call.room, await call.feed.changes(), call.client)
+
+
+class _Member(Params):
+    handle: str
+
+
+class _MemberRole(_Member):
+    role: RoomRole = "member"
+
+
+@routes.post("/api/rooms/{room}/add")
+async def _add_member(call: Call, params: _MemberRole) -> None:
+    await call.room.add(params.handle, params.role)
+
+
+@routes.post("/api/rooms/{room}/set_role")
+async def _set_role(call: Call, params: _MemberRole) -> None:
+    await call.room.set_role(params.handle, params.role)
+
+
+@routes.post("/api/rooms/{room}/remove")
+async def _remove_member(call: Call, params: _Member) -> None:
+    await call.room.remove(params.handle)
+
+
+class _Leave(Params):
+    successor: str | None = None
+
+
+@routes.post("/api/rooms/{room}/leave")
+async def _leave(call: Call, params: _Leave) -> None:
+    await call.room.leave(params.successor)
+
+
+@routes.get("/api/rooms/{room}/topic")
+async def _get_topic(call: Call) -> str:
+    return await call.room.topic()
+
+
+class _Topic(Params):
+    text: str
+
+
+@routes.post("/api/rooms/{room}/set_topic")
+async def _set_topic(call: Call, params: _Topic) -> None:
+    await call.room.set_topic(params.text)
+
+
+class _Retention(Params):
+    max_age: int | None
+    max_bytes: int | None
+
+
+@routes.post("/api/rooms/{room}/set_retention")
+async def _set_retention(call: Call, params: _Retention) -> None:
+    await call.room.set_retention(max_age=params.max_age, max_bytes=params.max_bytes)
+
+
+@routes.post("/api/rooms/{room}/rotate")
+async def _rotate(call: Call) -> None:
+    await call.room.rotate()
+
+
+@routes.post("/api/rooms/{room}/archive")
+async def _archive(call: Call) -> None:
+    await call.room.archive()

@@ -1,0 +1,79 @@
+"""The event stream, the first run, preferences and warnings."""
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+
+from aiohttp import web
+
+from unibus.apps._web import ServerSentEvent, stream_events
+from unibus.apps.ui.preferences import Theme
+from unibus.apps.ui.routes.table import LAUNCH, Call, Params, RouteTable
+
+routes = RouteTable()
+
+
+@routes.get("/api/resume-key")
+async def _get_resume_key(call: Call) -> str:
+    return call.request.app[LAUNCH].resume_key
+
+
+@routes.get("/api/events")
+async def _stream_state(call: Call) -> web.StreamResponse:
+    async def events() -> AsyncGenerator[ServerSentEvent, None]:
+        async with aclosing(call.session.states()) as states:
+            async for state in states:
+                yield ServerSentEvent(state.model_dump(mode="json"))
+
+    return await stream_events(call.request, events())
+
+
+class _Join(Params):
+    invite: str
+    handle: str
+
+
+@routes.post("/api/setup/join")
+async def _join(call: Call, params: _Join) -> None:
+    await call.session.account.join(params.invite, params.handle)
+
+
+class _NewBus(Params):
+    url: str
+    token: str
+    handle: str
+
+
+@routes.post("/api/setup/create")
+async def _create_bus(call: Call, params: _NewBus) -> None:
+    await call.session.account.create(params.url, params.token, params.handle)
+
+
+class _Theme(Params):
+    theme: Theme
+
+
+@routes.post("/api/preferences/set_theme")
+async def _set_theme(call: Call, params: _Theme) -> None:
+    call.session.preferences.theme = params.theme
+
+
+class _Verification(Params):
+    fingerprint: str
+    verified: bool
+
+
+@routes.post("/api/preferences/set_verified")
+async def _set_verified(call: Call, params: _Verification) -> None:
+    if params.verified:
+        call.session.preferences.verified.add(params.fingerprint)
+    else:
+        call.session.preferences.verified.discard(params.fingerprint)
+
+
+class _Warning(Params):
+    warning: str
+
+
+@routes.post("/api/warnings/dismiss")
+async def _dismiss_warning(call: Call, params: _Warning) -> None:
+    call.session.warnings.dismiss(params.warning)

@@ -1,0 +1,92 @@
+"""Turns typed functions into aiohttp routes."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Annotated, TypeVar, get_type_hints
+
+from aiohttp import web
+from pydantic import BaseModel, PlainValidator
+from pydantic_core import to_json
+
+from unibus import Client, Position, Room, parse_position
+from unibus.apps.ui.feed import RoomFeed
+from unibus.apps.ui.launch import Launch
+from unibus.apps.ui.session import Session
+from unibus.errors import NotFoundError
+
+LAUNCH = web.AppKey("launch", Launch)
+SESSION = web.AppKey("session", Session)
+PositionText = Annotated[Position, PlainValidator(parse_position)]
+_Function = TypeVar("_Function", bound=Callable[..., Awaitable[object]])
+
+
+class Params(BaseModel, extra="forbid"):
+    """The query of a GET request, or the JSON body of a POST request."""
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A request, and the objects that it refers to."""
+
+    request: web.Request
+
+    @property
+    def session(self) -> Session:
+        """The running session."""
+        return self.request.app[SESSION]
+
+    @property
+    def client(self) -> Client:
+        """The connected client."""
+        return self.session.client
+
+    @property
+    def feed(self) -> RoomFeed:
+        """The feed of the `{room}` in the path."""
+        feed = self.session.feeds.get(self.path("room"))
+        if feed is None:
+            raise NotFoundError("you are not in this room")
+        return feed
+
+    @property
+    def room(self) -> Room:
+        """The `{room}` in the path."""
+        return self.feed.room
+
+    def path(self, name: str) -> str:
+        """Return a variable part of the path."""
+        return self.request.match_info[name]
+
+
+class RouteTable(list[web.RouteDef]):
+    """Routes whose functions take a `Call` and, optionally, `params` annotated with a subclass of `Params`.
+
+    A function's result is sent as JSON, unless it is already a response.
+    """
+
+    def get(self, path: str) -> Callable[[_Function], _Function]:
+        """Register a function that reads."""
+        return lambda function: self._add("GET", path, function)
+
+    def post(self, path: str) -> Callable[[_Function], _Function]:
+        """Register a function that changes something. Open pages then get the new state."""
+        return lambda function: self._add("POST", path, function)
+
+    def _add(self, method: str, path: str, function: _Function) -> _Function:
+        model: type[Params] | None = get_type_hints(function).get("params")
+
+        async def handle(request: web.Request) -> web.StreamResponse:
+            arguments = [await _parse(request, model)] if model else []
+            result = await function(Call(request), *arguments)
+            if method == "POST":
+                request.app[SESSION].notify()
+            return result if isinstance(result, web.StreamResponse) else web.json_response(body=to_json(result))
+
+        self.append(web.route(method, path, handle))
+        return function
+
+
+async def _parse(request: web.Request, model: type[Params]) -> Params:
+    if request.method == "POST":
+        return model.model_validate_json(await request.read())
+    return model.model_validate(dict(request.query))

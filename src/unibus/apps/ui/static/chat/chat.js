@@ -1,0 +1,93 @@
+// A room's screen: timeline, composer, file drop and search.
+import { useCallback, useEffect, useState } from "preact/hooks";
+import { post, useResource } from "../api.js";
+import { Empty, Header, html, Icon, IconButton, Panel, useFocused, useWindowEvent } from "../components.js";
+import { plural } from "../format.js";
+import { RoomDetails } from "../room.js";
+import { useWatching } from "../tabs.js";
+import { Composer } from "./composer.js";
+import { send } from "./outbox.js";
+import { Search } from "./search.js";
+import { useMessageStore } from "./store.js";
+import { Timeline } from "./timeline.js";
+
+const PANEL_COVERS_TIMELINE = matchMedia("(width < 1100px)"); // as in app.css
+
+function readOnlyReason(room) {
+  if (!room.role) return "You are no longer a member of this room. You cannot read new messages.";
+  if (room.archived) return "This room is archived. Its history stays readable.";
+  return room.role === "reader" && "You can read this room. Ask an owner if you need to write.";
+}
+
+export function Chat({ state, room }) {
+  const store = useMessageStore(room);
+  const focused = useFocused();
+  const [panel, setPanel] = useState();
+  const [replyTarget, setReply] = useState();
+  const reply = replyTarget && !store.isDeleted(replyTarget) ? replyTarget : null;
+  const [dragging, setDragging] = useState(false);
+  const changes = useResource(`rooms/${room.id}/changes`, `${room.head} ${state.directory} ${!state.error}`);
+  const topic = useResource(`rooms/${room.id}/topic`, `${room.head} ${!state.error}`).data;
+  const readOnly = readOnlyReason(room);
+  const toggle = (name) => ({ "aria-expanded": panel === name, onClick: () => setPanel(panel === name ? null : name) });
+
+  function onSend(content) {
+    send(room.id, { ...content, reply_to: reply && { id: reply.id, near: reply.position } });
+    setReply(null);
+    store.follow();
+  }
+  function onFiles(files) {
+    for (const file of files) onSend({ file, name: file.name });
+  }
+  function onDrag(event) {
+    if (!event.dataTransfer.types.includes("Files")) return;
+    event.preventDefault();
+    setDragging(event.type === "dragover" && !readOnly);
+    if (event.type === "drop" && !readOnly) onFiles(event.dataTransfer.files);
+  }
+  const onReveal = useCallback(
+    (message) => {
+      if (PANEL_COVERS_TIMELINE.matches) setPanel(null);
+      store.reveal(message);
+    },
+    [store],
+  );
+  useWatching(room.id, focused);
+  useEffect(() => {
+    if (focused) post(`rooms/${room.id}/visit`).catch(console.warn);
+  }, [focused]);
+  useWindowEvent("keydown", (event) => {
+    if (event.code === "KeyF" && event.shiftKey && (event.ctrlKey || event.metaKey)) setPanel("Search");
+  });
+
+  return html`
+    <div class="chat" onDragOver=${onDrag} onDragLeave=${onDrag} onDrop=${onDrag}>
+      <div class="conversation">
+        <${Header} title=${room.label} subtitle="${plural(room.members, "member")} · End-to-end encrypted${topic ? ` · ${topic}` : ""}">
+          ${
+            room.role &&
+            html`
+            <${IconButton} icon="search" label="Search" ...${toggle("Search")} />
+            <${IconButton} icon="users" label="Room details" ...${toggle("Room details")} />`
+          }
+        <//>
+        <${Timeline} key=${room.timeline} state=${state} room=${room} changes=${changes.data ?? []}
+          store=${store} watching=${focused} onReply=${!readOnly && setReply} onReveal=${onReveal} />
+        ${
+          readOnly
+            ? html`<p class="row notice ${room.role ? "" : "warn"}" role="status"><${Icon} icon="lock" />${readOnly}</p>`
+            : html`<${Composer} room=${room} store=${store} reply=${reply} setReply=${setReply} onSend=${onSend} onFiles=${onFiles} />`
+        }
+        ${dragging && html`<div class="drop"><${Empty} icon="paperclip" title="Drop to encrypt and send" /></div>`}
+      </div>
+      ${
+        panel &&
+        room.role &&
+        html`
+        <${Panel} key=${panel} title=${panel} onClose=${() => setPanel(null)}>
+          <${panel === "Search" ? Search : RoomDetails} state=${state} room=${room} topic=${topic}
+            store=${store} onReveal=${onReveal} />
+        <//>`
+      }
+    </div>`;
+}

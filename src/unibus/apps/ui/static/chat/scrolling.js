@@ -1,0 +1,98 @@
+// The timeline's scroll position: where it starts, how it stays put, and what it lets the user see.
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+
+// In pixels.
+const BOTTOM_TOLERANCE = 8;
+const PRELOAD_DISTANCE = 300;
+const SEEN_HEIGHT = 24;
+
+const topOf = (element) => element.getBoundingClientRect().top;
+const distanceToBottom = (scroller) => scroller.scrollHeight - scroller.scrollTop - scroller.clientHeight;
+
+/** Return the elements of the messages of which at least a line is in view. */
+function visibleMessages(scroller) {
+  const view = scroller.getBoundingClientRect();
+  return [...scroller.querySelectorAll("[data-id]")].filter((element) => {
+    const { top, bottom } = element.getBoundingClientRect();
+    return bottom > view.top && top + SEEN_HEIGHT <= view.bottom;
+  });
+}
+
+function useStickToBottom(scroller, following) {
+  useLayoutEffect(() => {
+    if (!following) return;
+    const element = scroller.current;
+    const observer = new ResizeObserver(() => element.scrollTo(0, element.scrollHeight));
+    observer.observe(element);
+    observer.observe(element.firstChild);
+    return () => observer.disconnect();
+  }, [following]);
+}
+
+/** Keep the view still when a render adds or removes something above it. Safari has no overflow-anchor. */
+function useScrollAnchor(scroller, following) {
+  const anchor = scroller.current && !following ? visibleMessages(scroller.current)[0] : null;
+  const top = anchor && topOf(anchor);
+  useLayoutEffect(() => {
+    const shift = anchor?.isConnected ? topOf(anchor) - top : 0;
+    if (shift) scroller.current.scrollTop += shift;
+  });
+}
+
+function useScrollToTarget(scroller, target) {
+  useLayoutEffect(() => {
+    if (!target) return;
+    if (target.id) {
+      const message = scroller.current.querySelector(`[data-id="${target.id}"]`);
+      const fits = message?.offsetHeight < scroller.current.clientHeight;
+      message?.scrollIntoView({ block: fits ? "center" : "start" });
+      message?.focus({ preventScroll: true });
+    } else {
+      const line = scroller.current.querySelector(".divider.new");
+      if (line) line.scrollIntoView({ block: "start" });
+      else scroller.current.scrollTo(0, scroller.current.scrollHeight);
+    }
+  }, [target]);
+}
+
+/**
+ * Scroll as the store asks, load more near either end, and mark as read what the user sees.
+ * @param {{current: HTMLElement}} scroller
+ * @param {import("./store.js").MessageStore} store
+ * @param {boolean} watching Whether the user is looking at this tab.
+ * @returns {{onScroll: () => void, unreadAbove: boolean}}
+ */
+export function useScrolling(scroller, store, watching) {
+  const previousTop = useRef(0);
+  const [unreadAbove, setUnreadAbove] = useState(false);
+
+  function checkView() {
+    const element = scroller.current;
+    if (!store.loaded || !element.clientHeight) return;
+    if (!store.following) {
+      if (distanceToBottom(element) < BOTTOM_TOLERANCE && !store.hasNewer) store.setFollowing(true);
+      if (distanceToBottom(element) < PRELOAD_DISTANCE) store.loadNewer();
+      if (element.scrollTop < PRELOAD_DISTANCE) store.loadOlder();
+    }
+    const visible = visibleMessages(element).flatMap(({ dataset }) => store.get(dataset.id) ?? []);
+    if (!visible.length) return;
+    // One position records what was read, so it must not pass a message that was skipped.
+    const skipped = store.hasUnreadBefore(visible[0]);
+    setUnreadAbove(skipped);
+    if (watching && !skipped) store.markRead(visible.at(-1).position);
+  }
+
+  function onScroll() {
+    const element = scroller.current;
+    const movedUp = element.scrollTop < previousTop.current;
+    previousTop.current = element.scrollTop;
+    if (movedUp && distanceToBottom(element) >= BOTTOM_TOLERANCE) store.setFollowing(false);
+    checkView();
+  }
+
+  useStickToBottom(scroller, store.following);
+  useScrollAnchor(scroller, store.following);
+  useScrollToTarget(scroller, store.target);
+  useEffect(checkView);
+  return { onScroll, unreadAbove };
+}

@@ -1,0 +1,95 @@
+// The scrolling list of messages: the store's window, the room's changes and the outbox.
+import { useEffect, useRef } from "preact/hooks";
+import { ErrorText, html, Icon, Loading } from "../components.js";
+import { comparePositions, formatDay, formatTime, formatUnread } from "../format.js";
+import { Message, PendingMessage } from "./message.js";
+import { discard, useOutbox } from "./outbox.js";
+import { useScrolling } from "./scrolling.js";
+
+const GROUP_SECONDS = 300;
+
+/** Merge room changes into the messages by time, from the end so that a postdated message cannot bury later ones. */
+function interleave({ messages, hasOlder, hasNewer, following }, changes) {
+  const until = hasNewer && !following ? messages.at(-1)?.at : Number.POSITIVE_INFINITY;
+  const remaining = changes.filter((change) => change.at <= until);
+  const items = [];
+  for (const message of messages.toReversed()) {
+    while (remaining.at(-1)?.at > message.at) items.unshift(remaining.pop());
+    items.unshift(message);
+  }
+  return hasOlder ? items : [...remaining, ...items];
+}
+
+function Item({ item, previous, firstUnread, ...props }) {
+  const day = (entry) => new Date(entry.at * 1000).toDateString();
+  const newDay = !previous || day(previous) !== day(item);
+  const continued = !newDay && !firstUnread && previous.sender === item.sender && item.at - previous.at < GROUP_SECONDS;
+  return html`
+    ${newDay && html`<div class="divider">${formatDay(item.at)}</div>`}
+    ${firstUnread && html`<div class="divider new">New</div>`}
+    ${
+      item.position
+        ? html`<${Message} message=${item} continued=${continued} ...${props} />`
+        : html`<div class="change"><${Icon} icon="key-round" /><span>${item.text} · ${formatTime(item.at)}</span></div>`
+    }`;
+}
+
+const Intro = ({ room }) => html`
+  <div class="intro">
+    <span class="emblem"><${Icon} icon="lock" /></span>
+    <h2>Welcome to ${room.name}</h2>
+    <p>Only the members of this room can read its messages and files.</p>
+  </div>`;
+
+const UnreadBar = ({ room, store }) => html`
+  <div class="row notice info unread-bar">
+    <span class="grow">${formatUnread(room.unread)} unread</span>
+    <button class="quiet" onClick=${() => store.showUnread()}>First unread</button>
+    <button class="quiet" onClick=${() => store.markRead()}>Mark as read</button>
+  </div>`;
+
+/** Return the outbox entries that the timeline has not reached, and discard the others. */
+function usePending(room, store) {
+  const outbox = useOutbox(room.id);
+  const arrived = (entry) =>
+    store.messages.some((message) => message.draft === entry.id) ||
+    (entry.position && comparePositions(entry.position, store.end) <= 0);
+  useEffect(() => outbox.filter(arrived).forEach(discard));
+  return outbox.filter((entry) => !arrived(entry));
+}
+
+export function Timeline({ state, room, store, changes, watching, onReply, onReveal }) {
+  const scroller = useRef();
+  const { onScroll, unreadAbove } = useScrolling(scroller, store, watching);
+  const pending = usePending(room, store);
+  const items = store.loaded ? interleave(store, changes) : [];
+  const firstUnread = store.newAfter && store.firstIncomingAfter(store.newAfter);
+  const error = store.error ?? (room.error && { message: room.error });
+
+  function jumpToLatest() {
+    store.markRead();
+    store.follow();
+  }
+  return html`
+    ${unreadAbove && room.unread > 0 && html`<${UnreadBar} room=${room} store=${store} />`}
+    <div class="timeline" role="log" aria-label="Messages" tabindex="0" ref=${scroller} onScroll=${onScroll}>
+      <div>
+        ${!store.loaded && !room.error && html`<${Loading} />`}
+        ${store.hasOlder && html`<button class="quiet older" onClick=${() => store.loadOlder()}>Load older messages</button>`}
+        ${store.loaded && !store.hasOlder && html`<${Intro} room=${room} />`}
+        ${items.map(
+          (item, index) => html`
+          <${Item} key=${item.id ?? `change-${item.sequence}`} item=${item} previous=${items[index - 1]} room=${room.id}
+            store=${store} firstUnread=${item === firstUnread} onReply=${onReply} onReveal=${onReveal}
+            canDelete=${room.role === "owner" || (room.role && item.mine)} transfers=${state.transfers} />`,
+        )}
+        ${pending.map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}
+      </div>
+    </div>
+    <${ErrorText} error=${!state.stopped && error} />
+    ${
+      store.loaded &&
+      !store.following &&
+      html`<button class="jump" onClick=${jumpToLatest}><${Icon} icon="arrow-down" />Jump to latest</button>`
+    }`;
+}

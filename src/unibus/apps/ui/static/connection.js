@@ -1,0 +1,116 @@
+// Authenticates with the local server, follows its state, and finds it again after a restart. See launch.py.
+import { useEffect, useState } from "preact/hooks";
+import { setToken, sleep } from "./api.js";
+import { followShared } from "./tabs.js";
+
+const RETRY_MS = 1000;
+const REOPEN_MS = 100;
+const encoder = new TextEncoder();
+
+class ImpostorError extends Error {}
+
+const fetchWith = (token, path) => fetch(`/api/${path}`, { headers: { Authorization: `Bearer ${token}` } });
+
+/** Move the link's token to localStorage, which, unlike a cookie, is private to this port. */
+function takeLinkToken() {
+  const token = new URLSearchParams(location.hash.slice(1)).get("token");
+  if (token) {
+    localStorage.setItem("token", token);
+    history.replaceState(null, "", "/");
+  }
+  return token;
+}
+
+/** Exchange the stored token for the resume key. The key outlives the launch, so it must never be stored. */
+async function fetchResumeKey() {
+  const response = await fetchWith(localStorage.getItem("token"), "resume-key");
+  if (!response.ok) return null;
+  const secret = encoder.encode(await response.json());
+  return crypto.subtle.importKey("raw", secret, { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
+}
+
+async function sign(key, text) {
+  const signature = new Uint8Array(await crypto.subtle.sign("HMAC", key, encoder.encode(text)));
+  return Array.from(signature, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+/** Have whatever listens on the port prove that it knows the resume key, and return the id of its launch. */
+async function verifyServer(key) {
+  const nonce = crypto.randomUUID();
+  const response = await fetch(`/api/launch?nonce=${nonce}`);
+  const { id, proof } = await response.json().catch(() => ({}));
+  if (proof !== (await sign(key, `proof ${location.origin} ${id} ${nonce}`))) throw new ImpostorError();
+  return id;
+}
+
+// EventSource cannot send an Authorization header.
+async function* readEvents(response) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let buffer = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const lines = (buffer + chunk.value).split("\n");
+    buffer = lines.pop();
+    for (const line of lines) {
+      if (line.startsWith("data: ")) yield JSON.parse(line.slice("data: ".length));
+    }
+  }
+}
+
+/** Publish the states of one launch until its stream ends. */
+async function followLaunch(key, launch, setState) {
+  const token = await sign(key, `token ${launch}`);
+  localStorage.setItem("token", token);
+
+  async function* open() {
+    // A tab can become the leader long after it last checked.
+    if ((await verifyServer(key)) === launch) yield* readEvents(await fetchWith(token, "events"));
+  }
+  function onState(state, leader) {
+    setToken(token);
+    setState({ ...state, leader });
+  }
+  try {
+    await followShared(`events ${launch}`, open, onState);
+  } catch {
+    // The next check tells whether the server has stopped.
+  }
+  setToken(null);
+}
+
+async function followServer(setState) {
+  const showPhase = (phase) => setState({ phase, warnings: [] });
+  let key;
+  for (;;) {
+    try {
+      key ??= await fetchResumeKey();
+      if (key) {
+        await followLaunch(key, await verifyServer(key), setState);
+        await sleep(REOPEN_MS);
+      } else {
+        showPhase("locked");
+        await new Promise((resolve) => addEventListener("storage", resolve, { once: true }));
+        location.reload(); // another tab has a new token
+        return;
+      }
+    } catch (error) {
+      if (error instanceof ImpostorError) showPhase("impostor");
+      else setState((state) => ({ ...state, stopped: true }));
+      await sleep(RETRY_MS);
+    }
+  }
+}
+
+/**
+ * Follow the server's state: `StateView` in views/state.py, with two more fields. `stopped` means that the server is
+ * not running. `leader` is true in exactly one tab.
+ */
+export function useServerState() {
+  const [state, setState] = useState({ phase: "connecting", warnings: [] });
+  useEffect(() => {
+    followServer(setState);
+  }, []);
+  return state;
+}
+
+takeLinkToken();
+addEventListener("hashchange", () => takeLinkToken() && location.reload());

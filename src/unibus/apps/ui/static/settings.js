@@ -1,0 +1,24 @@
+// The settings dialog.
+import { post } from "./api.js";
+import { html, openDialog, Select } from "./components.js";
+import { NotificationSetting } from "./notifications.js";
+
+const SHORTCUTS = {
+  "Ctrl K": "Go to a room",
+  "Alt ↑ ↓": "Previous or next room",
+  "Ctrl Shift F": "Search this room",
+  "↑": "Reply to the last message",
+  "Shift Enter": "New line",
+  Esc: "Close or cancel",
+};
+
+export const openSettings = (state) =>
+  openDialog({
+    title: "Settings",
+    body: html`
+    <${Select} label="Theme" initial=${state.theme} options=${{ system: "Match the system", light: "Light", dark: "Dark" }}
+      onChange=${(event) => post("preferences/set_theme", { theme: event.target.value })} />
+    <${NotificationSetting} />
+    <h3>Keyboard</h3>
+    <dl>${Object.entries(SHORTCUTS).map(([keys, text]) => html`<dt>${text}</dt><dd><kbd>${keys}</kbd></dd>`)}</dl>`,
+  });

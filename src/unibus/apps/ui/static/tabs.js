@@ -1,0 +1,56 @@
+// Cooperation between the tabs of one browser, which allows only six connections to a server for all of them.
+import { useEffect } from "preact/hooks";
+
+/**
+ * Follow a stream that all tabs share. One tab, the leader, reads it and relays it to the others. When that tab is
+ * closed, the browser passes its lock to the next one. Returns when the stream ends.
+ * @param {string} name Identifies the stream.
+ * @param {() => AsyncIterable<object>} open Called only in the leader.
+ * @param {(value: object, leader: boolean) => void} onValue
+ */
+export async function followShared(name, open, onValue) {
+  const channel = new BroadcastChannel(name);
+  const ended = new AbortController();
+  let latest; // set only in the leader
+
+  channel.onmessage = ({ data }) => {
+    if (data.type === "value") onValue(data.value, false);
+    else if (data.type === "ended") ended.abort();
+    else if (latest) channel.postMessage(latest);
+  };
+  channel.postMessage({ type: "joined" });
+
+  async function lead() {
+    try {
+      for await (const value of open()) {
+        latest = { type: "value", value };
+        channel.postMessage(latest);
+        onValue(value, true);
+      }
+    } finally {
+      channel.postMessage({ type: "ended" });
+    }
+  }
+
+  try {
+    await navigator.locks.request(name, { signal: ended.signal }, lead);
+  } finally {
+    channel.close();
+  }
+}
+
+/** Let the other tabs know that the user is looking at a room, for as long as `watching` is true. */
+export function useWatching(roomId, watching) {
+  useEffect(() => {
+    if (!watching) return;
+    const { promise, resolve } = Promise.withResolvers();
+    navigator.locks.request(`watching ${roomId}`, { mode: "shared" }, () => promise);
+    return resolve;
+  }, [roomId, watching]);
+}
+
+/** Return whether the user is looking at a room in any tab. */
+export async function isWatched(roomId) {
+  const { held } = await navigator.locks.query();
+  return held.some((lock) => lock.name === `watching ${roomId}`);
+}

@@ -1,0 +1,142 @@
+"""Messages as the page shows them."""
+
+import time
+from pathlib import PurePath
+
+from unibus import Attachment, Client, Message
+from unibus.apps.ui.rendering import render_body
+from unibus.apps.ui.views import View
+
+ID_HEADER = "message-id"
+"""Lets a retry recognize a message that was stored although its acknowledgement was lost."""
+MAX_PREVIEW_BYTES = 10 * 2**20
+MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
+# Raster formats only: SVG can contain scripts.
+_PREVIEW_TYPES = {
+    ".gif": "image/gif",
+    ".jpeg": "image/jpeg",
+    ".jpg": "image/jpeg",
+    ".png": "image/png",
+    ".webp": "image/webp",
+}
+
+
+class QuoteView(View):
+    """The message that a reply refers to. It is at `near` if `hinted`, and otherwise anywhere before it."""
+
+    id: str
+    near: str
+    hinted: bool
+
+
+class AlertView(View):
+    """The headers of a notification."""
+
+    title: str
+    priority: str
+    tags: list[str]
+
+
+class AttachmentView(View):
+    """A file. `preview` is its image type, if it can be shown."""
+
+    id: str
+    name: str
+    size: int
+    preview: str | None
+
+
+class MessageView(View):
+    """A message. Only `html` is safe to insert as markup. `draft` is the id of its entry in the page's outbox."""
+
+    id: str
+    position: str
+    draft: str | None
+    sender: str
+    handle: str
+    mine: bool
+    revoked: bool
+    at: float
+    html: str
+    summary: str
+    reply_to: QuoteView | None
+    alert: AlertView | None
+    attachment: AttachmentView | None
+
+
+class PageView(View):
+    """Consecutive messages, oldest first. `older` says whether there may be more before them."""
+
+    messages: list[MessageView]
+    older: bool
+
+
+class SearchView(View):
+    """Matches, newest first, with the number of messages read and the position at which to continue."""
+
+    messages: list[MessageView]
+    searched: int
+    next: str | None
+
+
+def preview_type(name: str, size: int) -> str | None:
+    """Return a file's image type if it is safe to show without being asked."""
+    return _PREVIEW_TYPES.get(PurePath(name).suffix.lower()) if size <= MAX_PREVIEW_BYTES else None
+
+
+def plain_text(message: Message) -> str:
+    """Return a message's title, body and file name, for searches and summaries."""
+    parts = message.headers.get("title"), message.text, message.attachment.name if message.attachment else None
+    return " · ".join(filter(None, parts))
+
+
+def summarize(message: Message) -> str:
+    """Return the start of a message, for quotes and notifications."""
+    return plain_text(message)[:140].replace("**", "").replace("`", "")
+
+
+def message_views(messages: list[Message], client: Client) -> list[MessageView]:
+    """Describe messages, without formatting once that has taken too long."""
+    deadline = time.thread_time() + MAX_RENDER_CPU_SECONDS
+    return [_message_view(message, client, literal=time.thread_time() > deadline) for message in messages]
+
+
+def _message_view(message: Message, client: Client, *, literal: bool) -> MessageView:
+    mine = message.sender == client.user
+    return MessageView(
+        id=message.id,
+        position=str(message.position),
+        draft=message.headers.get(ID_HEADER) if mine else None,
+        sender=message.sender,
+        handle=message.handle,
+        mine=mine,
+        revoked=not client.directory.is_active(message.sender),  # the handle may now belong to someone else
+        at=message.sent_at.timestamp(),
+        html=render_body(message.data, message.content_type, literal=literal),
+        summary=summarize(message),
+        reply_to=_quote_view(message),
+        alert=_alert_view(message.headers),
+        attachment=_attachment_view(message.attachment) if message.attachment else None,
+    )
+
+
+def _quote_view(message: Message) -> QuoteView | None:
+    if message.reply_to is None:
+        return None
+    hint = message.reply_hint
+    return QuoteView(id=message.reply_to, near=str(hint or message.position), hinted=hint is not None)
+
+
+def _attachment_view(file: Attachment) -> AttachmentView:
+    return AttachmentView(id=file.id, name=file.name, size=file.size, preview=preview_type(file.name, file.size))
+
+
+def _alert_view(headers: dict[str, str]) -> AlertView | None:
+    if headers.keys().isdisjoint({"title", "priority", "tags"}):
+        return None
+    priority = headers.get("priority", "3")
+    return AlertView(
+        title=headers.get("title", "Notification"),
+        priority=priority if priority in {"1", "2", "4", "5"} else "3",
+        tags=[tag for tag in headers.get("tags", "").split(",") if tag][:20],
+    )

@@ -1,0 +1,82 @@
+"""A room's members, settings and changes."""
+
+from unibus import Client, History, Room, RoomChange, RoomRole
+from unibus.apps.ui.views import View
+from unibus.apps.ui.views.people import UserView
+
+_CHANGES = {
+    "create": "{0.actor} created the room",
+    "add": "{0.actor} added {0.handle} as {0.role}",
+    "invite": "{0.actor} invited {0.handle} as {0.role}",
+    "accept": "{0.actor} accepted the invitation",
+    "remove": "{0.actor} removed {0.handle} and rotated the key",
+    "leave": "{0.actor} left",
+    "role": "{0.actor} changed the role of {0.handle} to {0.role}",
+    "rotate": "{0.actor} rotated the key",
+    "topic": "{0.actor} set the topic",
+    "retention": "{0.actor} changed the retention",
+    "delete": "{0.actor} deleted a message",
+    "archive": "{0.actor} archived the room",
+}
+
+
+class RetentionView(View):
+    """A room's limits on the age and the size of its history."""
+
+    seconds: int | None
+    bytes: int | None
+
+
+class RoomDetailsView(View):
+    """A room's settings. For `members` and `invited`, `role` is the role in the room."""
+
+    members: list[UserView]
+    invited: list[UserView]
+    candidates: list[UserView]
+    retention: RetentionView
+    history: History
+    epoch: int
+
+
+class ChangeView(View):
+    """A line between the messages, such as "ada added bob"."""
+
+    sequence: int
+    at: float
+    text: str
+
+
+def retention_view(room: Room) -> RetentionView:
+    """Describe a room's retention."""
+    return RetentionView(seconds=room.state.retention.seconds, bytes=room.state.retention.bytes)
+
+
+def room_details_view(room: Room, users: list[UserView]) -> RoomDetailsView:
+    """Describe a room, given all users of the bus."""
+    roles, invited = room.state.roles, room.invited
+    active = [user for user in users if not user.revoked]
+    return RoomDetailsView(
+        members=[_with_role(user, roles[user.user]) for user in active if user.user in roles],
+        invited=[_with_role(user, invited[user.handle]) for user in active if user.handle in invited],
+        candidates=[user for user in active if user.user not in roles and user.handle not in invited],
+        retention=retention_view(room),
+        history=room.state.history,
+        epoch=room.state.epoch.number,
+    )
+
+
+def _with_role(user: UserView, role: RoomRole) -> UserView:
+    return user.model_copy(update={"role": role})
+
+
+def change_views(room: Room, changes: list[RoomChange], client: Client) -> list[ChangeView]:
+    """Describe a room's changes and the revocations of its members, by time."""
+    directory = client.directory
+    entries = [(change.at.timestamp(), _CHANGES[change.kind].format(change)) for change in changes]
+    entries += [
+        (at, f"{directory.handle_of(user)} was revoked from the bus")
+        for user, at in directory.revoked.items()
+        if user in room.state.roles
+    ]
+    entries.sort(key=lambda entry: entry[0])
+    return [ChangeView(sequence=number, at=at, text=text) for number, (at, text) in enumerate(entries)]

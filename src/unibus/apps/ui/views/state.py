@@ -1,0 +1,107 @@
+"""The snapshot that the event stream pushes to the page."""
+
+from typing import Literal
+
+from unibus import RoomRole
+from unibus.apps.ui.preferences import Theme
+from unibus.apps.ui.views import View
+
+
+class WarningView(View):
+    """A verification failure, and what to do about it."""
+
+    id: str
+    title: str
+    advice: str
+    detail: str
+
+
+class DeletionView(View):
+    """A deleted message. An id without an offset stands for a whole frame."""
+
+    sender: str
+    id: str
+
+
+class NotificationView(View):
+    """The latest message from someone else."""
+
+    position: str
+    handle: str
+    text: str
+
+
+class RoomView(View):
+    """A room in the sidebar.
+
+    Attributes:
+        label: The name, made unique among the user's rooms.
+        role: None after a removal.
+        head: The length of the room's log.
+        timeline: Changes when the page must discard the messages that it has.
+        deleted: The deletions since `timeline` changed.
+        last: The position of the latest message.
+        read: The position up to which the user has read.
+        unread: Counted among the latest `RECENT_MESSAGES` only.
+    """
+
+    id: str
+    name: str
+    label: str
+    direct: bool
+    role: RoomRole | None
+    archived: bool
+    head: int
+    members: int
+    loaded: bool
+    error: str | None
+    timeline: str
+    deleted: list[DeletionView]
+    last: str
+    read: str
+    unread: int
+    notification: NotificationView | None
+
+
+class InvitationView(View):
+    """An unanswered invitation to the room `id`."""
+
+    id: str
+    name: str
+    inviter: str
+    role: RoomRole
+
+
+class AccountView(View):
+    """The user that the page acts as."""
+
+    handle: str
+    admin: bool
+
+
+class StateView(View):
+    """What the page knows in every phase."""
+
+    phase: Literal["setup", "connecting", "ready", "revoked"]
+    theme: Theme
+    error: str | None
+    warnings: list[WarningView]
+
+
+class ReadyView(StateView):
+    """The state after the first connection.
+
+    Attributes:
+        directory: The length of the directory's log.
+        verified: The number of compared fingerprints.
+        transfers: Progress from 0 to 1, by blob id or outbox entry.
+    """
+
+    bus: str
+    me: AccountView
+    last_room: str | None
+    directory: int
+    verified: int
+    transfers: dict[str, float]
+    rooms: list[RoomView]
+    invitations: list[InvitationView]

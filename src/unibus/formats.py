@@ -2,11 +2,13 @@
 
 from unibus.client._http.nodes import is_local, parse_urls
 from unibus.model.blobs import check_blob_id, check_blob_name, normalize_blob_name, windows_file_name
+from unibus.model.headers import MESSAGE_ID
 from unibus.model.names import check_room_id
 from unibus.model.sizes import format_size, parse_size
 from unibus.model.subjects import inbox_prefix
 
 __all__ = [
+    "MESSAGE_ID",
     "check_blob_id",
     "check_blob_name",
     "check_room_id",

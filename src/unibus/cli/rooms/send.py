@@ -6,6 +6,7 @@ Bytes are sent unchanged and need not be valid text.
 import asyncio
 import contextlib
 import os
+import re
 import sys
 import threading
 from collections import deque
@@ -24,6 +25,7 @@ from unibus.cli.output import examples, print_json, print_line, print_note, sani
 from unibus.cli.text_arguments import TextCommand
 from unibus.cli.users.invite import parse_duration
 from unibus.errors import TooLargeError, UnibusError
+from unibus.formats import MESSAGE_ID
 
 if TYPE_CHECKING:
     from unibus import Blob, Client, PublishFuture, Receipt, Room
@@ -51,6 +53,7 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
 @click.argument("text", nargs=-1)
 @click.option("--whole", is_flag=True, help="Send all of standard input as one message.")
 @click.option("--file", metavar="PATH", help="Upload this file and attach it. TEXT is then optional.")
+@click.option("--reply-to", metavar="ID", help="Reply to the message with this id, which `unibus --json tail` shows.")
 @click.option("--title", help="Send an alert with this title.")
 @click.option("--priority", metavar="PRIORITY", help="The alert's priority: 1 to 5, min, low, default, high or urgent.")
 @click.option("--tag", "tags", metavar="TAG", multiple=True, help="A tag for the alert. Repeatable.")
@@ -62,6 +65,7 @@ def command(
     text: tuple[str, ...],
     whole: bool,
     file: str | None,
+    reply_to: str | None,
     title: str | None,
     priority: str | None,
     tags: tuple[str, ...],
@@ -75,6 +79,8 @@ def command(
     """
     if whole and text:
         raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
+    if reply_to is not None and not re.fullmatch(MESSAGE_ID, reply_to):
+        raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `unibus --json tail` shows ids")
     headers = _alert_headers(title, priority, tags)
     if retry is not None:
         cli.wait_for_bus(parse_duration(retry))
@@ -92,7 +98,7 @@ def command(
         else:
             messages = _read_lines(sys.stdin.fileno())
         attachment = None if file is None else await _upload(cli, target, Path(file))
-        return await send_all(target, messages, lambda: _diagnose_stall(cli, client), attachment, headers)
+        return await send_all(target, messages, lambda: _diagnose_stall(cli, client), attachment, headers, reply_to)
 
     count, position = cli.run_with_client(send)
     if cli.json:
@@ -137,6 +143,7 @@ async def send_all(
     diagnose: Callable[[], Awaitable[str]],
     attachment: "Blob | None" = None,
     headers: dict[str, str] | None = None,
+    reply_to: str | None = None,
 ) -> "tuple[int, Receipt | None]":
     """Send messages in order, stopping at the first failure.
 
@@ -146,6 +153,7 @@ async def send_all(
         diagnose: Returns the reason to print when sending stalls.
         attachment: A file to attach to each message.
         headers: The headers of each message.
+        reply_to: The id of the message that each one replies to.
 
     Returns:
         The number of stored messages and the receipt of the last one.
@@ -155,7 +163,9 @@ async def send_all(
     pending: deque[PublishFuture] = deque()
     changed = asyncio.Event()  # an asyncio.Queue would double the cost per message
     publish = (
-        partial(room.send_nowait, attachment=attachment, headers=headers) if attachment or headers else room.send_nowait
+        partial(room.send_nowait, attachment=attachment, headers=headers, reply_to=reply_to)
+        if attachment or headers or reply_to
+        else room.send_nowait
     )
 
     async def publish_all() -> None:

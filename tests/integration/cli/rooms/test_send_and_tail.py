@@ -238,3 +238,10 @@ def test_alert_options(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, "--title", "Größe", "--priority", "urgent", "--tag", "a", "--tag", "b", "disk full")
     (message,) = ada.run_json("tail", room, "--since", "start", "--no-follow")
     assert (message["text"], message["headers"]) == ("disk full", {"title": "Größe", "priority": "5", "tags": "a,b"})
+
+
+def test_send_reply(ada: CliUser, room: str) -> None:
+    (question,) = ada.run_json("send", room, "may I?")
+    assert "needs a message id" in ada.run_error("send", room, "--reply-to", question["position"], "yes", status=2)
+    ada.run_ok("send", room, "--reply-to", question["id"], "yes")
+    assert [message.get("reply_to") for message in ada.run_json("tail", room, "--no-follow")] == [None, question["id"]]

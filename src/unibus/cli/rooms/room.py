@@ -17,6 +17,7 @@ from unibus.cli.rooms.room_changes import (
     rotate,
     topic,
 )
+from unibus.errors import VerificationError
 
 if TYPE_CHECKING:
     from unibus import Client, History, Room, RoomRole
@@ -87,13 +88,22 @@ def list_rooms(cli: CliContext) -> None:
 @click.argument("room")
 @pass_cli
 def show(cli: CliContext, room: str) -> None:
-    """Show a room's settings and members.
+    """Show a room's topic, settings and members.
 
     They are verified against the room's signed log.
     """
-    target = cli.run_with_client(lambda client: client.room(room))
-    info = _to_json(target)
-    lines = (f"{key:8} {sanitize(str(info[key]))}" for key in ("name", "room", "state", "history", "epoch", "records"))
+
+    async def fetch(target: "Room") -> "tuple[Room, str]":
+        try:
+            return target, await target.topic()
+        except VerificationError as error:  # the members are needed to repair the room
+            print_note(f"cannot read the topic: {sanitize(error.message)}")
+            return target, ""
+
+    target, text = cli.run_in_room(room, fetch)
+    info = _to_json(target) | {"topic": text}
+    keys = ("name", "topic", "room", "state", "history", "epoch", "records")
+    lines = (f"{key:8} {sanitize(str(info[key]))}" for key in keys if info[key] != "")
     retention = f"retains  {describe_retention(target.state.retention.seconds, target.state.retention.bytes)}"
     members = target.members | {handle: f"{role} (invited)" for handle, role in target.invited.items()}
     cli.print_result(info, *lines, retention, "", *format_table(["member", "role"], sorted(members.items())))

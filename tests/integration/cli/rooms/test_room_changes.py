@@ -106,3 +106,5 @@ def test_topic(ada: CliUser) -> None:
     assert ada.run_ok("room", "topic", "topical") == ""
     assert ada.run_ok("room", "topic", "topical", "-5 °C") == "set the topic of topical\n"
     assert ada.run_ok("room", "topic", "topical") == "-5 °C\n"
+    assert "\ntopic    -5 °C\n" in ada.run_ok("room", "show", "topical")
+    assert ada.run_json("room", "show", "topical")[0]["topic"] == "-5 °C"

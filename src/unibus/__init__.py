@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from unibus.client.identities.identity_file import load_identity, new_identity
     from unibus.client.join import join_bus
     from unibus.client.messages import START, Message, Position, Receipt, RejectedFrame, parse_position
+    from unibus.client.outages import is_outage, retry_outages
     from unibus.client.profiles import (
         Profile,
         current_profile_name,
@@ -98,6 +99,7 @@ __all__ = [
     "fingerprint",
     "import_identity",
     "init_profile",
+    "is_outage",
     "join_bus",
     "join_profile",
     "list_profiles",
@@ -108,6 +110,7 @@ __all__ = [
     "read_token",
     "remove_profile",
     "resolve_profile",
+    "retry_outages",
     "save_profile",
     "use_profile",
 ]
@@ -158,6 +161,7 @@ _EXPORT_MODULES = {
     "fingerprint": "unibus.crypto.fingerprint",
     "import_identity": "unibus.client.identities.identity_export",
     "init_profile": "unibus.client.enrollment",
+    "is_outage": "unibus.client.outages",
     "join_bus": "unibus.client.join",
     "join_profile": "unibus.client.enrollment",
     "list_profiles": "unibus.client.profiles",
@@ -168,6 +172,7 @@ _EXPORT_MODULES = {
     "read_token": "unibus.crypto.invites",
     "remove_profile": "unibus.client.profiles",
     "resolve_profile": "unibus.client.profiles",
+    "retry_outages": "unibus.client.outages",
     "save_profile": "unibus.client.profiles",
     "use_profile": "unibus.client.profiles",
 }

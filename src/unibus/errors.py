@@ -419,7 +419,7 @@ class NoRespondersError(ReplyTimeoutError):
 
 
 class RequestDeclinedError(ReplyTimeoutError):
-    """The requested member declined to reply."""
+    """The requested member declined to reply. `extra` has their `reason`, which may be empty."""
 
     code, status, title = "declined", 403, "Request Declined"
 
@@ -481,6 +481,11 @@ def is_rollback(error: BaseException) -> bool:
     The class does not tell: a single sender can also cause a `LogRolledBackError` or a `LogForkedError`.
     """
     return isinstance(error, VerificationError) and error.extra.get("rollback") is True
+
+
+def is_wrong_url(error: UnibusError) -> bool:
+    """Return whether something responded at a node's URL, but with another protocol or as another web site."""
+    return error.extra.get("wrong_url") is True
 
 
 def describe_certificate_error(error: "SSLCertVerificationError", option: str) -> str:

@@ -14,12 +14,13 @@ from typing import Any, TypeVar
 
 from unibus._util.files import replace
 from unibus._util.tasks import BackgroundTasks, wait_first
-from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._backoff import backoff_delays
 from unibus.client._bot_chain import MAX_BOT_DEPTH, handling
 from unibus.client._bot_policy import AllowList, explain_bot_mark, explain_command_age, explain_earlier
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, bookmark_after
+from unibus.client.outages import is_outage, retry_outages
 from unibus.client.profiles import Profile, resolve_profile
 from unibus.client.room import Room
 from unibus.errors import (
@@ -36,6 +37,7 @@ from unibus.errors import (
     VerificationError,
     describe_os_error,
     is_rollback,
+    is_wrong_url,
 )
 from unibus.model.names import HANDLE
 
@@ -195,21 +197,27 @@ class Bot:
         """
         if self._client is not None:
             raise InvalidInputError("this bot is already running")
-        profile = resolve_profile(profile)
-        for delay in backoff_delays(1.0, 10.0):
+        settings, started, has_connected = resolve_profile(profile), datetime.now(UTC), False
+
+        async def connect_and_serve() -> None:
+            nonlocal has_connected
             try:
-                async with connect(profile=profile, bot=True) as self._client:
+                async with connect(profile=settings, bot=True) as self._client:
+                    has_connected = True
                     for allow in (self._allow, *(allow for _, allow in self._commands.values())):
                         allow.check_handles(self._client.directory)
-                    self._first_run = await asyncio.to_thread(_record_first_run, profile.state_path, self._name)
+                    self._first_run = await asyncio.to_thread(
+                        _record_first_run, settings.state_path, self._name, started
+                    )
                     await self._workers.run(self._follow_rooms(on_ready))
             except UnibusError as error:
-                if not _is_temporary(error):
-                    raise
-                log.log(logging.ERROR if is_rollback(error) else logging.WARNING, "%s; retrying", error.message)
+                if has_connected and is_wrong_url(error):
+                    raise UnreachableError(error.message) from error  # see `_is_temporary`
+                raise
             finally:
                 self._client, self._workers = None, _Workers()
-            await asyncio.sleep(delay)
+
+        await retry_outages(connect_and_serve)
 
     async def _follow_rooms(self, on_ready: Callable[[], object]) -> None:
         self._log_failed = asyncio.Event()
@@ -433,8 +441,8 @@ class _Workers:
 
 
 def _is_temporary(error: UnibusError) -> bool:
-    """Return whether connecting again may help: after an outage, an internal server error or a rollback."""
-    return error.status in TRANSIENT_STATUSES or error.code == UnibusError.code or is_rollback(error)
+    """Return whether a connected bot should retry. Some proxies respond with 404 while the node is stopped."""
+    return is_outage(error) or is_wrong_url(error)
 
 
 def _check_async(handler: _Handler) -> _Handler:
@@ -443,12 +451,12 @@ def _check_async(handler: _Handler) -> _Handler:
     return handler
 
 
-def _record_first_run(state_path: Path, name: str) -> datetime:
+def _record_first_run(state_path: Path, name: str, started: datetime) -> datetime:
     """Return when this bot first ran, so that a new bot does not execute old commands."""
     path = state_path.with_name(f"{state_path.name}.{name}.first-run")
     try:
         if not path.exists():
-            replace(path, datetime.now(UTC).isoformat().encode())
+            replace(path, started.isoformat().encode())
         return datetime.fromisoformat(path.read_text()).astimezone(UTC)
     except OSError as error:
         raise KeyStoreError(f"cannot use {path}: {describe_os_error(error)}") from error

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import TypeVar
 
-from unibus import Client, Room
-from unibus.errors import UnibusError, UnreachableError, is_rollback
+from unibus import Client, Room, is_outage
+from unibus.errors import UnibusError, UnreachableError
 
 _UNAVAILABLE_STATUSES = {401, 408, 503, 504}  # from the bus; callers do not retry a 4xx, and it is not their fault
 _log = logging.getLogger(__name__)
@@ -32,7 +32,7 @@ class Bus:
             try:
                 await self.client()
             except UnibusError as error:
-                if not (isinstance(error, UnreachableError) or is_rollback(error)):
+                if not is_outage(error):
                     raise
                 _log.warning("%s; responding with 503 until the bus is reachable", error.message)
             yield
@@ -58,7 +58,7 @@ class Bus:
             raise UnreachableError(f"the bus did not respond within {self._timeout:g} s; run unibus health") from error
         except UnibusError as error:
             if error.status in _UNAVAILABLE_STATUSES:
-                raise UnreachableError(error.message) from error
+                raise UnreachableError(error.message, **error.extra) from error
             raise
 
     async def _connect(self) -> Client:

@@ -4,12 +4,12 @@ from typing import TYPE_CHECKING
 
 import click
 
+import unibus
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
-from unibus.cli.output import examples, local_time, print_note, sanitize
-from unibus.errors import UnreachableError
+from unibus.cli.output import examples, local_time, sanitize
 
 if TYPE_CHECKING:
-    from unibus import DirectoryState
+    from unibus import Client, DirectoryState
     from unibus.model.api.schemas import AuditEntry
 
 LONG_POLL_TIMEOUT = 3  # seconds
@@ -26,28 +26,23 @@ LONG_POLL_TIMEOUT = 3  # seconds
 @pass_cli
 def command(cli: CliContext, since: int, follow: bool) -> None:
     """Show the node's audit log (admins only)."""
+    after = since
 
     async def print_entries() -> None:
-        after, unreachable = since, False
+        nonlocal after
         async with cli.connect() as client:
-            while True:
-                try:
-                    entries = await client.audit_log(after, wait=LONG_POLL_TIMEOUT if follow else 0)
-                except UnreachableError as error:
-                    if not follow:
-                        raise
-                    if not unreachable:
-                        print_note(f"retrying: {sanitize(error.message)}")
-                    unreachable = True
-                    continue
-                unreachable = False
+            while (entries := await fetch(client)) or follow:
                 for entry in entries:
                     after = entry.number
                     cli.print_result(entry.model_dump(), format_entry(entry, client.directory))
-                if not entries and not follow:
-                    return
 
-    run(run_until_stdout_closes(print_entries))
+    async def fetch(client: "Client") -> "list[AuditEntry]":
+        if not follow:
+            return await client.audit_log(after)
+        # Retried with the same client, which stays with one node: each node numbers its own entries.
+        return await unibus.retry_outages(lambda: client.audit_log(after, wait=LONG_POLL_TIMEOUT))
+
+    run(run_until_stdout_closes(lambda: unibus.retry_outages(print_entries) if follow else print_entries()))
 
 
 def format_entry(entry: "AuditEntry", directory: "DirectoryState") -> str:

@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, aclosing, suppress
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -76,6 +77,7 @@ def command(
     """Verify and print the messages of ROOM as they arrive, until Ctrl-C.
 
     On a terminal, or with --no-follow, it begins with the last 10 messages. Otherwise it prints only new ones.
+    Without --no-follow, it waits while the bus is unreachable.
     """
     options = {"-n": last, "--since": since, "--durable": durable}
     starts = [name for name, value in options.items() if value is not None]
@@ -87,10 +89,12 @@ def command(
         last = DEFAULT_LAST
 
     async def print_messages() -> None:
-        start = "now" if since is None else parse_since(since, datetime.now(UTC))
+        started = datetime.now(UTC)
+        start = "now" if since is None else parse_since(since, started)
         printed_count, day, watcher = 0, datetime.now().astimezone().date(), _DeletionWatcher()
-        async with cli.connect() as client, AsyncExitStack() as stack:
-            target = await client.room(room)
+        async with AsyncExitStack() as stack:
+            target, waited = await _open_room(cli, stack, room, wait=not no_follow)
+            start = started if waited and start == "now" else start  # others may have reached the bus first
             stack.push_async_callback(cancel_tasks, asyncio.create_task(watcher.run(target)))
             stream: AsyncGenerator[Message | EphemeralMessage, None]
             if signals:
@@ -118,6 +122,19 @@ def command(
                         return
 
     run(run_until_stdout_closes(print_messages))
+
+
+async def _open_room(cli: CliContext, stack: AsyncExitStack, name: str, *, wait: bool) -> "tuple[Room, bool]":
+    """Return the room, which stays connected until `stack` closes, and whether there was an outage."""
+    attempts = 0
+
+    async def attempt() -> "Room":
+        nonlocal attempts
+        attempts += 1
+        await stack.aclose()  # the previous attempt's client
+        return await (await stack.enter_async_context(cli.connect())).room(name)
+
+    return await (unibus.retry_outages(attempt) if wait else attempt()), attempts > 1
 
 
 def parse_since(text: str, now: datetime) -> "StartPosition":
@@ -152,7 +169,8 @@ async def _read_from_last(room: "Room", last: int, *, follow: bool) -> "AsyncGen
         if rejection.sequence > reported_through or rejection.error.extra.get("restored"):
             _report_rejected(rejection)
 
-    page = await room.history(last, on_rejected=report)
+    fetch = partial(room.history, last, on_rejected=report)
+    page = await (unibus.retry_outages(fetch) if follow else fetch())
     for message in page:
         yield message
     if follow:

@@ -21,6 +21,7 @@ from unibus.errors import (
     UnreachableError,
     VerificationError,
     WrongBusError,
+    is_wrong_url,
 )
 
 CONNECT_TIMEOUT = 2.0
@@ -49,7 +50,7 @@ def classify_failure(error: UnibusError) -> FailureKind:
             return FailureKind.FINAL
         case NonceReplayedError():
             return FailureKind.TRANSIENT  # each attempt has a new nonce, so the transport duplicated the request
-    if error.status in TRANSIENT_STATUSES:
+    if error.status in TRANSIENT_STATUSES and not is_wrong_url(error):
         return FailureKind.TRANSIENT
     return FailureKind.NODE_FAULT if error.status >= 500 else FailureKind.FINAL
 
@@ -70,7 +71,8 @@ class RetryState:
         if self.best_error is None or kind is FailureKind.FINAL or _rank(error) >= _rank(self.best_error):
             self.best_error = error
         if not self._nodes.can_fail_over:
-            return None if error.status not in TRANSIENT_STATUSES else max(next(self._backoff), _retry_after(error))
+            retry = error.status in TRANSIENT_STATUSES and not is_wrong_url(error)
+            return max(next(self._backoff), _retry_after(error)) if retry else None
         if kind is FailureKind.FINAL:
             return None
         if isinstance(error, RateLimitedError):

@@ -43,6 +43,7 @@ _MAX_JSON_ITEMS = 100_000  # ten times the largest page; every invalid item cost
 _WRITE_SIZE = 512 * 1024
 """Bytes of a large body that are passed to the transport at a time."""
 _MAX_LOCATION_LENGTH = 200
+_NOT_TLS = {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"}  # OpenSSL's reasons, before and since 3.2
 _RETRY_AFTER = re.compile(r"[0-9]{1,9}")
 
 
@@ -73,20 +74,21 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> Unreacha
     if isinstance(cause, ssl.SSLError):
         detail = (cause.reason or str(cause)).replace("_", " ").lower()
         return UnreachableError(
-            f"TLS handshake with {str(url).rstrip('/')} failed: {detail}; if the node has no TLS, use http://"
+            f"TLS handshake with {str(url).rstrip('/')} failed: {detail}; if the node has no TLS, use http://",
+            wrong_url=cause.reason in _NOT_TLS,
         )
-    hint = "is the daemon (unibus-membershipd) running there?"
+    hint, extra = "is the daemon (unibus-membershipd) running there?", {}
     if disconnected:
         reason = "connection closed by the server"
         hint += " if it has TLS, use https://"
     elif isinstance(cause, OSError):
         reason = describe_errno(cause) or "timed out"  # TimeoutError has no message
     elif isinstance(cause, aiohttp.ClientResponseError):  # its message would include the raw response
-        reason = "the response is not HTTP"
+        reason, extra = "the response is not HTTP", {"wrong_url": True}
         hint = "use the daemon's HTTP port, not the NATS port"
     else:
         reason = str(cause)
-    return UnreachableError(f"cannot reach {str(url).rstrip('/')}: {reason}; {hint}")
+    return UnreachableError(f"cannot reach {str(url).rstrip('/')}: {reason}; {hint}", **extra)
 
 
 def _proxy_error(
@@ -308,4 +310,6 @@ def response_error(response: aiohttp.ClientResponse, body: bytes) -> UnibusError
         return RateLimitedError(error.message, retry_after=int(seconds) if _RETRY_AFTER.fullmatch(seconds) else 0)
     if response.status in TRANSIENT_STATUSES and error.status not in TRANSIENT_STATUSES:
         return UnreachableError(error.message, **error.extra)  # an unknown problem type, but worth a retry
+    if error.code == UnibusError.code and response.status < 500 and response.status != 408:
+        return UnibusError(error.message, wrong_url=True)
     return error

@@ -116,7 +116,9 @@ class RequestTracker:
             reason = signal.data.decode(errors="replace")
             resolve_future(
                 request.reply,
-                RequestDeclinedError(f"{request.handle} declined the request: {reason}" if reason else ""),
+                RequestDeclinedError(
+                    f"{request.handle} declined the request: {reason}" if reason else "", reason=reason
+                ),
             )
 
     def on_no_responders(self, token: str) -> None:

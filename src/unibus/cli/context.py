@@ -120,13 +120,16 @@ class CliContext:
         return self.profile.tls_context()
 
     @asynccontextmanager
-    async def connect(self) -> "AsyncIterator[Client]":
+    async def connect(self, *, bot: bool = False) -> "AsyncIterator[Client]":
         """Connect to the bus, printing its id on first contact."""
         from unibus.cli.log_handler import enable_wait_notice
 
         enable_wait_notice()
         async with unibus.connect(
-            profile=self.profile, on_first_contact=_report_first_contact, **{"timeout": self.timeout} | self._timeouts
+            profile=self.profile,
+            on_first_contact=_report_first_contact,
+            bot=bot,
+            **{"timeout": self.timeout} | self._timeouts,
         ) as client:
             yield client
 

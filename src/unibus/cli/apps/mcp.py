@@ -20,11 +20,10 @@ def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool) -> None:
     """
     if find_spec("mcp") is None:
         raise StartupError("the MCP SDK is not installed: run pip install '.[mcp]' in the source directory")
-    from unibus.apps.mcp import create_server
+    from unibus.apps.mcp.server import open_server
 
     async def serve() -> None:
-        async with cli.connect() as client:
-            server = await create_server(client, rooms, read_only=read_only)
+        async with open_server(lambda: cli.connect(bot=True), rooms, read_only=read_only) as server:
             await server.run_stdio_async()
 
     run(serve())

@@ -1,0 +1,172 @@
+"""What the tools return, and how it is cut to size. The model sees the docstrings and descriptions of the classes.
+
+Whatever a member wrote is a field of a result, next to that member's verified handle. It is never part of an error.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from typing import TypeVar
+
+from pydantic import BaseModel, Field
+
+from unibus import Message
+
+MAX_RESULT_BYTES = 20_000
+"""Of a result's JSON. Clients refuse more than 25,000 tokens, and a token is at least one byte."""
+MIN_PREVIEW_LENGTH = 300  # characters; a page drops its oldest messages rather than show less of each
+R = TypeVar("R", bound=BaseModel)
+E = TypeVar("E", bound="Excerpt")
+
+
+class Content(BaseModel):
+    """Text from a verified sender."""
+
+    handle: str = Field(description="The verified sender's name.")
+    sender: str = Field(description="The verified sender's id.")
+    text: str
+
+
+class Excerpt(Content):
+    """A part of a text from a verified sender."""
+
+    length: int = Field(description="The number of characters in the whole text.")
+    more: str | None = Field(description="How to get the rest.")
+
+
+class Reply(Excerpt):
+    """A member's reply to a request."""
+
+    declined: bool = Field(description="Whether the member declined. `text` is then their reason.")
+
+
+class StoredMessage(Content):
+    """A message in a room."""
+
+    bot: bool = Field(description="Whether it is marked as sent by a bot or an agent.")
+    truncated: bool = Field(description="Whether some of the text or the headers are left out.")
+    id: str
+    position: str
+    sent_at: datetime
+    reply_to: str | None = Field(description="The id of the message that this one answers.")
+    attachment: str | None = Field(description="The name of the attached file.")
+    headers: dict[str, str]
+
+
+class MessageList(BaseModel):
+    """Messages, oldest first."""
+
+    messages: list[StoredMessage]
+    warnings: list[str] = Field(description="Messages that are missing, failed verification or were skipped.")
+    more: str | None = Field(description="How to get what did not fit.")
+
+
+class SentMessage(BaseModel):
+    """Confirms that a message is stored."""
+
+    id: str
+    position: str
+
+
+class RoomInfo(BaseModel):
+    """A room, with its members' roles by handle."""
+
+    name: str
+    id: str
+    topic: Content | None
+    members: Mapping[str, str]
+
+
+class RoomList(BaseModel):
+    """The available rooms."""
+
+    you: str = Field(description="Your own handle.")
+    rooms: list[RoomInfo]
+    more: str | None = Field(description="How to get the rest.")
+
+
+def _fits(result: BaseModel) -> bool:
+    return len(result.model_dump_json().encode()) <= MAX_RESULT_BYTES
+
+
+def _largest(build: Callable[[int], R], smallest: int, largest: int) -> R:
+    """Return `build(n)` for the largest n in the range whose result fits, or else for the smallest."""
+    if _fits(result := build(largest)):  # checked first, because a complete result has no `more`
+        return result
+    fitting = bisect_right(range(smallest, largest), False, key=lambda size: not _fits(build(size)))
+    return build(smallest + max(fitting - 1, 0))
+
+
+def excerpt(model: type[E], content: Content, offset: int, call: str, **fields: object) -> E:
+    """Return as much as fits from `offset`, which counts from the end if negative. `call` is how to continue."""
+    length = len(content.text)
+    start = max(length + offset, 0) if offset < 0 else offset
+
+    def build(size: int) -> E:
+        end = start + size
+        return model(
+            handle=content.handle,
+            sender=content.sender,
+            text=content.text[start:end],
+            length=length,
+            more=f"For the rest, call {call} with offset={end}." if end < length else None,
+            **fields,
+        )
+
+    return _largest(build, 1, MAX_RESULT_BYTES)
+
+
+def message_page(messages: Sequence[Message], warnings: list[str]) -> MessageList:
+    """Return the newest messages that fit, with all long ones cut to the same length."""
+    texts = [message.text for message in messages]
+
+    def build(count: int, length: int) -> MessageList:
+        first = len(messages) - count
+        page = [_preview(messages[index], texts[index], length) for index in range(first, len(messages))]
+        hints = []
+        if any(message.truncated for message in page):
+            hints.append("For the rest of a truncated message, call read_message with its position.")
+        if first:
+            hints.append(f'For the {first} older messages, call read_history with before="{page[0].position}".')
+        return MessageList(messages=page, warnings=warnings, more=" ".join(hints) or None)
+
+    count = len(_largest(lambda count: build(count, MIN_PREVIEW_LENGTH), 1, len(messages)).messages)
+    return _largest(lambda length: build(count, length), MIN_PREVIEW_LENGTH, MAX_RESULT_BYTES)
+
+
+def _preview(message: Message, text: str, length: int) -> StoredMessage:
+    headers, remaining = {}, length
+    for name, value in message.headers.items():
+        if (size := len(name) + len(value)) <= remaining:
+            headers[name], remaining = value, remaining - size
+    return StoredMessage(
+        handle=message.handle,
+        sender=message.sender,
+        text=text[:length],
+        bot=message.bot,
+        truncated=len(text) > length or headers != message.headers,
+        id=message.id,
+        position=str(message.position),
+        sent_at=message.sent_at,
+        reply_to=message.reply_to,
+        attachment=None if message.attachment is None else message.attachment.name,
+        headers=headers,
+    )
+
+
+def room_page(you: str, rooms: Sequence[RoomInfo], offset: int) -> RoomList:
+    """Return the rooms and members that fit. `offset` counts members, because one room can have too many."""
+    entries = [(index, handle, role) for index, room in enumerate(rooms) for handle, role in room.members.items()]
+
+    def build(count: int) -> RoomList:
+        end = offset + count
+        members: dict[int, dict[str, str]] = {}
+        for index, handle, role in entries[offset:end]:
+            members.setdefault(index, {})[handle] = role
+        return RoomList(
+            you=you,
+            rooms=[rooms[index].model_copy(update={"members": roles}) for index, roles in members.items()],
+            more=f"For more rooms and members, call list_rooms with offset={end}." if end < len(entries) else None,
+        )
+
+    return _largest(build, 1, len(entries))

@@ -1,0 +1,203 @@
+"""The tools. Their docstrings are shown to the model."""
+
+import asyncio
+import json
+import secrets
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Annotated, Literal, TypeVar
+
+from pydantic import Field
+
+from unibus import MAX_BOT_DEPTH, START, Client, Message, RejectedFrame, Room, parse_position
+from unibus.apps.mcp import results
+from unibus.apps.mcp.results import Content, Excerpt, MessageList, Reply, RoomInfo, RoomList, SentMessage
+from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, RequestDeclinedError, TooLargeError
+from unibus.formats import format_size
+
+MAX_WARNINGS = 10
+MAX_ATTACHMENT_BYTES = 16 * 2**20
+MAX_REMEMBERED = 200  # replies, and messages that the agent may reply to
+T = TypeVar("T")
+Timeout = Annotated[float, Field(gt=0, le=600, description="Seconds to wait.")]
+Offset = Annotated[int, Field(description="The character to start at. A negative value counts from the end.")]
+
+
+@dataclass(frozen=True, slots=True)
+class Session:
+    """A connection and the allowed rooms.
+
+    Attributes:
+        rooms: By the name that the operator gave.
+        cursors: By room id: the last message that the agent has seen, or the time from which it has seen none.
+    """
+
+    client: Client
+    rooms: dict[str, Room]
+    cursors: dict[str, Message | datetime]
+
+    def find(self, name: str) -> Room:
+        """Return an allowed room by its name or id."""
+        for alias, room in self.rooms.items():
+            if name in {alias, room.id}:
+                return room
+        raise ForbiddenError(f"room {name!r} is not available: use one of {', '.join(self.rooms)}")
+
+    def advance(self, message: Message) -> None:
+        """Move the cursor forward to `message`."""
+        cursor = self.cursors.get(message.room)
+        if not isinstance(cursor, Message) or message.position > cursor.position:
+            self.cursors[message.room] = message
+
+
+class Tools:
+    """The tools of one agent. `session` returns the session, or raises if there is none yet."""
+
+    def __init__(self, session: Callable[[], Awaitable[Session]]) -> None:
+        self._session = session
+        self._bot_messages: dict[str, Message] = {}  # by id, so that a reply continues their chain
+        self._replies: dict[str, Content] = {}
+        self._attachment = "", ""  # the blob id and text of the last one, which is likely to be read further
+
+    async def list_rooms(self, offset: Annotated[int, Field(ge=0)] = 0) -> RoomList:
+        """List the rooms you can use, with their topics and members, and your own handle."""
+        session = await self._session()
+        client = session.client
+        joined = {room.id for room in await client.rooms()}
+        rooms = [
+            RoomInfo(name=name, id=room.id, topic=await _fetch_topic(client, room), members=room.members)
+            for name, room in session.rooms.items()
+            if room.id in joined
+        ]
+        return results.room_page(client.directory.handle_of(client.user), rooms, offset)
+
+    async def read_history(
+        self, room: str, limit: Annotated[int, Field(ge=1, le=100)] = 20, before: str | None = None
+    ) -> MessageList:
+        """Read a room's latest messages. For older ones, pass the first message's position as `before`."""
+        session, warnings = await self._session(), list[str]()
+        messages = await session.find(room).history(limit, before or None, on_rejected=partial(_warn, warnings))
+        for message in messages:
+            session.advance(message)
+            self._remember(message)
+        return results.message_page(messages, warnings)
+
+    async def wait_for_message(self, room: str, timeout: Timeout = 30, after: str | None = None) -> MessageList:
+        """Wait for the next message from another member. Returns no messages on timeout.
+
+        Continues after the newest message you have read, or the position `after`, so nothing is missed between calls.
+        """
+        session, warnings = await self._session(), list[str]()
+        target = session.find(room)
+        start = parse_position(after) if after else session.cursors.get(target.id, START)
+        stream = target.messages(start, on_rejected=partial(_warn, warnings))
+        with suppress(TimeoutError):
+            async with aclosing(stream) as messages, asyncio.timeout(timeout):
+                async for message in messages:
+                    if after:
+                        session.advance(message)
+                    else:
+                        session.cursors[target.id] = message  # its position is lower if the bus went back in time
+                    if message.sender == session.client.user:
+                        continue
+                    if message.bot_depth >= MAX_BOT_DEPTH:
+                        warnings.append(f"cut off a chain of bot replies at {message.position}: do not continue it")
+                        return results.message_page([], warnings)
+                    self._remember(message)
+                    return results.message_page([message], warnings)
+        await session.client.room(target.id)  # raises during an outage, which must not look like a quiet room
+        return results.message_page([], warnings)
+
+    async def read_message(
+        self, room: str, position: str, offset: Offset = 0, part: Literal["text", "headers"] = "text"
+    ) -> Excerpt:
+        """Read the text of a message that was truncated, or all its headers as JSON."""
+        message = await _fetch_message((await self._session()).find(room), position)
+        text = message.text if part == "text" else json.dumps(message.headers, ensure_ascii=False)
+        content = Content(handle=message.handle, sender=message.sender, text=text)
+        return results.excerpt(Excerpt, content, offset, "read_message again")
+
+    async def read_attachment(self, room: str, position: str, offset: Offset = 0) -> Excerpt:
+        """Read the text file that is attached to the message at `position`. Its sender is whoever uploaded it."""
+        target = (await self._session()).find(room)
+        if (attachment := (await _fetch_message(target, position)).attachment) is None:
+            raise NotFoundError(f"message {position} has no attachment")
+        blob = await target.blob(attachment.id)  # unlike the attachment, it has the true size
+        if blob.size > MAX_ATTACHMENT_BYTES:
+            raise TooLargeError(f"the file has {format_size(blob.size)}, above {format_size(MAX_ATTACHMENT_BYTES)}")
+        if self._attachment[0] != blob.id:
+            with TemporaryDirectory(prefix="unibus-mcp-") as directory:
+                await target.get_blob(blob, path := Path(directory, "attachment"))
+                data = await asyncio.to_thread(path.read_bytes)
+            if b"\0" in data:
+                raise InvalidInputError(f"the attachment of message {position} is not a UTF-8 text file")
+            self._attachment = blob.id, data.decode(errors="replace")
+        content = Content(handle=blob.handle, sender=blob.sender, text=self._attachment[1])
+        return results.excerpt(Excerpt, content, offset, "read_attachment again")
+
+    async def send_message(self, room: str, text: str, reply_to: str | None = None) -> SentMessage:
+        """Send a message to all members of a room. `reply_to` is the id of the message it answers.
+
+        It is marked as a bot's, so most bots ignore it. To ask a bot, use `request`.
+        """
+        target = (await self._session()).find(room)
+        receipt = await target.send(text, reply_to=self._bot_messages.get(reply_to, reply_to) if reply_to else None)
+        return SentMessage(id=receipt.id, position=str(receipt))
+
+    async def request(self, room: str, handle: str, text: str, timeout: Timeout = 10) -> Reply:
+        """Send a private request to one member, usually a bot, and wait for its reply. Neither is stored."""
+        session = await self._session()
+        target = await session.client.room(session.find(room).id)
+        if handle not in target.members:
+            raise ForbiddenError(f"{handle!r} is not a member of {room!r}: call list_rooms")
+        sender = session.client.find_user(handle).user
+        try:
+            reply, declined = (await target.request(handle, text, timeout=timeout)).decode(errors="replace"), False
+        except RequestDeclinedError as error:
+            reply, declined = str(error.extra.get("reason", "")), True
+        content, reply_id = Content(handle=handle, sender=sender, text=reply), secrets.token_hex(4)
+        _put_bounded(self._replies, reply_id, content)
+        return results.excerpt(Reply, content, 0, f'read_reply(reply_id="{reply_id}")', declined=declined)
+
+    async def read_reply(self, reply_id: str, offset: Offset = 0) -> Excerpt:
+        """Read the rest of a long reply to a recent `request`."""
+        if reply_id not in self._replies:
+            raise NotFoundError(f"there is no recent reply with the id {reply_id!r}")
+        return results.excerpt(Excerpt, self._replies[reply_id], offset, "read_reply again")
+
+    def _remember(self, message: Message) -> None:
+        if message.bot:
+            _put_bounded(self._bot_messages, message.id, message)
+
+
+def _put_bounded(cache: dict[str, T], key: str, value: T) -> None:
+    cache[key] = value
+    if len(cache) > MAX_REMEMBERED:
+        del cache[next(iter(cache))]
+
+
+def _warn(warnings: list[str], rejection: RejectedFrame) -> None:
+    if len(warnings) < MAX_WARNINGS:
+        warnings.append(f"{rejection.summary} ({rejection.error.code})")
+
+
+async def _fetch_message(room: Room, position: str) -> Message:
+    wanted = parse_position(position)
+    for message in await room.frame_messages(wanted):
+        if message.position == wanted:
+            return message
+    raise NotFoundError(f"there is no message at {wanted}; it may have been deleted")
+
+
+async def _fetch_topic(client: Client, room: Room) -> Content | None:
+    sequence = room.state.head.sequence
+    if not (text := await room.topic()):
+        return None
+    *_, change = (item for item in await room.changes() if item.kind == "topic" and item.sequence <= sequence)
+    author = client.directory.owner_of(change.actor)
+    return None if author is None else Content(handle=author.handle, sender=author.user, text=text)

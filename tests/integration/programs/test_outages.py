@@ -1,0 +1,105 @@
+"""Long-running programs that start while the bus is unreachable, or with a wrong configuration."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import IO
+
+import pytest
+from aiohttp import web
+
+from tests.support.cli import UNIBUS, CliUser
+from unibus import Bot, Message, sync
+from unibus.apps._web import serve
+from unibus.errors import UnibusError
+from unibus.testing import TemporaryBus
+
+COMMANDS = [("tail", "ops"), ("audit", "--follow"), ("mcp", "--room", "ops"), ("gateway", "--port", "0")]
+
+
+def cli_user(bus: TemporaryBus, handle: str, home: Path) -> CliUser:
+    user = CliUser(home, bus.url)
+    user.environment["UNIBUS_IDENTITY"] = str(bus.profile(handle).identity)
+    return user
+
+
+async def read_until(stream: IO[bytes] | None, text: str) -> str:
+    assert stream is not None
+    line = await asyncio.to_thread(lambda: next((line for line in stream if text.encode() in line), None))
+    assert line is not None, f"the program ended before it printed {text!r}"
+    return line.decode()
+
+
+@pytest.mark.system
+@pytest.mark.timeout(180)
+async def test_programs_wait_and_miss_nothing(bus: TemporaryBus, room: sync.Room, handle: str, tmp_path: Path) -> None:
+    from mcp import Client, StdioServerParameters
+
+    user, admin = cli_user(bus, handle, tmp_path / "user"), cli_user(bus, "alice", tmp_path / "admin")
+    mcp = StdioServerParameters(command=str(UNIBUS), args=["mcp", "--room", room.name], env=user.environment)
+    bot, handled = Bot(), asyncio.Queue[str]()
+
+    @bot.on_message
+    async def record(message: Message) -> None:
+        handled.put_nowait(message.text)
+
+    room.send("too early")
+    bus.stop()
+    with ExitStack() as stack:
+        tail, audit = user.start("tail", room.name, "--count", "1"), admin.start("audit", "--follow")
+        gateway, ui = user.start("--json", "gateway", "--port", "0"), user.start("--json", "ui", "--no-browser")
+        for process in (tail, audit, gateway, ui):
+            stack.enter_context(process)
+            stack.callback(process.kill)
+        stack.callback(asyncio.create_task(bot.serve(bus.profile(handle))).cancel)
+        async with Client(mcp) as agent:
+            try:
+                for process in (tail, audit):
+                    assert bus.url in await read_until(process.stderr, "retrying: ")
+                for process in (gateway, ui):
+                    assert json.loads(await read_until(process.stdout, "url"))
+                assert "not connected to the bus" in str((await agent.call_tool("list_rooms")).content)
+            finally:
+                bus.start()
+            room.send("first")
+            assert (await read_until(tail.stdout, "alice")).endswith("first\n")
+            await read_until(audit.stdout, "bus.create")
+            assert await handled.get() == "first"
+            while (result := await agent.call_tool("wait_for_message", {"room": room.name})).is_error:
+                assert "not connected to the bus" in str(result.content)
+            assert [message["text"] for message in result.structured_content["messages"]] == ["first"]
+
+
+@pytest.fixture
+async def web_site() -> AsyncIterator[str]:
+    async with serve(web.Application()) as url:
+        yield str(url)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command[0])
+async def test_commands_do_not_wait_in_vain(
+    bus: TemporaryBus, handle: str, web_site: str, tmp_path: Path, command: tuple[str, ...]
+) -> None:
+    user = cli_user(bus, handle, tmp_path)
+
+    async def fail(url: str) -> str:
+        result = await asyncio.to_thread(user.run, "--url", url, *command)
+        assert (result.status, "retrying" in result.err) == (1, False)
+        return result.err.splitlines()[-1]
+
+    assert "is it a unibus node" in await fail(web_site)
+    assert "use http://" in await fail(bus.url.replace("http", "https"))
+    if "ops" in command:
+        assert "not in a room called 'ops'" in await fail(bus.url)
+    bus.room.client.run(bus.room.client.aio.revoke_user(handle))
+    assert "admin" in await fail(bus.url)
+
+
+async def test_bot_does_not_wait_for_a_wrong_url(bus: TemporaryBus, handle: str, web_site: str) -> None:
+    for url, hint in {web_site: "is it a unibus node", bus.url.replace("http", "https"): "use http://"}.items():
+        with pytest.raises(UnibusError, match=hint):
+            await Bot().serve(replace(bus.profile(handle), url=url))

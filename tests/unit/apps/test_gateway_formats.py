@@ -16,7 +16,7 @@ from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
 from unibus.apps.gateway.formats.ntfy import apply_options, fill_template, parse_json_message, parse_options
 from unibus.apps.gateway.formats.payload import parse_form
 from unibus.apps.gateway.formats.slack import from_slack
-from unibus.apps.gateway.notification import Notification
+from unibus.apps.notification import Notification
 from unibus.errors import InvalidInputError, TooLargeError
 
 Converter = Callable[[dict[str, Any]], Notification]

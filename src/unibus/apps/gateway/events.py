@@ -13,7 +13,7 @@ from yarl import URL
 
 from unibus import START, Attachment, Blob, Message, Position, parse_position
 from unibus.apps.gateway.formats.ntfy import split_list
-from unibus.apps.gateway.notification import (
+from unibus.apps.notification import (
     DEFAULT_PRIORITY,
     parse_priority,
     read_actions,

@@ -256,8 +256,8 @@ def push_group() -> None:
 @pass_cli
 def add_device(cli: CliContext, name: str, read: tuple[str, ...], min_priority: str, url: str | None) -> None:
     """Show a QR code and a one-time code that pair a device."""
-    from unibus.apps.gateway.notification import parse_priority
     from unibus.apps.gateway.push.devices import CODE_LIFETIME
+    from unibus.apps.notification import parse_priority
 
     _check_name(name, "device")
     priority = parse_priority(min_priority)

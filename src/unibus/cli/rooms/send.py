@@ -114,7 +114,7 @@ def command(
 def _alert_headers(title: str | None, priority: str | None, tags: tuple[str, ...]) -> dict[str, str]:
     headers = {"title": title, "tags": ",".join(tags)}
     if priority is not None:
-        from unibus.apps.gateway.notification import parse_priority
+        from unibus.apps.notification import parse_priority
 
         headers["priority"] = str(parse_priority(priority))
     return {name: value for name, value in headers.items() if value}

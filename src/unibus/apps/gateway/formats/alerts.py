@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, Field
 
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields
-from unibus.apps.gateway.notification import DEFAULT_PRIORITY, Notification, join
+from unibus.apps.notification import DEFAULT_PRIORITY, Notification, join
 
 MAX_ALERTS = 5000
 _SEVERITY_PRIORITIES = {"critical": 5, "page": 5, "error": 4, "warning": 4}

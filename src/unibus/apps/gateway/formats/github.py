@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from unibus.apps.gateway.notification import MARKDOWN, Notification, join, shorten
+from unibus.apps.notification import MARKDOWN, Notification, join, shorten
 
 MAX_SUMMARY_LENGTH = 4000
 _SUBJECTS = (  # the most specific first

@@ -11,7 +11,7 @@ from typing import Annotated, Any
 from pydantic import BaseModel, Field
 
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields, parse_json, parse_object
-from unibus.apps.gateway.notification import ACTIONS, MARKDOWN, Notification, join, parse_priority
+from unibus.apps.notification import ACTIONS, MARKDOWN, Notification, join, parse_priority
 from unibus.errors import InvalidInputError, TooLargeError
 
 MAX_ACTIONS = 3

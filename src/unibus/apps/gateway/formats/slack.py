@@ -5,7 +5,7 @@ import re
 from typing import Any
 
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES
-from unibus.apps.gateway.notification import MARKDOWN, Notification, join
+from unibus.apps.notification import MARKDOWN, Notification, join
 from unibus.errors import InvalidInputError
 
 MAX_DEPTH = 16

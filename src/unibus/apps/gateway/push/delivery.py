@@ -15,10 +15,10 @@ from datetime import UTC, datetime
 from unibus import START, Message, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.gateway.bus import Bus
-from unibus.apps.gateway.notification import URGENT, read_priority
 from unibus.apps.gateway.push.devices import Device, DeviceStore, Subscription
 from unibus.apps.gateway.push.notices import Digest, Notice, describe
 from unibus.apps.gateway.push.protocol import PushSender
+from unibus.apps.notification import URGENT, read_priority
 from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UnibusError, UnreachableError
 
 POLL_INTERVAL = 0.5  # seconds between checks of the device file

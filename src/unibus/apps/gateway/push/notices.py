@@ -3,14 +3,11 @@
 import json
 from dataclasses import dataclass, field
 
-from pydantic import HttpUrl
-
 from unibus import Message
-from unibus.apps.gateway.notification import URGENT, join, read_actions, read_priority, shorten, strip_links
+from unibus.apps.notification import URGENT, join, read_link, read_priority, shorten, strip_links
 
 PAYLOAD_BYTES = 1945  # 2,048 once encrypted; Firefox for Android does not receive the 4,096 that RFC 8030 promises
 MAX_TITLE_LENGTH = 100
-MAX_LINK_LENGTH = 700
 MAX_LINES, MAX_LINE_LENGTH = 8, 120  # of a digest
 
 
@@ -45,13 +42,12 @@ class Notice:
 def describe(room: str, message: Message) -> Notice:
     """Describe one message of the room with this name."""
     headers, file = message.headers, message.attachment
-    links = (headers.get("click"), *(action.url for action in read_actions(headers) if action.action == "view"))
     return Notice(
         title=f"{room}: {headers.get('title') or message.handle}",
         body=join((strip_links(message.text, headers), f"[file: {file.name}]" if file else "")),
         tag=message.id,
         priority=read_priority(headers),
-        link=next(filter(None, map(_check_link, (*links, headers.get("attach")))), ""),
+        link=read_link(headers),
     )
 
 
@@ -81,12 +77,3 @@ class Digest:
         more = self.count - len(self._lines)
         body = join((*(line for _, line in self._lines), f"and {more} more" if more else ""))
         return Notice(f"{self.room}: {self.count} messages", body, notice.tag, self._lines[0][0])
-
-
-def _check_link(text: str | None) -> str:
-    """Return a web link in its encoded form, or nothing. Browsers drop a notification whose link is invalid."""
-    try:
-        link = str(HttpUrl(text or ""))  # unlike yarl, this follows the URL standard that browsers use
-    except ValueError:
-        return ""
-    return link if len(json.dumps(link)) <= MAX_LINK_LENGTH else ""

@@ -10,11 +10,11 @@ from aiohttp import web
 from pydantic import BaseModel
 
 from unibus.apps.gateway.access import AccessControl, read_chunk
-from unibus.apps.gateway.notification import DEFAULT_PRIORITY
 from unibus.apps.gateway.push.devices import DeviceStore, Subscription
 from unibus.apps.gateway.push.notices import Notice
 from unibus.apps.gateway.push.protocol import PushSender, public_key
 from unibus.apps.gateway.routes.request import base_url
+from unibus.apps.notification import DEFAULT_PRIORITY
 from unibus.errors import InvalidInputError, RequestTimeoutError, TooLargeError
 
 MAX_REQUEST_BYTES = 4096

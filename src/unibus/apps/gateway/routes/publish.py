@@ -23,10 +23,10 @@ from unibus.apps.gateway.formats.github import summarize_github
 from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
 from unibus.apps.gateway.formats.payload import MAX_FORM_FIELDS, MAX_JSON_BYTES, MAX_TEXT_BYTES
 from unibus.apps.gateway.formats.slack import from_slack
-from unibus.apps.gateway.notification import MARKDOWN, Notification, shorten
 from unibus.apps.gateway.publisher import Draft, Publisher, PublishResult, Upload
 from unibus.apps.gateway.routes.request import files_url, read_options
 from unibus.apps.gateway.tokens import Token
+from unibus.apps.notification import MARKDOWN, Notification, shorten
 from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError, describe_os_error
 
 PREVIEW_LENGTH = 1000  # characters of a text that is attached as a file

@@ -1,15 +1,17 @@
 """An alert, and how it is stored as a message with headers."""
 
+import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal, Self
 
-from pydantic import BaseModel, Field, TypeAdapter, ValidationError, model_validator
+from pydantic import BaseModel, Field, HttpUrl, TypeAdapter, ValidationError, model_validator
 
 from unibus.errors import InvalidInputError
 
 MARKDOWN = "text/markdown"
 MAX_TITLE_LENGTH = 200
+MAX_LINK_LENGTH = 700  # as JSON, so that it fits in a push message
 DEFAULT_PRIORITY, URGENT = 3, 5
 _PRIORITIES = {"min": 1, "low": 2, "default": 3, "high": 4, "max": 5, "urgent": 5} | {str(n): n for n in range(1, 6)}
 
@@ -97,6 +99,24 @@ def read_actions(headers: Mapping[str, str]) -> list[Action]:
         return ACTIONS.validate_json(headers["actions"]) if "actions" in headers else []
     except ValidationError:
         return []
+
+
+def read_link(headers: Mapping[str, str]) -> str:
+    """Return the link that a click on the notification opens, or nothing if the message has none that is safe."""
+    views = (action.url for action in read_actions(headers) if action.action == "view")
+    links = filter(None, (headers.get("click"), *views, headers.get("attach")))
+    return next(filter(None, map(_check_link, links)), "")
+
+
+def _check_link(text: str) -> str:
+    """Return an HTTP or HTTPS link in its encoded form, or nothing."""
+    try:
+        url = HttpUrl(text)  # unlike yarl, this follows the URL standard that browsers use
+    except ValueError:
+        return ""
+    if url.username or url.password:  # https://bank.example@evil.example
+        return ""
+    return str(url) if len(json.dumps(str(url))) <= MAX_LINK_LENGTH else ""
 
 
 def read_priority(headers: Mapping[str, str]) -> int:

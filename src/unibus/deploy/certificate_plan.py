@@ -15,6 +15,7 @@ from unibus.errors import InvalidInputError
 
 EXPIRY_WARNING_SECONDS = 45 * 86_400
 """Report a certificate this many seconds before it expires."""
+_REPLACE_CA = "see 'Replace a CA' in deploy/cluster/README.md"
 
 FileContents = Mapping[str, bytes]
 """The contents of the existing files, by their names in `layout`."""
@@ -68,7 +69,7 @@ def plan_certificates(
     if issuing.public_key_bytes(client_ca.certificate) == issuing.public_key_bytes(route_ca.certificate):
         raise InvalidInputError(
             f"{ROUTE_CA.certificate} has the same key as {CLIENT_CA.certificate}, so anyone with a "
-            "client certificate could join as a node: use --force to create a separate route CA"
+            "client certificate could join as a node: run unibus cluster certs --force to create a separate route CA"
         )
     authorities = {"route": route_ca, "server": client_ca}
     for node in cluster.nodes:
@@ -77,7 +78,7 @@ def plan_certificates(
             key = _reusable_key(paths, reusable, mode)
             if mode is RenewalMode.KEEP and key is not None:
                 if problem := _check_leaf(node, kind, paths, {**existing, **_contents(new_files)}, now):
-                    raise InvalidInputError(f"{paths.certificate} {problem}: use --renew to reissue it")
+                    raise InvalidInputError(f"{paths.certificate} {problem}: run unibus cluster certs --renew")
                 continue
             try:
                 key_pair = issuing.issue_leaf(
@@ -140,7 +141,8 @@ def _load_or_create_ca(
         return key_pair
     if problem := _check_ca(paths, existing, now):
         raise InvalidInputError(
-            f"{paths.certificate} {problem}: restore the certificate and key, or remove both to create a new CA"
+            f"{paths.certificate} {problem}: restore the certificate and key, "
+            "or remove both and run unibus cluster certs --renew to create a new CA"
         )
     return issuing.PemPair(existing[paths.certificate], existing[paths.key])
 
@@ -172,10 +174,12 @@ def _reusable_key(paths: PairPaths, reusable: FileContents, mode: RenewalMode) -
     """Return the existing key to reuse, if any."""
     if paths.certificate in reusable and paths.key not in reusable:
         raise InvalidInputError(
-            f"{paths.certificate} is missing its key {paths.key}: restore it, or use --force to regenerate all"
+            f"{paths.certificate} is missing its key {paths.key}: restore it, or run unibus cluster certs --force"
         )
     if paths.key in reusable and paths.certificate not in reusable and mode is RenewalMode.KEEP:
-        raise InvalidInputError(f"{paths.key} is missing its certificate {paths.certificate}: use --renew to issue one")
+        raise InvalidInputError(
+            f"{paths.key} is missing its certificate {paths.certificate}: run unibus cluster certs --renew"
+        )
     return reusable.get(paths.key)
 
 
@@ -197,7 +201,8 @@ def _check_leaf(
 def _build_check(name: str, problem: str, existing: FileContents, now: float) -> CertificateCheck:
     expires = issuing.expires_at(existing[name]) if _is_parsable(name, existing) else None
     if not problem and expires is not None and expires - now < EXPIRY_WARNING_SECONDS:
-        problem = "expires soon: renew it"
+        is_authority = any(name == paths.certificate for paths in AUTHORITIES.values())
+        problem = f"expires soon: {_REPLACE_CA if is_authority else 'run unibus cluster up --yes'}"
     return CertificateCheck(name, expires, problem)
 
 

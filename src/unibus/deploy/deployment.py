@@ -1,6 +1,7 @@
 """Plans a deployment from the desired state, the hosts' state and the cluster's health. Does no I/O.
 
-A node is never changed while the others lack quorum. Starting services is left to `rollout`.
+A change that needs a restart is never made while the other nodes lack quorum. Renewed certificates need none, and may
+be what restores quorum. Starting services is left to `rollout`.
 """
 
 from collections.abc import Collection, Mapping
@@ -10,8 +11,11 @@ from enum import StrEnum
 from unibus.deploy.bundle import PYTHON_VERSIONS
 from unibus.deploy.health import HealthCheckResult, can_lose, describe_damage
 from unibus.deploy.host_facts import HostFacts
+from unibus.deploy.layout import RELOADABLE
 from unibus.deploy.nodes import ClusterSpec, NodeSpec
 from unibus.errors import ForbiddenError
+
+DOWNTIME_ADVICE = "run unibus cluster up --yes --allow-downtime, which restarts all nodes together"
 
 
 class StepKind(StrEnum):
@@ -47,6 +51,7 @@ def plan(
     *,
     only: Collection[str] = (),
     stopped: bool = False,
+    will_start: bool = False,
 ) -> list[DeployStep]:
     """Plan the steps that bring the nodes up to date.
 
@@ -57,6 +62,7 @@ def plan(
         health: Health by node name.
         only: Limit the plan to these nodes.
         stopped: The operator confirms that the cluster was stopped on purpose.
+        will_start: Stopped nodes are about to be started, so those that are already installed need no quorum.
 
     Returns:
         The steps in execution order.
@@ -73,18 +79,28 @@ def plan(
         if node.name not in remote:
             reasons.append(f"{node.name} is unreachable over ssh: fix it, or select the other nodes with --node")
             continue
-        node_steps = _plan_node(node, desired, remote[node.name])
-        if node_steps:
-            reasons += _check_requirements(node, remote[node.name])
-            if reason := _check_safe_to_change(cluster, node, remote, health, stopped=stopped):
-                reasons.append(f"{node.name}: {reason}")
-                blocked = True
+        facts = remote[node.name]
+        if not (node_steps := _plan_node(node, desired, facts)):
+            continue
         steps += node_steps
+        problems = _check_requirements(node, facts) + _check_settings(cluster, node, facts)
+        reasons += problems
+        idle = will_start and facts.installed_at and not facts.started_at
+        if problems or idle or (only_reloads(node_steps) and not stopped):
+            continue
+        if reason := _check_safe_to_change(cluster, node, remote, health, stopped=stopped):
+            reasons.append(f"{node.name}: {reason}")
+            blocked = True
     if blocked and not stopped:
-        reasons += _explain_missing_quorum(cluster, health)
+        reasons += [f"bring the other nodes up first, or {DOWNTIME_ADVICE}", *_explain_missing_quorum(cluster, health)]
     if reasons:
-        raise ForbiddenError("; ".join(reasons))
+        raise ForbiddenError("; ".join(dict.fromkeys(reasons)))
     return steps
+
+
+def only_reloads(steps: Collection[DeployStep]) -> bool:
+    """Return whether one node's steps take effect without a restart."""
+    return all(step.kind is not StepKind.SEND_BUNDLE and RELOADABLE.issuperset(step.names) for step in steps)
 
 
 def _plan_node(node: NodeSpec, desired: DesiredState, facts: HostFacts) -> list[DeployStep]:
@@ -92,7 +108,7 @@ def _plan_node(node: NodeSpec, desired: DesiredState, facts: HostFacts) -> list[
     if facts.release != desired.bundle:
         steps.append(DeployStep(node, StepKind.SEND_BUNDLE))
     changed = tuple(name for name, digest in desired.digests[node.name].items() if facts.digests.get(name) != digest)
-    if not steps and not changed:
+    if not steps and not changed and not facts.interrupted:
         return []
     return [*steps, DeployStep(node, StepKind.SEND_FILES, changed), DeployStep(node, StepKind.INSTALL)]
 
@@ -107,6 +123,25 @@ def _check_requirements(node: NodeSpec, facts: HostFacts) -> list[str]:
         )
     if not facts.venv:
         problems.append(f"{node.name} cannot create virtual environments: install python3-venv there")
+    if not facts.rsync:
+        problems.append(f"{node.name} has no rsync: install it there")
+    return problems
+
+
+def _check_settings(cluster: ClusterSpec, node: NodeSpec, facts: HostFacts) -> list[str]:
+    """Reject the changes that a rolling restart cannot apply."""
+    problems = []
+    if facts.has_data:
+        if (name := facts.settings.get("CLUSTER_NAME", cluster.name)) != cluster.name:
+            problems.append(f"a cluster cannot be renamed: set CLUSTER_NAME={name}")
+        if (name := facts.settings.get("NODE_NAME", node.name)) != node.name:
+            problems.append(f"{node.public} has the data of node {name}: use that name in its NODE row")
+    if facts.started_at:
+        problems += [
+            f"{key} has changed from {facts.settings[key]} to {port}: {DOWNTIME_ADVICE}"
+            for key, port in (("HTTP_PORT", cluster.http_port), ("ROUTE_PORT", cluster.route_port))
+            if facts.settings.get(key, str(port)) != str(port)
+        ]
     return problems
 
 
@@ -133,7 +168,4 @@ def _check_safe_to_change(
     never_ran = all(peer.name in remote and not remote[peer.name].has_data for peer in cluster.nodes)
     if (never_ran and not reachable) or can_lose(cluster, [node.name], health):
         return ""
-    return (
-        "the cluster lacks quorum without it: bring the other nodes up first, "
-        "or stop them all and pass --cluster-is-stopped"
-    )
+    return "the cluster lacks quorum without it"

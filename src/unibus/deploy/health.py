@@ -8,7 +8,7 @@ counts as quorum.
 import http.client
 import ssl
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from pydantic import ValidationError
@@ -34,6 +34,8 @@ class HealthCheckResult:
         quorum: The node reports that the cluster has quorum.
         reasons: Why the node is unreachable or unhealthy.
         damaged: The damaged replicas that the node reports.
+        in_sync: Replication works. The node may still be degraded, for example by a full quota.
+        report: The whole response.
     """
 
     reachable: bool = False
@@ -41,6 +43,8 @@ class HealthCheckResult:
     quorum: bool = False
     reasons: tuple[str, ...] = ()
     damaged: tuple[ReplicaStatus, ...] = ()
+    in_sync: bool = False
+    report: Health | None = field(default=None, compare=False)
 
 
 def parse_health(status: int, body: bytes) -> HealthCheckResult:
@@ -55,6 +59,8 @@ def parse_health(status: int, body: bytes) -> HealthCheckResult:
         quorum=health.store.engine == "kv" and bool(health.store.quorum),
         reasons=tuple(health.reasons),
         damaged=tuple(replica for replica in health.broker.replicas if replica.damaged),
+        in_sync=health.in_sync,
+        report=health,
     )
 
 
@@ -102,3 +108,22 @@ def can_lose(cluster: ClusterSpec, names: Iterable[str], health: Mapping[str, He
     with_quorum = [name for name in others if health.get(name, HealthCheckResult()).quorum]
     # A two-node cluster cannot lose either node, so only require that the other one has quorum.
     return len(with_quorum) >= min(cluster.majority, len(others))
+
+
+def find_unapplied_settings(cluster: ClusterSpec, health: Mapping[str, HealthCheckResult]) -> list[str]:
+    """List what `nodes.env` asks for that installing and restarting cannot change, each with its remedy."""
+    reports = [state.report for state in health.values() if state.report and state.quorum]
+    problems = []
+    replicas = max((report.store.replicas or 0 for report in reports), default=0)
+    if replicas and replicas != cluster.replicas:
+        remedy = (
+            f"as an admin, run unibus cluster scale --replicas {cluster.replicas}"
+            if replicas < cluster.replicas
+            else f"it cannot be lowered, so set KV_REPLICAS={replicas}"
+        )
+        problems.append(f"KV_REPLICAS is {cluster.replicas}, but the cluster's replica count is {replicas}: {remedy}")
+    members = {node.name for report in reports if report.cluster for node in report.cluster.nodes}
+    return problems + [
+        f"{name} is in the cluster, but has no NODE row: add one, or stop it and run unibus cluster remove {name}"
+        for name in sorted(members - {node.name for node in cluster.nodes})
+    ]

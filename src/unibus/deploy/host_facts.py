@@ -17,9 +17,16 @@ echo "machine $(uname -m)"
 command -v python3 >/dev/null &&
 	python3 -c 'import sys; print("python", ".".join(map(str, sys.version_info[:2])))'
 python3 -c 'import ensurepip, venv' 2>/dev/null && echo "venv yes"
+command -v rsync >/dev/null || echo "lacks rsync"
 echo "release $(basename "$(readlink "$path/current" || echo -)")"
 [ -d {DATA_DIR} ] && [ -n "$(ls -A {DATA_DIR})" ] && echo "data yes"
 [ -f "$path/installed" ] && echo "installed $(stat -c %Y "$path/installed")"
+[ -f "$path/rekeyed" ] && echo "rekeyed $(stat -c %Y "$path/rekeyed")"
+[ -d "$path/incoming" ] && echo "interrupted yes"
+[ -f "$path/cluster.env" ] && sed -n -E \\
+	-e 's/^UNIBUS_(CLUSTER_NAME|NODE_NAME)=([a-z0-9-]+)$/setting \\2 \\1/p' \\
+	-e 's/^UNIBUS_HTTP_BIND=.*:([0-9]+)$/setting \\1 HTTP_PORT/p' \\
+	-e 's/^UNIBUS_CLUSTER_BIND=.*:([0-9]+)$/setting \\1 ROUTE_PORT/p' "$path/cluster.env"
 if [ -d /run/systemd/system ] && systemctl is-active --quiet {SERVICE}; then
 	echo "started $(date -d "$(systemctl show -P ActiveEnterTimestamp {SERVICE})" +%s)"
 fi
@@ -31,7 +38,7 @@ exit 0
 """
 """Read-only. Takes the installation path, followed by the relative names of the files to hash."""
 
-_KINDS = "machine|python|venv|release|data|installed|started|sum"
+_KINDS = "machine|python|venv|release|data|installed|rekeyed|interrupted|lacks|setting|started|sum"
 _LINE = re.compile(rf"(?P<kind>{_KINDS}) (?P<value>[A-Za-z0-9_.-]+)(?: (?P<name>[A-Za-z0-9_./-]+))?")
 
 
@@ -45,9 +52,13 @@ class HostFacts:
         venv: Whether Python can create virtual environments.
         release: The id of the installed bundle, or "".
         has_data: Whether the data directory is non-empty.
-        installed_at: Unix time of the last installation by the host's clock, or 0.
+        installed_at: Unix time of the last installation that needs a restart, by the host's clock, or 0.
         started_at: Unix time at which the service started, or 0 if it is not running.
         digests: Hexadecimal SHA-256 digests by file name.
+        rekeyed_at: Unix time at which the cluster secret or the route CA was last replaced, or 0.
+        interrupted: Whether an upload is waiting to be installed.
+        settings: The installed `CLUSTER_NAME`, `NODE_NAME`, `HTTP_PORT` and `ROUTE_PORT`.
+        rsync: Whether rsync is installed.
     """
 
     machine: str = ""
@@ -58,6 +69,10 @@ class HostFacts:
     installed_at: int = 0
     started_at: int = 0
     digests: dict[str, str] = field(default_factory=dict)
+    rekeyed_at: int = 0
+    interrupted: bool = False
+    settings: dict[str, str] = field(default_factory=dict)
+    rsync: bool = True
 
 
 def parse_facts(text: str) -> HostFacts:
@@ -67,14 +82,14 @@ def parse_facts(text: str) -> HostFacts:
         InvalidInputError: The output is malformed.
     """
     values: dict[str, str] = {}
-    digests: dict[str, str] = {}
+    named: dict[str, dict[str, str]] = {"sum": {}, "setting": {}}
     for line in text.splitlines():
         match = _LINE.fullmatch(line)
-        if match is None or (match["kind"] == "sum") != bool(match["name"]):  # only a sum names a file
+        if match is None or (match["kind"] in named) != bool(match["name"]):
             raise InvalidInputError(f"unexpected output from the host: {line[:80]!r}")
         kind, value, name = match.groups()
-        if kind == "sum":
-            digests[name] = value
+        if kind in named:
+            named[kind][name] = value
         else:
             values[kind] = value
     try:
@@ -86,7 +101,11 @@ def parse_facts(text: str) -> HostFacts:
             "data" in values,
             int(values.get("installed", "0")),
             int(values.get("started", "0")),
-            digests,
+            named["sum"],
+            int(values.get("rekeyed", "0")),
+            "interrupted" in values,
+            named["setting"],
+            "lacks" not in values,
         )
     except ValueError as error:
         raise InvalidInputError("unexpected output from the host: invalid timestamp") from error

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from unibus.crypto.issuing import CertificateKind
 
 NODES = "cluster/nodes.env"
+LOCAL_NODES = "cluster/nodes.local.env"
 SECRETS = "cluster/secrets"
 CLUSTER_SECRET = "cluster/secrets/cluster.pass"  # noqa: S105 - a file's name
 BUNDLE = "cluster/build/bundle"
@@ -13,6 +14,8 @@ INSTALLER = "cluster/install-node"
 UNIT = "cluster/membershipd-cluster.service"
 
 KINDS: tuple[CertificateKind, ...] = ("route", "server")
+RELOADABLE = frozenset(f"tls/{kind}.{suffix}" for kind in KINDS for suffix in ("crt", "key"))
+"""The files on a node that its daemon loads without a restart."""
 
 
 @dataclass(frozen=True, slots=True)

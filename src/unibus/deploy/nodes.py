@@ -33,7 +33,16 @@ _FORBIDDEN_PARENTS = (DATA_DIR, "/var/tmp")  # noqa: S108 - a deny list
 """In the data directory, the service could replace programs that root runs. Its sandbox hides `/var/tmp`."""
 _PLACEHOLDER = re.compile(r"<[^<>\s]*>")
 _DEFAULT_PORTS = {"HTTP_PORT": 8470, "NATS_PORT": 4250, "ROUTE_PORT": 6250}
-_SETTINGS = frozenset({"CLUSTER_NAME", "KV_REPLICAS", "NATS_OPERATOR", *_DEFAULT_PORTS})
+DAEMON_SETTINGS = frozenset(
+    {
+        *("BLOB_MAX", "BLOB_QUOTA_USER", "BLOB_QUOTA_TOTAL", "NATS_MAX_STORE", "NATS_BLOB_PERCENT", "ABANDONED_DAYS"),
+        *("RATE_PER_USER", "RATE_PER_ADDRESS", "APPENDS_PER_USER", "MAX_CONNECTIONS", "MAX_NATS_CONNECTIONS"),
+        *("SCRUB_INTERVAL", "TRUSTED_PROXY"),
+    }
+)
+"""Settings that every daemon gets as `UNIBUS_*` variables."""
+_DAEMON_VALUE = re.compile(r"[A-Za-z0-9.:/][A-Za-z0-9.:/ ]*")
+_SETTINGS = frozenset({"CLUSTER_NAME", "KV_REPLICAS", "NATS_OPERATOR", *_DEFAULT_PORTS, *DAEMON_SETTINGS})
 _COLUMNS = ("name", "public address", "wireguard address", "user", "path")
 
 
@@ -60,6 +69,7 @@ class ClusterSpec:
     nodes: tuple[NodeSpec, ...]
     warnings: tuple[str, ...]
     operators: tuple[str, ...] = ()
+    daemon_settings: tuple[tuple[str, str], ...] = ()
 
     @property
     def uses_wireguard(self) -> bool:
@@ -74,6 +84,14 @@ class ClusterSpec:
     def majority(self) -> int:
         """The number of nodes needed for quorum."""
         return len(self.nodes) // 2 + 1
+
+    def node(self, name: str) -> NodeSpec:
+        """Return the node called `name`, which must exist."""
+        return next(node for node in self.nodes if node.name == name)
+
+    def url(self, node: NodeSpec) -> str:
+        """Return the URL at which clients reach `node`."""
+        return f"https://{format_host(node.public)}:{self.http_port}"
 
     def others(self, name: str) -> tuple[NodeSpec, ...]:
         """Return all nodes except `name`."""
@@ -123,6 +141,7 @@ def parse(text: str) -> ClusterSpec:
         tuple(nodes),
         tuple(_find_warnings(nodes, int(replicas_text))),
         operators,
+        tuple(sorted(item for item in settings.items() if item[0] in DAEMON_SETTINGS)),
     )
 
 
@@ -138,6 +157,8 @@ def _split_lines(lines: list[tuple[int, str]]) -> tuple[Mapping[str, str], list[
             errors.append(f"line {number}: {key!r} is not a known setting (NODE, {', '.join(sorted(_SETTINGS))})")
         elif key in settings:
             errors.append(f"line {number}: {key} is set twice")
+        elif key in DAEMON_SETTINGS and not _DAEMON_VALUE.fullmatch(value):
+            errors.append(f"line {number}: {value!r} is not a valid value for {key}: write it without quotes")
         else:
             settings[key] = value
     return settings, rows, errors

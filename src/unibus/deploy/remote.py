@@ -5,6 +5,7 @@ by `nodes.parse`. Commands never contain secrets, and hosts are changed only by 
 """
 
 import shlex
+import shutil
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
@@ -12,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
+from typing import Literal
 
 from unibus._util.files import write_new
 from unibus.deploy import layout
@@ -19,7 +21,6 @@ from unibus.deploy.bundle import current_bundle_id
 from unibus.deploy.deployment import DeployStep, DesiredState, StepKind
 from unibus.deploy.host_facts import FACTS_SCRIPT, SERVICE, UNIT_PATH, HostFacts, parse_facts
 from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
-from unibus.deploy.rollout import Restart, Start
 from unibus.deploy.settings import render_unit
 from unibus.deploy.staging import UPLOAD_PREFIX
 from unibus.deploy.workspace import read_cluster, read_node_files
@@ -27,6 +28,7 @@ from unibus.errors import InvalidInputError, UnreachableError, describe_os_error
 
 CommandRunner = Callable[[list[str], str], str]
 """The signature of `run`."""
+ServiceVerb = Literal["start", "restart", "stop"]
 
 _UNIT_NAME = Path(UNIT_PATH).name
 _MODES = "--chmod=D0700,F0600"
@@ -72,6 +74,8 @@ def run(command: list[str], stdin: str) -> str:
     Raises:
         UnreachableError: The command failed.
     """
+    if shutil.which(command[0]) is None:
+        raise UnreachableError(f"{command[0]} is not installed on this machine: install it")
     # A login banner may use any encoding, so decoding must not fail.
     result = subprocess.run(  # noqa: S603 - built from validated values
         command, input=stdin, capture_output=True, encoding="utf-8", errors="replace", check=False
@@ -135,10 +139,9 @@ def step_command(step: DeployStep, base: Path, bundle: str, upload_dir: Path, ss
             return ssh.root_command(step.node, "sh", f"{path}/incoming/files/install-node", path, bundle)
 
 
-def service_command(action: Start | Restart, node: NodeSpec, ssh: Ssh) -> list[str]:
-    """Return the command that starts or restarts a node's service."""
-    verb = ["enable", "--now"] if isinstance(action, Start) else ["restart"]
-    return ssh.root_command(node, "systemctl", *verb, SERVICE)
+def service_command(verb: ServiceVerb, node: NodeSpec, ssh: Ssh) -> list[str]:
+    """Return the command that controls a node's service. Starting also enables it at boot."""
+    return ssh.root_command(node, "systemctl", *(["enable", "--now"] if verb == "start" else [verb]), SERVICE)
 
 
 @contextmanager

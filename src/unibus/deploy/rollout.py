@@ -1,15 +1,19 @@
 """Decides which node to start or restart next. Does no I/O.
 
 Stopped nodes are started first, each as soon as the previous one responds: starting a node is always safe, and a new
-cluster is not healthy until all its nodes run. Running nodes are then restarted one at a time, each once all are
-healthy. A node is never stopped while the others lack quorum, except to roll out a new secret (see `next_action`).
+cluster is not healthy until all its nodes run. Running nodes are then restarted one at a time, each once all are in
+sync. A degradation that leaves them in sync, such as a full quota, counts only if it began with a node's restart.
+
+A node is never stopped while the others lack quorum, except to roll out a new secret or route CA. Restarted nodes then
+cannot talk to the rest, and once they form a majority, writes pause until they have elected a leader.
 """
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from unibus.deploy.deployment import DOWNTIME_ADVICE
 from unibus.deploy.health import HealthCheckResult, can_lose, describe_damage
-from unibus.deploy.host_facts import HostFacts
+from unibus.deploy.host_facts import SERVICE, HostFacts
 from unibus.deploy.nodes import ClusterSpec
 
 
@@ -56,7 +60,7 @@ def next_action(
     done: Sequence[str],
     *,
     restart_all: bool = False,
-    new_secret: bool = False,
+    was_healthy: Collection[str] = (),
 ) -> Action:
     """Choose the next step of a rollout.
 
@@ -66,20 +70,26 @@ def next_action(
         health: Health by node name.
         done: The nodes started or restarted so far, in order.
         restart_all: Also restart nodes that are up to date.
-        new_secret: The cluster secret changed, so restarted nodes cannot talk to the rest. Once they form a majority,
-            writes pause until they have elected a leader.
+        was_healthy: The nodes that were not degraded when the rollout began.
 
     Returns:
         The action to take.
     """
     if missing := [node.name for node in cluster.nodes if not facts[node.name].installed_at]:
-        return Abort(f"nothing is installed on {', '.join(missing)}: deploy first")
+        return Abort(f"nothing is installed on {', '.join(missing)}: run unibus cluster up --yes")
     if done and not health.get(done[-1], HealthCheckResult()).reachable:
         return Wait(f"{done[-1]} is not responding yet")
     if down := [node.name for node in cluster.nodes if not facts[node.name].started_at]:
         # A node that this rollout started and that is down again has crashed.
         crashed = [name for name in down if name in done]
-        return Abort(f"{crashed[0]} has exited: check its log with journalctl") if crashed else Start(down[0])
+        return Abort(f"{crashed[0]} has exited: {log_advice(cluster, crashed[0])}") if crashed else Start(down[0])
+    health = {
+        name: replace(state, ok=True) if state.in_sync and not (name in done and name in was_healthy) else state
+        for name, state in health.items()
+    }
+    old_secret = [node.name for node in cluster.nodes if facts[node.name].started_at <= facts[node.name].rekeyed_at]
+    if new_secret := bool(old_secret):  # an earlier rollout or a reboot may have restarted some nodes
+        done = [node.name for node in cluster.nodes if node.name not in old_secret]
     if done and (reason := _reason_to_wait(cluster, health, done, new_secret=new_secret)):
         return Wait(reason)
     to_restart = [node.name for node in cluster.nodes if restart_all or new_secret or _is_outdated(facts[node.name])]
@@ -87,8 +97,14 @@ def next_action(
     return _choose_restart(cluster, remaining, health, done, new_secret=new_secret) if remaining else Finished()
 
 
+def log_advice(cluster: ClusterSpec, name: str) -> str:
+    """Say how to read a node's log."""
+    node = cluster.node(name)
+    return f"see ssh {node.user}@{node.public} {'' if node.user == 'root' else 'sudo '}journalctl -n 20 -u {SERVICE}"
+
+
 def preview(
-    cluster: ClusterSpec, facts: Mapping[str, HostFacts], *, restart_all: bool = False, new_secret: bool = False
+    cluster: ClusterSpec, facts: Mapping[str, HostFacts], *, restart_all: bool = False
 ) -> list[Start | Restart]:
     """Return the actions of a whole rollout, assuming that every node becomes healthy."""
     facts = dict(facts)
@@ -96,7 +112,7 @@ def preview(
     steps: list[Start | Restart] = []
     while True:
         done = [step.node for step in steps]
-        match next_action(cluster, facts, all_healthy, done, restart_all=restart_all, new_secret=new_secret):
+        match next_action(cluster, facts, all_healthy, done, restart_all=restart_all):
             case (Start() | Restart()) as step:
                 steps.append(step)
                 facts[step.node] = replace(facts[step.node], started_at=facts[step.node].installed_at + 1)
@@ -120,7 +136,7 @@ def _choose_restart(
     )
     first = min(remaining, key=lambda name: name not in unhealthy)
     if not can_lose(cluster, [first], health) and not (new_secret and done):
-        return Abort(f"the cluster lacks quorum without {first}: bring the other nodes up first")
+        return Abort(f"the cluster lacks quorum without {first}: bring the other nodes up first, or {DOWNTIME_ADVICE}")
     others = [name for name in unhealthy if name != first]
     return Wait(_describe_unhealthy(others[0], health)) if others else Restart(first)
 
@@ -134,12 +150,13 @@ def _reason_to_wait(
 ) -> str:
     """Return why no running node may be stopped yet, or "" if it is safe."""
     if new_secret and len(done) < cluster.majority:
-        return ""  # the restarted nodes cannot be healthy while they are a minority
+        # The restarted nodes cannot be healthy while they are a minority.
+        silent = (name for name in done if not health.get(name, HealthCheckResult()).reachable)
+        return next((f"{name} is not responding yet" for name in silent), "")
     # Until all nodes have the new secret, the restarted ones cannot reach the others and report as degraded.
-    partitioned = new_secret and len(done) < len(cluster.nodes)
-    for name in done if partitioned else (node.name for node in cluster.nodes):
+    for name in done if new_secret else (node.name for node in cluster.nodes):
         state = health.get(name, HealthCheckResult())
-        if not state.quorum or not (state.ok or partitioned):
+        if not state.quorum or not (state.ok or new_secret):
             return _describe_unhealthy(name, health)
     return ""
 

@@ -39,7 +39,7 @@ def render(cluster: ClusterSpec, node: NodeSpec) -> str:
         "CLUSTER_NAME": cluster.name,
         "HTTP_BIND": f"{any_host}:{cluster.http_port}",
         "NATS_BIND": f"{any_host}:{cluster.nats_port}",
-        "PUBLIC_URL": f"https://{format_host(node.public)}:{cluster.http_port}",
+        "PUBLIC_URL": cluster.url(node),
         "BUS_AUTH": "enforce",
         "STORE": "kv",
         "KV_REPLICAS": cluster.replicas,
@@ -51,6 +51,7 @@ def render(cluster: ClusterSpec, node: NodeSpec) -> str:
         "ROUTE_TLS_CA": node.path / "tls/route-ca.crt",
         "TLS_CERT": node.path / "tls/server.crt",
         "TLS_KEY": node.path / "tls/server.key",
+        **dict(cluster.daemon_settings),
     }
     if cluster.operators:
         values["NATS_OPERATOR"] = " ".join(cluster.operators)

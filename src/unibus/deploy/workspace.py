@@ -5,9 +5,12 @@ raises `KeyStoreError` if its permissions are unsafe.
 """
 
 import os
+import subprocess
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
+from unibus._util.files import shell_quote
 from unibus.crypto.issuing import RandomBytes
 from unibus.deploy import certificate_plan, layout, settings
 from unibus.deploy.nodes import ClusterSpec, parse
@@ -15,22 +18,54 @@ from unibus.deploy.staging import NewFile, lock_directory, read, write
 from unibus.errors import InvalidInputError, describe_os_error
 
 
+def find_nodes_file(path: Path) -> Path:
+    """Return the operator's copy of the tracked `nodes.env` at `path` if there is one, or else `path`.
+
+    Raises:
+        InvalidInputError: Both files have been edited, so one set of changes would be ignored.
+    """
+    local = path.parent / Path(layout.LOCAL_NODES).name
+    if path.name != Path(layout.NODES).name or not local.exists():
+        return path
+    if _is_modified(path):
+        raise InvalidInputError(
+            f"{path} was edited, but only {local} is used: "
+            f"move your changes there, and run git checkout HEAD -- {shell_quote(path)}"
+        )
+    return local
+
+
+def _is_modified(path: Path) -> bool:
+    """Return whether git tracks `path` and sees changes in it."""
+    command = ["git", "-C", str(path.parent), "status", "--porcelain", "--untracked-files=no", "--", path.name]
+    try:
+        return bool(subprocess.run(command, capture_output=True, check=False).stdout)  # noqa: S603 - only reads
+    except OSError:  # git is not installed
+        return False
+
+
 def read_cluster(base: Path) -> ClusterSpec:
-    """Read and validate `nodes.env`.
+    """Read and validate `nodes.local.env`, or `nodes.env` if there is none.
 
     Raises:
         InvalidInputError: The file is unreadable or invalid.
     """
-    path = base / layout.NODES
+    template = base / layout.NODES
+    path, copy = find_nodes_file(template), f"cp {shell_quote(template)} {shell_quote(base / layout.LOCAL_NODES)}"
     try:
         text = path.read_text("utf-8")
     except (OSError, UnicodeDecodeError) as error:
         reason = describe_os_error(error) if isinstance(error, OSError) else "not a text file"
         raise InvalidInputError(f"cannot read {path}: {reason}; run this from the checkout, or pass --dir") from error
     try:
-        return parse(text)
+        cluster = parse(text)
     except InvalidInputError as error:
-        raise InvalidInputError(f"{path}: {error.message}") from error
+        advice = f"; edit a copy that git ignores: {copy}" if path == template and not _is_modified(path) else ""
+        raise InvalidInputError(f"{path}: {error.message}{advice}") from error
+    if path == template and _is_modified(path):
+        warning = f"changes to {path} can block git pull: run {copy} && git checkout HEAD -- {shell_quote(path)}"
+        return replace(cluster, warnings=(*cluster.warnings, warning))
+    return cluster
 
 
 def generate_certs(base: Path, mode: certificate_plan.RenewalMode, *, now: float, random: RandomBytes) -> list[str]:
@@ -47,6 +82,18 @@ def generate_certs(base: Path, mode: certificate_plan.RenewalMode, *, now: float
         files = certificate_plan.plan_certificates(cluster, read_certificates(base, cluster), mode, now, random)
         write(base, base / layout.SECRETS, files)
     return list(files)
+
+
+def renew_due_certs(base: Path, *, now: float, random: RandomBytes) -> list[str]:
+    """Like `generate_certs`, but only if a node's certificate is missing, invalid or about to expire.
+
+    Otherwise the CAs' keys are not needed, so they can be kept offline.
+    """
+    cluster = read_cluster(base)
+    horizon = now + certificate_plan.EXPIRY_WARNING_SECONDS
+    if not certificate_plan.find_node_problems(cluster, read_certificates(base, cluster), horizon):
+        return []
+    return generate_certs(base, certificate_plan.RenewalMode.RENEW, now=now, random=random)
 
 
 def check_certs(base: Path, *, now: float) -> list[certificate_plan.CertificateCheck]:
@@ -93,9 +140,7 @@ def read_node_files(base: Path, node: str) -> dict[str, bytes]:
     for file in layout.node_files(node):
         content = read(base / file.local, secret=file.secret)
         if content is None:
-            raise InvalidInputError(
-                f"{base / file.local} is missing: run generate-cluster-certs and generate-cluster-env first"
-            )
+            raise InvalidInputError(f"{base / file.local} is missing: run unibus cluster certs && unibus cluster env")
         contents[file.remote] = content
     return contents
 
@@ -108,12 +153,12 @@ def check_up_to_date(base: Path, cluster: ClusterSpec, *, now: float) -> None:
     """
     texts = {layout.settings_path(node.name): settings.render(cluster, node).encode() for node in cluster.nodes}
     errors = [
-        f"{name} does not match {layout.NODES}: run generate-cluster-env"
+        f"{name} does not match {find_nodes_file(base / layout.NODES).name}: run unibus cluster env"
         for name, text in texts.items()
         if read(base / name) != text
     ]
     problems = certificate_plan.find_node_problems(cluster, read_certificates(base, cluster), now)
-    errors += [f"{problem}: run generate-cluster-certs --renew" for problem in problems]
+    errors += [f"{problem}: run unibus cluster certs --renew" for problem in problems]
     if errors:
         raise InvalidInputError("; ".join(errors))
 

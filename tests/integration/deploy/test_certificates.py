@@ -142,8 +142,8 @@ def test_rejects_cas_with_same_key(initial_files: dict[str, bytes]) -> None:
         (ROUTE_CA.key, "is missing its key cluster/secrets/route-ca.key"),
         (ROUTE_CA.certificate, "is missing"),
         (CLIENT_CA.key, "is missing its key tls/ca.key"),
-        (pair_paths("homer", "route").key, "restore it, or use --force"),
-        (pair_paths("homer", "server").certificate, "use --renew to issue one"),
+        (pair_paths("homer", "route").key, "restore it, or run unibus cluster certs --force"),
+        (pair_paths("homer", "server").certificate, "run unibus cluster certs --renew"),
     ],
 )
 def test_rejects_incomplete_pair(initial_files: dict[str, bytes], missing: str, reason: str) -> None:
@@ -189,7 +189,7 @@ def test_check_reports_missing_key(initial_files: dict[str, bytes]) -> None:
 
 def test_new_address_requires_renewal(initial_files: dict[str, bytes]) -> None:
     moved = parse(NODES.replace("10.9.0.1", "10.9.0.77"))
-    with pytest.raises(InvalidInputError, match=r"is not valid for 10\.9\.0\.77: use --renew"):
+    with pytest.raises(InvalidInputError, match=r"is not valid for 10\.9\.0\.77: run unibus cluster certs --renew"):
         plan_certificates(moved, initial_files, RenewalMode.KEEP, NOW, random_bytes(2))
     renewed = {
         name: value.content
@@ -201,7 +201,9 @@ def test_new_address_requires_renewal(initial_files: dict[str, bytes]) -> None:
 def test_check_reports_expiry(initial_files: dict[str, bytes]) -> None:
     end = NOW + issuing.NODE_VALIDITY.total_seconds()
     leaves = {name for name in LEAVES if name.endswith(".crt")}
-    assert problems(initial_files, end - EXPIRY_WARNING_SECONDS + 1) == dict.fromkeys(leaves, "expires soon: renew it")
+    assert problems(initial_files, end - EXPIRY_WARNING_SECONDS + 1) == dict.fromkeys(
+        leaves, "expires soon: run unibus cluster up --yes"
+    )
     assert problems(initial_files, end) == dict.fromkeys(leaves, "has expired")
     assert CertificateCheck(
         ROUTE_CA.certificate, int(NOW + issuing.CA_VALIDITY.total_seconds()), ""

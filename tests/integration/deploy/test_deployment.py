@@ -1,5 +1,6 @@
 """Tests for deployment planning and the resulting remote commands."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -75,6 +76,36 @@ def test_only_changed_files_are_listed() -> None:
 )
 def test_requires_quorum(states: tuple[HealthCheckResult, ...]) -> None:
     assert "lacks quorum" in plan_error(everywhere(STALE), health(*states))
+
+
+def test_renewed_certificates_need_no_quorum() -> None:
+    renewed = DesiredState(DESIRED.bundle, {name: {**SUMS, "tls/route.crt": "c" * 64} for name in NAMES})
+    assert len(plan(CLUSTER, renewed, everywhere(CURRENT), health(NO_QUORUM, NO_QUORUM, UNREACHABLE))) == 6
+
+
+def test_interrupted_installation_is_repeated() -> None:
+    steps = plan(CLUSTER, DESIRED, {**everywhere(CURRENT), "homer": replace(CURRENT, interrupted=True)}, {})
+    assert [step.kind for step in steps] == [StepKind.SEND_FILES, StepKind.INSTALL]
+
+
+def test_only_installed_nodes_can_be_started_without_quorum() -> None:
+    remote = {"magnus": replace(STALE, started_at=0), "homer": EMPTY, "datardos": STALE}
+    assert plan(CLUSTER, DESIRED, remote, {}, only=("magnus",), will_start=True)
+    for name in ("homer", "datardos"):
+        assert "lacks quorum" in plan_error(remote, {}, only=(name,), will_start=True)
+
+
+@pytest.mark.parametrize(
+    ("installed", "advice"),
+    [
+        ({"CLUSTER_NAME": "old"}, "set CLUSTER_NAME=old"),
+        ({"NODE_NAME": "old"}, "has the data of node old"),
+        ({"HTTP_PORT": "443"}, "HTTP_PORT has changed from 443 to 8470: run unibus cluster up --yes --allow-downtime"),
+    ],
+)
+def test_rejects_settings_that_cannot_be_rolled_out(installed: dict[str, str], advice: str) -> None:
+    remote = {**everywhere(CURRENT), "homer": replace(STALE, settings=installed)}
+    assert advice in plan_error(remote, health(HEALTHY, HEALTHY, HEALTHY))
 
 
 def test_quorum_error_includes_cause() -> None:
@@ -209,7 +240,7 @@ def test_ca_keys_and_peer_keys_are_not_uploaded(base: Path) -> None:
 
 def test_missing_generated_file(base: Path) -> None:
     (base / "cluster/out/homer/route.key").unlink()
-    with pytest.raises(InvalidInputError, match=r"homer/route\.key is missing: run generate-cluster-certs"):
+    with pytest.raises(InvalidInputError, match=r"homer/route\.key is missing: run unibus cluster certs"):
         desired_state(base, CLUSTER)
 
 
@@ -219,16 +250,16 @@ def test_rejects_outdated_files(base: Path) -> None:
     with pytest.raises(InvalidInputError) as error:
         check_up_to_date(base, moved, now=1.8e9)
     assert error.value.message == (
-        "cluster/out/magnus/cluster.env does not match cluster/nodes.env: run generate-cluster-env; "
-        "cluster/out/magnus/route.crt is not valid for 192.0.2.9: run generate-cluster-certs --renew; "
-        "cluster/out/magnus/server.crt is not valid for 192.0.2.9: run generate-cluster-certs --renew"
+        "cluster/out/magnus/cluster.env does not match nodes.env: run unibus cluster env; "
+        "cluster/out/magnus/route.crt is not valid for 192.0.2.9: run unibus cluster certs --renew; "
+        "cluster/out/magnus/server.crt is not valid for 192.0.2.9: run unibus cluster certs --renew"
     )
 
 
 def test_rejects_expired_certificates(base: Path) -> None:
     (base / "tls/ca.key").unlink()  # deploying does not need the CA key
     check_up_to_date(base, CLUSTER, now=1.8e9)
-    with pytest.raises(InvalidInputError, match=r"homer/server\.crt has expired: run generate-cluster-certs --renew"):
+    with pytest.raises(InvalidInputError, match=r"homer/server\.crt has expired: run unibus cluster certs --renew"):
         check_up_to_date(base, CLUSTER, now=1.8e9 + NODE_VALIDITY.total_seconds())
 
 

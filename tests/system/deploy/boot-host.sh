@@ -3,6 +3,7 @@
 # Usage: boot-host.sh NAME SSH SCRATCH, as the first process in a full set of new namespaces.
 #
 # SSH contains sshd's configuration and keys. All writes go to SCRATCH, a tmpfs, so the real machine is not modified.
+# Running it again with the same SCRATCH is a reboot.
 set -eu
 name=$1 ssh=$2 scratch=$3
 
@@ -10,11 +11,15 @@ mkdir -p "$scratch/upper" "$scratch/work" "$scratch/root"
 mount --make-rprivate /
 mount -t overlay overlay -o "lowerdir=/,upperdir=$scratch/upper,workdir=$scratch/work" "$scratch/root"
 cd "$scratch/root"
-cp -r "$ssh" etc/ssh/host
+cp -r -T "$ssh" etc/ssh/host
 chmod 755 etc/ssh/host
 # Hide the real machine's state.
-for own in dev home opt root run tmp var/lib var/log; do
+for own in dev run tmp; do
 	mount -t tmpfs -o mode=755 tmpfs "$own"
+done
+for own in home opt root var/lib var/log; do
+	mkdir -p "$scratch/disk/$own"
+	mount --bind "$scratch/disk/$own" "$own"
 done
 chmod 1777 tmp
 mount -t proc proc proc
@@ -34,17 +39,19 @@ ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
 
 hostname "$name"
-echo "$name" >etc/hostname
-: >etc/machine-id
-chroot . usermod -p '*' root
-rm -rf etc/systemd/system/*.wants
-for unit in getty.target systemd-logind.service systemd-modules-load.service systemd-sysctl.service systemd-udevd.service; do
-	ln -s -f /dev/null "etc/systemd/system/$unit"
-done
-printf '[Service]\nRuntimeDirectory=sshd\nExecStart=/usr/sbin/sshd -D -e -f /etc/ssh/host/sshd_config\n' \
-	>etc/systemd/system/host-ssh.service
-mkdir etc/systemd/system/multi-user.target.wants
-ln -s ../host-ssh.service etc/systemd/system/multi-user.target.wants/
+if [ ! -f etc/systemd/system/host-ssh.service ]; then
+	echo "$name" >etc/hostname
+	: >etc/machine-id
+	chroot . usermod -p '*' root
+	rm -rf etc/systemd/system/*.wants
+	for unit in getty.target systemd-logind.service systemd-modules-load.service systemd-sysctl.service systemd-udevd.service; do
+		ln -s -f /dev/null "etc/systemd/system/$unit"
+	done
+	printf '[Service]\nRuntimeDirectory=sshd\nExecStart=/usr/sbin/sshd -D -e -f /etc/ssh/host/sshd_config\n' \
+		>etc/systemd/system/host-ssh.service
+	mkdir etc/systemd/system/multi-user.target.wants
+	ln -s ../host-ssh.service etc/systemd/system/multi-user.target.wants/
+fi
 
 pivot_root . mnt
 umount -l /mnt

@@ -17,7 +17,10 @@ PROGRAMS = Path(sys.executable).parent
 BUNDLE = "deploy/cluster/build/bundle"
 CLUSTER = ".venv/bin/unibus cluster"
 _FILES = (".gitignore", "LICENSE", "Makefile", "README.md", "pyproject.toml", "requirements.lock")
-_GENERATED = {"src": ("__pycache__", "*.egg-info"), "deploy": ("build", "nats-server", "out", "secrets", "tls")}
+_GENERATED = {
+    "src": ("__pycache__", "*.egg-info"),
+    "deploy": ("build", "nats-server", "nodes.local.env", "out", "secrets", "tls"),
+}
 
 
 def create_origin(path: Path) -> None:
@@ -85,13 +88,17 @@ class Operator:
         assert result.returncode == 1, f"{command}: {result.stdout}{result.stderr}"
         return result.stderr
 
-    def generate_files(self, *settings: str) -> None:
-        """Write a `nodes.env` with `settings` and all hosts, and generate the certificates and settings."""
+    def write_nodes_file(self, *settings: str) -> None:
+        """Write a `nodes.local.env` with `settings` and all hosts."""
         rows = [
             f"NODE={name} {address.public} {address.wireguard or '-'} root /opt/unibus"
             for name, address in self.hosts.addresses.items()
         ]
-        (self.base / "cluster/nodes.env").write_text("\n".join(["CLUSTER_NAME=trial", *settings, *rows]))
+        (self.base / "cluster/nodes.local.env").write_text("\n".join(["CLUSTER_NAME=trial", *settings, *rows]))
+
+    def generate_files(self, *settings: str) -> None:
+        """Write the nodes file, and generate the certificates and settings."""
+        self.write_nodes_file(*settings)
         self.run_ok(f"{CLUSTER} certs && {CLUSTER} env")
 
     def deploy_and_roll(self) -> None:

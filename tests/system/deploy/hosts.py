@@ -32,10 +32,9 @@ ip link set bridge up
 echo ready
 exec sleep infinity
 """
-_HOST_SCRIPT = """\
+_LINK_SCRIPT = """\
 set -eu
-name=$1 public=$2 wireguard=$3 cgroup=$4
-shift 4
+name=$1 public=$2 wireguard=$3
 ip netns add "$name"
 ip link add "$name" type veth peer name eth0 netns "$name"
 ip link set "$name" master bridge up
@@ -47,6 +46,11 @@ for address in $public $wireguard; do
 done
 ip -n "$name" -4 route add default dev eth0
 ip -n "$name" -6 route add default dev eth0
+"""
+_BOOT_SCRIPT = """\
+set -eu
+name=$1 cgroup=$2
+shift 2
 echo $$ >"$cgroup/cgroup.procs"
 exec nsenter "--net=/run/netns/$name" unshare --mount --pid --uts --ipc --cgroup --fork --kill-child "$@"
 """
@@ -81,13 +85,8 @@ class Hosts:
         try:
             wait_until(lambda: self._read_log("world") == "ready\n", "the network namespace", COMMAND_TIMEOUT)
             for name, address in self.addresses.items():
-                cgroup = self._cgroup / name
-                cgroup.mkdir(parents=True)
-                boot = ["sh", str(_BOOT), name, str(ssh), str(scratch / name)]
-                host = ["sh", "-c", _HOST_SCRIPT, "host", name, *address, str(cgroup), *boot]
-                self._hosts[name] = self._spawn(self._in_namespace(host), name)
-            for name in self.addresses:
-                wait_until(partial(self._is_up, name), f"the host {name}", COMMAND_TIMEOUT)
+                self.run("sh", "-c", _LINK_SCRIPT, "link", name, *address).check_returncode()
+            self._boot(*self.addresses)
         except BaseException:
             self._stop()
             raise
@@ -108,6 +107,15 @@ class Hosts:
         self._hosts.pop(name).wait()
         remove_cgroup(self._cgroup / name)
 
+    def power_cycle(self, *names: str) -> None:
+        """Kill the hosts, then boot them again with their disks."""
+        for name in names:
+            (self._cgroup / name / "cgroup.kill").write_text("1")
+        for name in names:
+            self._hosts[name].wait()
+            remove_cgroup(self._cgroup / name)
+        self._boot(*names)
+
     def run(self, *command: str | Path) -> subprocess.CompletedProcess[str]:
         """Run a command on the hosts' network, as the operator's machine."""
         arguments = self._in_namespace([str(word) for word in command])
@@ -118,6 +126,16 @@ class Hosts:
         result = self._ssh(name, script)
         assert result.returncode == 0, result.stdout + result.stderr
         return result.stdout
+
+    def _boot(self, *names: str) -> None:
+        for name in names:
+            cgroup = self._cgroup / name
+            cgroup.mkdir(parents=True)
+            boot = ["sh", str(_BOOT), name, str(self.home / "ssh"), str(self.home / "scratch" / name)]
+            host = ["sh", "-c", _BOOT_SCRIPT, "host", name, str(cgroup), *boot]
+            self._hosts[name] = self._spawn(self._in_namespace(host), name)
+        for name in names:
+            wait_until(partial(self._is_up, name), f"the host {name}", COMMAND_TIMEOUT)
 
     def _ssh(self, name: str, script: str) -> subprocess.CompletedProcess[str]:
         return self.run("ssh", "-F", self.ssh_config, f"root@{self.addresses[name].public}", script)

@@ -57,7 +57,7 @@ def operator(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
 def test_dry_run_then_idempotent_install(operator: Operator) -> None:
     deploy = f"{CLUSTER} deploy --ssh-config {operator.hosts.ssh_config}"
-    assert "run generate-cluster-certs and generate-cluster-env first" in operator.run_error(deploy)
+    assert "run unibus cluster certs && unibus cluster env" in operator.run_error(deploy)
     operator.run_ok(f"{CLUSTER} certs && {CLUSTER} env")
 
     before = snapshot(operator)

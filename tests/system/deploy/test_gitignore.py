@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.example_cluster import NAMES, create_deploy_dir, random_bytes
+from tests.support.example_cluster import NAMES, NODES, create_deploy_dir, random_bytes
 from tests.support.paths import ROOT
 from unibus.deploy.certificate_plan import RenewalMode
-from unibus.deploy.workspace import generate_certs, generate_settings
+from unibus.deploy.workspace import generate_certs, generate_settings, read_cluster
+from unibus.errors import InvalidInputError
 
 PUBLIC = {".gitignore", "deploy/cluster/nodes.env"}
 
@@ -47,6 +48,7 @@ def test_add_all_skips_generated_files(clone: Path) -> None:
         ("secrets/", "deploy/cluster/secrets/cluster.pass"),
         ("*.key", "deploy/cluster/copied.key"),
         ("deploy/tls/", "deploy/tls/ca.crt"),
+        ("*.export", "bus.export"),
     ],
 )
 def test_each_pattern_is_needed(clone: Path, line: str, name: str) -> None:
@@ -79,5 +81,21 @@ def test_cluster_directory_is_protected_in_another_repository(clone: Path) -> No
     (clone / ".gitignore").unlink()
     shutil.copy(ROOT / "deploy/cluster/.gitignore", clone / "deploy/cluster")
     (clone / "deploy/cluster/copied.key").touch()
+    (clone / "deploy/cluster/nodes.local.env").touch()
     assert git(clone, "add", "deploy/cluster").returncode == 0
     assert git(clone, "ls-files").stdout.splitlines() == ["deploy/cluster/.gitignore", "deploy/cluster/nodes.env"]
+
+
+def test_local_nodes_file_replaces_the_tracked_one(clone: Path) -> None:
+    base = clone / "deploy"
+    tracked, local = base / "cluster/nodes.env", base / "cluster/nodes.local.env"
+    git(clone, "add", "--all")
+    git(clone, "-c", "user.name=ada", "-c", "user.email=ada@bus.example", "commit", "-m", "template")
+    tracked.write_text(NODES.replace("=example", "=mine"))
+    advice = read_cluster(base).warnings[-1].partition("can block git pull: run ")[2]
+    subprocess.run(["/bin/sh", "-c", advice], cwd=clone, check=True)
+    assert (tracked.read_text(), read_cluster(base).name) == (NODES, "mine")
+
+    tracked.write_text(NODES.replace("8470", "443"))
+    with pytest.raises(InvalidInputError, match=f"was edited, but only {local} is used"):
+        read_cluster(base)

@@ -26,6 +26,7 @@ ADDRESSES = {
     "datardos": HostAddresses("51.91.100.142", "10.9.0.3"),
     "new-homer": HostAddresses("203.0.113.9", "10.9.0.4"),
 }
+NAMES = ("magnus", "homer", "datardos")
 EXAMPLE_LOGIN = "root@51.91.100.142"
 
 
@@ -42,7 +43,7 @@ class SectionRunner:
             command = command.replace(placeholder.replace("_", "-"), replacement)
         name, is_setting, value = command.removeprefix("export ").partition("=")
         if is_setting and command.startswith("export "):
-            self.operator.environment[name] = value.replace("$PWD", str(self.operator.checkout))
+            self.operator.environment[name] = self.operator.run_ok(f"printf %s {value}").stdout
             return ""
         result = self.operator.run(command)
         assert result.returncode == status, f"{command}: {result.stdout}{result.stderr}"
@@ -71,8 +72,14 @@ def section(operator: Operator, title: str) -> Iterator[SectionRunner]:
 
 
 def edit_nodes_file(operator: Operator, placeholder: str, value: str) -> None:
-    nodes = operator.base / "cluster" / "nodes.env"
+    nodes = operator.base / "cluster" / "nodes.local.env"
     nodes.write_text(nodes.read_text().replace(placeholder, value))
+
+
+def host_steps(output: str) -> list[str]:
+    """Return the steps on hosts in the output of `cluster up`, without their file names."""
+    steps = re.findall(r"^(\S+) +((?:would )?(?:upload \w+|install|start|restart|stop))\b", output, re.MULTILINE)
+    return [" ".join(step) for step in steps]
 
 
 def connections(operator: Operator, name: str, port: int) -> set[str]:
@@ -89,97 +96,76 @@ def serial(operator: Operator, name: str) -> str:
 
 
 def test_prerequisites(operator: Operator) -> None:
+    error = operator.run_error(".venv/bin/unibus cluster up --yes")
+    assert len(re.findall(r"<[A-Z_]+>", error)) == 4
+    edits = [f"-e s/<{name.upper()}_WIREGUARD_ADDRESS>/{ADDRESSES[name].wireguard}/" for name in NAMES]
+    operator.environment["EDITOR"] = f"sed -i -e s/<MAGNUS_PUBLIC_ADDRESS>/192.0.2.7/ {' '.join(edits)}"
     with section(operator, "Prerequisites") as run:
-        error = operator.run_error(".venv/bin/unibus cluster nodes")
-        assert len(re.findall(r"<[A-Z_]+>", error)) == 4
-        edit_nodes_file(operator, "<MAGNUS_PUBLIC_ADDRESS>", ADDRESSES["magnus"].public)
-        for name in ("magnus", "homer", "datardos"):
-            edit_nodes_file(operator, f"<{name.upper()}_WIREGUARD_ADDRESS>", ADDRESSES[name].wireguard)
         run("make .venv/.installed")
-        assert ADDRESSES["datardos"].wireguard in run(".venv/bin/unibus cluster nodes")
+        run("export PATH=$PWD/.venv/bin:$PATH")
+        run("cp deploy/cluster/nodes.env deploy/cluster/nodes.local.env")
+        run("$EDITOR deploy/cluster/nodes.local.env")
 
 
-def test_generate_files(operator: Operator) -> None:
-    with section(operator, "Generate certificates and settings") as run:
-        run("deploy/cluster/generate-cluster-certs")
-        run("deploy/cluster/generate-cluster-certs --check")
-        run("deploy/cluster/generate-cluster-env")
-
-
-def test_install(operator: Operator) -> None:
-    with section(operator, "Install") as run:
-        assert "nothing was changed" in run("deploy/cluster/deploy-cluster")
-        assert "nothing was started" in run("deploy/cluster/deploy-cluster --yes")
-
-
-def test_start_cluster(operator: Operator) -> None:
-    with section(operator, "Start the cluster") as run:
-        assert "nothing was changed" in run(".venv/bin/unibus cluster roll")
-        run("ssh root@51.91.100.142 systemctl enable --now membershipd-cluster")
-        assert run(".venv/bin/unibus cluster roll --yes").count("HUMAN") == 2  # one is up already
-        status = run("ssh root@51.91.100.142 systemctl status membershipd-cluster")
-        assert "active (running)" in status
-        assert 'Status: "' in status
-        run("export UNIBUS_URL=https://51.91.100.142:8470,https://141.94.69.66:8470")
-        run("export UNIBUS_CA=$PWD/deploy/tls/ca.crt")
-        read = "ssh root@51.91.100.142 cat /var/lib/unibus/bootstrap-token"
-        init = ".venv/bin/unibus --url https://51.91.100.142:8470 init YOUR-HANDLE --token-file -"
-        run(f"{read} | {init}", YOUR_HANDLE="ada")
-        assert "ada" in run(".venv/bin/unibus user list")
+def test_create_cluster(operator: Operator) -> None:
+    with section(operator, "Create the cluster") as run:
+        preview = host_steps(run("unibus cluster up"))
+        assert all(operator.hosts.run_on(name, "ls /opt") == "" for name in NAMES)
+        output = run("unibus cluster up --yes --admin YOUR-HANDLE", YOUR_HANDLE="ada")
+        invite = run("unibus user invite")
+    assert host_steps(output) == [step.replace("would ", "") for step in preview]
+    assert host_steps(output)[9:] == [f"{name} start" for name in NAMES]
+    assert "you are ada" in output
+    operator.run_ok(f"{invite.strip()} --handle cyd --profile cyd")
+    assert host_steps(operator.run_ok("unibus cluster up --yes --admin ada").stdout) == []
 
 
 def test_verify(operator: Operator) -> None:
     with section(operator, "Verify") as run:
-        run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
-        run("deploy/cluster/generate-cluster-certs --check")
-    for row in operator.run_ok(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env").stdout.splitlines()[
-        1:
-    ]:
-        assert "enforce" in row
+        assert run("unibus posture --require-ha deploy/cluster/nodes.local.env").count("enforce") == 3
+        run("unibus cluster certs --check")
+        status = run("ssh root@51.91.100.142 systemctl status membershipd-cluster")
+    assert "active (running)" in status
+    assert 'Status: "' in status
 
 
 def test_backup(operator: Operator) -> None:
-    operator.run_ok(".venv/bin/unibus room create ops && .venv/bin/unibus send ops 'before the backup'")
+    operator.run_ok("unibus room create ops && unibus send ops 'before the backup'")
     with section(operator, "Back up") as run:
-        run(".venv/bin/unibus backup bus.backup")
+        run("unibus backup bus.backup")
+    assert operator.run_ok("git status --porcelain").stdout == ""
 
 
 def test_upgrade(operator: Operator) -> None:
-    package = operator.origin / "src/unibus/__init__.py"
-    package.write_text(package.read_text() + "\n# newer\n")
+    for path in (operator.origin / "src/unibus/__init__.py", operator.origin / "deploy/cluster/nodes.env"):
+        path.write_text(path.read_text() + "\n# newer\n")
     commit(operator.origin, "newer")
     with section(operator, "Upgrade, or change a setting") as run:
         run("git pull && make .venv/.installed")
         build_bundle(operator.checkout)
-        assert run("deploy/cluster/deploy-cluster --yes").count("HUMAN") == 9
-        output = run(".venv/bin/unibus cluster roll --yes")
-    assert [line for line in output.splitlines() if line.startswith("HUMAN")] == [
-        f"HUMAN  {name}: restart" for name in ("magnus", "homer", "datardos")
-    ]
-    for name in ("magnus", "homer", "datardos"):
+        assert host_steps(run("unibus cluster up --yes"))[9:] == [f"{name} restart" for name in NAMES]
+    for name in NAMES:
         pid = operator.hosts.run_on(name, "systemctl show membershipd-cluster --value --property MainPID").strip()
         release = operator.hosts.run_on(name, "basename $(readlink /opt/unibus/current)").strip()
         assert release in operator.hosts.run_on(name, f"tr '\\0' '\\n' </proc/{pid}/cmdline; ls -l /proc/{pid}/exe")
         assert "# newer" in operator.hosts.run_on(
             name, "cat /opt/unibus/current/venv/lib/python*/site-packages/unibus/__init__.py"
         )
-    assert "ada" in operator.run_ok(".venv/bin/unibus user list").stdout
+    assert "ada" in operator.run_ok("unibus user list").stdout
 
 
 def test_renew_certificates(operator: Operator) -> None:
-    names = ("magnus", "homer", "datardos")
-    old_serials = {name: serial(operator, name) for name in names}
-    routes = {name: connections(operator, name, 6250) for name in names}
+    old_serials = {name: serial(operator, name) for name in NAMES}
+    routes = {name: connections(operator, name, 6250) for name in NAMES}
     assert all(routes.values())
-    pids = {name: operator.hosts.run_on(name, "pgrep -x nats-server") for name in names}
+    pids = {name: operator.hosts.run_on(name, "pgrep -x nats-server") for name in NAMES}
     with section(operator, "Renew the certificates") as run:
-        run("deploy/cluster/generate-cluster-certs --renew")
-        run("deploy/cluster/deploy-cluster --yes")
-        run.on_each("ssh root@51.91.100.142 systemctl reload membershipd-cluster", *names)
-    for name in names:
+        run("unibus cluster certs --renew")
+        run("unibus cluster up --yes")
+    for name in NAMES:
         assert serial(operator, name) not in old_serials.values()
-    assert routes == {name: connections(operator, name, 6250) for name in names}
-    assert pids == {name: operator.hosts.run_on(name, "pgrep -x nats-server") for name in names}
+    assert routes == {name: connections(operator, name, 6250) for name in NAMES}
+    assert pids == {name: operator.hosts.run_on(name, "pgrep -x nats-server") for name in NAMES}
     assert operator.wait_healthy()
 
 
@@ -187,33 +173,37 @@ def test_rotate_secret(operator: Operator) -> None:
     secret = operator.base / "cluster/secrets/cluster.pass"
     old = secret.read_text()
     with section(operator, "Replace the secret") as run:
-        run("deploy/cluster/generate-cluster-env --new-secret")
-        run("deploy/cluster/deploy-cluster --yes")
-        # each step and its command
-        assert run(".venv/bin/unibus cluster roll --new-secret --yes").count("restart") == 6
+        run("unibus cluster env --new-secret")
+        assert host_steps(run("unibus cluster up --yes"))[6:] == [f"{name} restart" for name in NAMES]
     assert secret.read_text() != old
-    for name in ("magnus", "homer", "datardos"):
+    for name in NAMES:
         assert operator.hosts.run_on(name, "cat /opt/unibus/cluster.pass") == secret.read_text()
-    assert operator.wait_healthy()
-    operator.run_ok(".venv/bin/unibus send ops 'under a new secret'")
+    operator.run_ok("unibus send ops 'under a new secret'")
+
+
+def test_replace_ca(operator: Operator) -> None:
+    operator.run_ok("rm -r deploy/cluster/secrets deploy/cluster/out")
+    assert "see 'Replace a CA'" in operator.run_error("unibus cluster up --yes")
+    with section(operator, "Replace a CA") as run:
+        run("rm -f deploy/tls/ca.crt deploy/tls/ca.key")
+        run("unibus cluster certs --force")
+        run("unibus cluster env --new-secret")
+        run("unibus cluster up --yes --allow-downtime")
+        operator.run_ok("cp deploy/tls/ca.crt .")
+        run("unibus profile save default --ca ca.crt")
+    operator.run_ok("unibus user list")
 
 
 def test_replace_dead_node(operator: Operator) -> None:
     operator.hosts.destroy("homer")
     new, old = ADDRESSES["new-homer"], ADDRESSES["homer"]
     operator.environment["EDITOR"] = f"sed -i -e s/{old.public}/{new.public}/ -e s/{old.wireguard}/{new.wireguard}/"
-    operator.run_ok(".venv/bin/unibus send ops 'two of three'")
+    operator.run_ok("unibus send ops 'two of three'")
     with section(operator, "Replace a dead node") as run:
-        run("$EDITOR deploy/cluster/nodes.env")
-        run("deploy/cluster/generate-cluster-certs --renew")
-        run("deploy/cluster/generate-cluster-env")
-        run("deploy/cluster/deploy-cluster --node homer --yes")
-        assert run(".venv/bin/unibus cluster roll --yes").count("HUMAN") == 1
-        run("deploy/cluster/deploy-cluster --yes")
-        assert run(".venv/bin/unibus cluster roll --yes").count("HUMAN") == 2
-    assert operator.wait_healthy()
-    operator.environment["UNIBUS_URL"] = f"https://{new.public}:8470"
-    read = operator.run_ok(".venv/bin/unibus tail ops --since start --count 3").stdout
+        run("$EDITOR deploy/cluster/nodes.local.env")
+        steps = host_steps(run("unibus cluster up --yes"))
+    assert [step for step in steps if "start" in step] == ["homer start", "magnus restart", "datardos restart"]
+    read = operator.run_ok(f"unibus --url https://{new.public}:8470 tail ops --since start --count 3").stdout
     assert "before the backup" in read
     assert "two of three" in read
 
@@ -222,47 +212,50 @@ def test_restore_backup(operator: Operator) -> None:
     with section(operator, "Restore from a backup") as run:
         stop = "ssh root@51.91.100.142 'systemctl stop membershipd-cluster; mv /var/lib/unibus /var/lib/unibus-old'"
         run.on_each(stop, "magnus", "new-homer", "datardos")
-        assert run(".venv/bin/unibus cluster roll --yes").count("HUMAN") == 3
+        assert "has no bus yet" in run("unibus cluster up --yes")
         run("ssh root@51.91.100.142 'install -m 600 -o unibus /dev/stdin /var/lib/unibus/bus.backup' < bus.backup")
         run("ssh root@51.91.100.142 'echo UNIBUS_IMPORT=/var/lib/unibus/bus.backup > /opt/unibus/import.env'")
         run("ssh root@51.91.100.142 systemctl restart membershipd-cluster")
-        operator.environment["UNIBUS_URL"] = f"https://{ADDRESSES['magnus'].public}:8470"
-        health = ".venv/bin/unibus --json health"
-        wait_until(lambda: "the bus was just restored" in operator.run(health).stdout, "the import", 90)
-        wait_until(lambda: operator.run(".venv/bin/unibus user list").returncode == 0, "the minute after a restore", 90)
+        wait_until(lambda: "the bus was just restored" in operator.run("unibus --json health").stdout, "the import", 90)
+        wait_until(lambda: operator.run("unibus user list").returncode == 0, "the minute after a restore", 90)
         operator.wait_healthy()
-        run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
+        run("unibus posture --require-ha deploy/cluster/nodes.local.env")
         run("ssh root@51.91.100.142 rm /opt/unibus/import.env /var/lib/unibus/bus.backup")
-    assert "before the backup" in operator.run_ok(".venv/bin/unibus tail ops --since start --count 1").stdout
+    assert "before the backup" in operator.run_ok("unibus tail ops --since start --count 1").stdout
 
 
 def test_failure_drill(operator: Operator) -> None:
     with section(operator, "Test failover") as run:
         run("ssh root@51.91.100.142 systemctl stop membershipd-cluster")
-        assert ADDRESSES["datardos"].public in run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env", 1)
-        run(".venv/bin/unibus send ROOM 'two of three'", ROOM="ops")
-        assert run(".venv/bin/unibus cluster roll --yes").count("HUMAN") == 1
-        run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
+        assert ADDRESSES["datardos"].public in run("unibus posture --require-ha deploy/cluster/nodes.local.env", 1)
+        run("unibus send ROOM 'two of three'", ROOM="ops")
+        assert host_steps(run("unibus cluster up --yes")) == ["datardos start"]
 
 
-def test_scale_replicas(operator: Operator) -> None:
+def test_separate_steps(operator: Operator) -> None:
     for name in operator.hosts.running:
         operator.hosts.run_on(name, "systemctl stop membershipd-cluster; rm -rf /var/lib/unibus")
     edit_nodes_file(operator, "KV_REPLICAS=3", "KV_REPLICAS=1")
-    operator.run_ok("deploy/cluster/generate-cluster-env && deploy/cluster/deploy-cluster --yes --cluster-is-stopped")
-    operator.run_ok(".venv/bin/unibus cluster roll --yes")
-    operator.environment |= {"UNIBUS_IDENTITY": f"{operator.home}/bob.nk", "UNIBUS_URL": "https://51.91.100.142:8470"}
-    token = operator.hosts.run_on("datardos", "cat /var/lib/unibus/bootstrap-token").strip()
-    operator.run_ok(f"echo {token} | .venv/bin/unibus init bob --token-file -")
-    assert '"ha":false' in operator.run_ok(".venv/bin/unibus --json health").stdout.replace(" ", "")
-    with section(operator, "Scale to three replicas") as run:
-        run(".venv/bin/unibus cluster scale --replicas 3")
-        operator.wait_healthy()
-        run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
-        operator.environment["EDITOR"] = "sed -i s/KV_REPLICAS=1/KV_REPLICAS=3/"
-        run("$EDITOR deploy/cluster/nodes.env")
+    with section(operator, "Run the steps separately") as run:
+        assert ADDRESSES["datardos"].wireguard in run("unibus cluster nodes")
+        run("deploy/cluster/generate-cluster-certs")
         run("deploy/cluster/generate-cluster-env")
-        assert run("deploy/cluster/deploy-cluster --yes").count("HUMAN") == 6
-    health = operator.run_ok(".venv/bin/unibus --json health").stdout.replace(" ", "")
+        assert "nothing was changed" in run("deploy/cluster/deploy-cluster")
+        assert "nothing was started" in run("deploy/cluster/deploy-cluster --yes")
+        assert "nothing was changed" in run("unibus cluster roll")
+        assert run("unibus cluster roll --yes").count("HUMAN") == 3
+
+
+def test_scale_replicas(operator: Operator) -> None:
+    operator.environment["UNIBUS_IDENTITY"] = f"{operator.home}/bob.nk"
+    operator.run_ok("unibus cluster up --yes --admin bob")
+    assert '"ha":false' in operator.run_ok("unibus --json health").stdout.replace(" ", "")
+    with section(operator, "Scale to three replicas") as run:
+        run("unibus cluster scale --replicas 3")
+        operator.environment["EDITOR"] = "sed -i s/KV_REPLICAS=1/KV_REPLICAS=3/"
+        run("$EDITOR deploy/cluster/nodes.local.env")
+        run("unibus cluster up --yes")
+        run("unibus posture --require-ha deploy/cluster/nodes.local.env")
+    health = operator.run_ok("unibus --json health").stdout.replace(" ", "")
     assert '"ha":true' in health
     assert '"replicas":3' in health

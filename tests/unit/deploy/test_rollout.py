@@ -6,6 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.example_cluster import NAMES, example_cluster
+from unibus.deploy.deployment import DOWNTIME_ADVICE
 from unibus.deploy.health import HealthCheckResult, can_lose
 from unibus.deploy.host_facts import HostFacts
 from unibus.deploy.rollout import Abort, Action, Finished, Restart, Start, Wait, next_action, preview
@@ -19,14 +20,17 @@ UNREACHABLE = HealthCheckResult()
 STOPPED = HostFacts(installed_at=100)
 OLD = HostFacts(installed_at=100, started_at=50)
 NEW = HostFacts(installed_at=100, started_at=150)
+REKEYED = replace(OLD, rekeyed_at=100)
 
 State = tuple[HostFacts, HealthCheckResult]
 
 
-def decide(*states: State, done: tuple[str, ...] = (), **options: bool) -> Action:
+def decide(
+    *states: State, done: tuple[str, ...] = (), restart_all: bool = False, was_healthy: tuple[str, ...] = ()
+) -> Action:
     facts = {name: state[0] for name, state in zip(NAMES, states, strict=True)}
     health = {name: state[1] for name, state in zip(NAMES, states, strict=True)}
-    return next_action(CLUSTER, facts, health, done, **options)
+    return next_action(CLUSTER, facts, health, done, restart_all=restart_all, was_healthy=was_healthy)
 
 
 def test_starts_nodes_one_at_a_time() -> None:
@@ -69,7 +73,7 @@ def test_starts_before_restarting() -> None:
 
 def test_aborts_without_quorum() -> None:
     assert decide((OLD, HEALTHY), (OLD, NO_QUORUM), (OLD, NO_QUORUM)) == Abort(
-        "the cluster lacks quorum without homer: bring the other nodes up first"
+        f"the cluster lacks quorum without homer: bring the other nodes up first, or {DOWNTIME_ADVICE}"
     )
 
 
@@ -93,25 +97,41 @@ def test_crashed_node_aborts() -> None:
 
 def test_aborts_if_not_installed() -> None:
     action = decide((STOPPED, UNREACHABLE), (HostFacts(), UNREACHABLE), (HostFacts(), UNREACHABLE))
-    assert action == Abort("nothing is installed on homer, datardos: deploy first")
+    assert action == Abort("nothing is installed on homer, datardos: run unibus cluster up --yes")
 
 
 def test_new_secret_order() -> None:
-    start = decide((OLD, HEALTHY), (OLD, HEALTHY), (OLD, HEALTHY), new_secret=True)
+    start = decide((REKEYED, HEALTHY), (REKEYED, HEALTHY), (REKEYED, HEALTHY))
     assert start == Restart("magnus")
     # magnus is alone with the new secret, and the two others are a quorum without it
-    alone = decide((NEW, NO_QUORUM), (OLD, HEALTHY), (OLD, HEALTHY), done=("magnus",), new_secret=True)
+    alone = decide((NEW, NO_QUORUM), (REKEYED, HEALTHY), (REKEYED, HEALTHY), done=("magnus",))
     assert alone == Restart("homer")
     both = ("magnus", "homer")
-    assert isinstance(decide((NEW, NO_QUORUM), (NEW, NO_QUORUM), (OLD, NO_QUORUM), done=both, new_secret=True), Wait)
+    assert isinstance(decide((NEW, NO_QUORUM), (NEW, NO_QUORUM), (REKEYED, NO_QUORUM), done=both), Wait)
     # The new majority is degraded until the third node restarts, so waiting would deadlock.
-    assert decide((NEW, DEGRADED), (NEW, DEGRADED), (OLD, NO_QUORUM), done=both, new_secret=True) == Restart("datardos")
-    assert isinstance(decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, DEGRADED), done=NAMES, new_secret=True), Wait)
-    assert decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, HEALTHY), done=NAMES, new_secret=True) == Finished()
+    assert decide((NEW, DEGRADED), (NEW, DEGRADED), (REKEYED, NO_QUORUM), done=both) == Restart("datardos")
+    assert isinstance(decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, DEGRADED), done=NAMES), Wait)
+    assert decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, HEALTHY), done=NAMES) == Finished()
 
 
 def test_new_secret_requires_quorum() -> None:
-    assert isinstance(decide((OLD, HEALTHY), (OLD, UNREACHABLE), (OLD, HEALTHY), new_secret=True), Abort)
+    assert isinstance(decide((REKEYED, HEALTHY), (REKEYED, UNREACHABLE), (REKEYED, HEALTHY)), Abort)
+
+
+def test_interrupted_new_secret_is_resumed() -> None:
+    assert decide((NEW, DEGRADED), (NEW, DEGRADED), (REKEYED, NO_QUORUM)) == Restart("datardos")
+    assert decide((NEW, UNREACHABLE), (REKEYED, HEALTHY), (REKEYED, HEALTHY)) == Wait("magnus is not responding yet")
+
+
+def test_degradation_blocks_only_if_a_restart_caused_it() -> None:
+    warned = HealthCheckResult(reachable=True, quorum=True, in_sync=True, reasons=("the certificate expires",))
+    assert decide((OLD, warned), (OLD, warned), (OLD, warned)) == Restart("magnus")
+    states = ((NEW, warned), (OLD, warned), (OLD, warned))
+    assert decide(*states, done=("magnus",)) == Restart("homer")
+    assert decide(*states, done=("magnus",), was_healthy=NAMES) == Wait(
+        "magnus is not healthy yet: the certificate expires"
+    )
+    assert decide((NEW, warned), (NEW, warned), (NEW, warned), done=NAMES) == Finished()
 
 
 def test_preview() -> None:
@@ -139,8 +159,11 @@ def test_restart_always_preserves_quorum(
 
 @given(st.tuples(*[hosts] * 3), st.booleans(), st.booleans())
 def test_rollout_terminates(facts: tuple[HostFacts, ...], restart_all: bool, new_secret: bool) -> None:
-    installed = {name: replace(host, installed_at=100) for name, host in zip(NAMES, facts, strict=True)}
-    steps = preview(CLUSTER, installed, restart_all=restart_all, new_secret=new_secret)
+    installed = {
+        name: replace(host, installed_at=100, rekeyed_at=100 * new_secret)
+        for name, host in zip(NAMES, facts, strict=True)
+    }
+    steps = preview(CLUSTER, installed, restart_all=restart_all)
     assert len({step.node for step in steps}) == len(steps) <= 3
 
 

@@ -80,8 +80,10 @@ def _resolve_urls(nodes: tuple[str, ...]) -> list[str]:
 
 
 def _read_urls(path: Path) -> list[str]:
-    from unibus.deploy.nodes import format_host, parse
+    from unibus.deploy.nodes import parse
+    from unibus.deploy.workspace import find_nodes_file
 
+    path = find_nodes_file(path)
     try:
         cluster = parse(path.read_text())
     except OSError as error:
@@ -91,4 +93,4 @@ def _read_urls(path: Path) -> list[str]:
         raise InvalidInputError(f"{path} is neither a URL nor a text file") from error
     except InvalidInputError as error:
         raise InvalidInputError(f"{path}: {error.message}") from error
-    return [f"https://{format_host(node.public)}:{cluster.http_port}" for node in cluster.nodes]
+    return [cluster.url(node) for node in cluster.nodes]

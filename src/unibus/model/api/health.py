@@ -107,6 +107,7 @@ class BrokerStatus(_HealthModel):
     replicas: list[ReplicaStatus] = Field(default=[], description="Scrub results of every node that responds.")
     data_loss: str | None = Field(default=None, description="Describes lost messages, if a loss was detected.")
     tls_not_after: SkipJsonSchema[float | None] = Field(default=None, exclude=True, description="Unix seconds.")
+    write_error: SkipJsonSchema[bool] = Field(default=False, exclude=True)
     cluster: SkipJsonSchema[ClusterStatus | None] = Field(default=None, exclude=True)
     reasons: SkipJsonSchema[list[str]] = Field(default=[], exclude=True)
 
@@ -124,6 +125,7 @@ class HeartbeatStatus(_HealthModel):
 
     nodes: list[NodeStatus]
     reasons: list[str] = []
+    connected: bool = Field(default=False, description="This node serves, and all nodes reach each other.")
 
 
 class BlobStatus(_HealthModel):
@@ -140,6 +142,9 @@ class Health(_HealthModel):
 
     status: Literal["ok", "degraded"]
     reasons: list[Reason] = Field(default=[], description="Why the node is degraded.")
+    in_sync: bool = Field(
+        default=False, description="The node serves, all nodes reach each other and the replicas are current."
+    )
     node: str = ""
     version: str = "unknown"
     uptime_seconds: float = 0.0

@@ -162,6 +162,7 @@ class Broker:
                     else []
                 ),
             ],
+            write_error=bool(problem),
             auth=self._options.mode.value if config_matches else "unknown",
             operator=bool(self._options.operators),
             restarts=self.supervisor.restarts,

@@ -130,13 +130,15 @@ class PeerTracker:
         reasons += find_broken_links(states)
         if (reason := self._find_conflict(states)) is not None:
             reasons.append(reason)
-        if abs(skew := clock_skew(states, self._name)) > MAX_HEALTHY_SKEW:
+        skew = clock_skew(states, self._name)
+        connected = self.joined and not self.draining and not reasons and abs(skew) <= MAX_CLOCK_SKEW
+        if abs(skew) > MAX_HEALTHY_SKEW:
             reasons.append(f"this node's clock is {_format_skew(skew)}: check time synchronization")
         if not self.joined and not reasons:
             reasons.append("this node has not joined the cluster yet")
         if self.draining:
             reasons.append("this node is shutting down: use another node")
-        return HeartbeatStatus(nodes=node_statuses(states), reasons=reasons)
+        return HeartbeatStatus(nodes=node_statuses(states), reasons=reasons, connected=connected)
 
     def _find_conflict(self, states: list[PeerState]) -> str | None:
         return find_name_conflict(states, self._name, self._instance) or find_settings_conflict(

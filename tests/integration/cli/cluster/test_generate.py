@@ -27,7 +27,16 @@ def operator(tmp_path: Path) -> CliUser:
 @pytest.mark.system
 def test_commands_reject_placeholders(operator: CliUser) -> None:
     shutil.copy(ROOT / "deploy/cluster/nodes.env", operator.home / "deploy/cluster/nodes.env")
-    for command in (["nodes"], ["certs"], ["certs", "--check"], ["env"], ["deploy"], ["deploy", "--yes"], ["roll"]):
+    for command in (
+        ["nodes"],
+        ["certs"],
+        ["certs", "--check"],
+        ["env"],
+        ["deploy", "--yes"],
+        ["roll"],
+        ["up", "--yes"],
+        ["deploy"],
+    ):
         output = operator.run_error("cluster", *command)
         placeholders = ("<MAGNUS_PUBLIC_ADDRESS>", *(f"<{name.upper()}_WIREGUARD_ADDRESS>" for name in NAMES))
         assert all(name in output for name in placeholders)

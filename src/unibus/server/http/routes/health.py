@@ -106,9 +106,11 @@ def build_health(
     if broker.data_loss:
         reasons.append(broker.data_loss)
     reasons += broker.reasons
+    impaired = store.reasons or closed or broker.write_error or any(replica.damaged for replica in broker.replicas)
     return Health(
         status="degraded" if reasons else "ok",
         reasons=reasons,
+        in_sync=broker.ready and not impaired and (nodes is None or nodes.connected),
         node=node,
         version=version,
         uptime_seconds=round(uptime, 1),

@@ -1,0 +1,135 @@
+"""Carries out the plans of `deployment` and `rollout` on the hosts."""
+
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+
+from unibus.deploy import layout, remote, rollout
+from unibus.deploy.deployment import DeployStep
+from unibus.deploy.health import HealthCheckResult, fetch_node_health
+from unibus.deploy.host_facts import DATA_DIR, HostFacts
+from unibus.deploy.nodes import ClusterSpec, NodeSpec
+from unibus.errors import ForbiddenError, UnreachableError
+
+_POLL_INTERVAL = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterRunner:
+    """Runs commands on a cluster's hosts. Methods raise `UnreachableError` if one fails or a wait times out.
+
+    Attributes:
+        base: The deploy directory.
+        cluster: The parsed `nodes.env`.
+        ssh: Builds the commands.
+        apply: If False, steps are reported but not run.
+        on_step: Called before each step, with its node, summary and command.
+        on_note: Called with the reason for a wait.
+        timeout: Seconds to wait for each node.
+    """
+
+    base: Path
+    cluster: ClusterSpec
+    ssh: remote.Ssh
+    apply: bool
+    on_step: Callable[[NodeSpec, str, list[str]], None]
+    on_note: Callable[[str], None]
+    timeout: int = 120
+
+    def fetch_facts(self) -> dict[str, HostFacts]:
+        """Collect the facts of all hosts."""
+        facts, errors = remote.collect_facts(self.cluster, self.ssh, remote.run)
+        if errors:
+            reasons = "; ".join(f"{name}: {error}" for name, error in errors.items())
+            raise UnreachableError(f"{reasons}; every host must accept ssh, and sudo unless as root, without a prompt")
+        return facts
+
+    def fetch_health(self) -> dict[str, HealthCheckResult]:
+        """Fetch the health of all nodes."""
+        ca_file = self.base / layout.CLIENT_CA.certificate
+        return {node.name: fetch_node_health(self.cluster, node, ca_file) for node in self.cluster.nodes}
+
+    def read_bootstrap_token(self) -> str:
+        """Read the first node's bootstrap token, which only that node accepts."""
+        return remote.run(self.ssh.root_command(self.cluster.nodes[0], "cat", f"{DATA_DIR}/bootstrap-token"), "")
+
+    def install(self, steps: Iterable[DeployStep], bundle: str) -> None:
+        """Run deployment steps. The caller must hold the deploy directory's lock."""
+        for step in steps:
+            unstaged = nullcontext(self.base / layout.SECRETS / "…")
+            with remote.stage_upload(self.base, step.node) if self.apply else unstaged as files:
+                command = remote.step_command(step, self.base, bundle, files, self.ssh)
+                self._run(step.node, f"{step.kind} {', '.join(step.names)}".strip(), command)
+
+    def control(self, verb: remote.ServiceVerb, name: str) -> None:
+        """Start, restart or stop a node."""
+        node = self.cluster.node(name)
+        try:
+            self._run(node, verb, remote.service_command(verb, node, self.ssh))
+        except UnreachableError as error:
+            raise UnreachableError(f"{error.message}; {rollout.log_advice(self.cluster, name)}") from error
+
+    def wait(self, get_reason: Callable[[], str]) -> None:
+        """Poll until `get_reason` returns no reason to wait."""
+        deadline, last_summary = time.monotonic() + self.timeout, ""
+        while reason := get_reason():
+            if time.monotonic() > deadline:
+                raise UnreachableError(f"{reason}; gave up after {self.timeout} s: fix that, and repeat this command")
+            if (summary := reason.partition(":")[0]) != last_summary:  # the details may change with every poll
+                last_summary = summary
+                self.on_note(f"waiting: {reason}")
+            time.sleep(_POLL_INTERVAL)
+
+    def roll(self, *, restart_all: bool = False, started: Sequence[str] = ()) -> bool:
+        """Start stopped nodes and restart outdated ones. Return False if a dry run has left something to do.
+
+        Raises:
+            ForbiddenError: Continuing is unsafe.
+        """
+        self.fetch_facts()  # fail before the slower health checks if a host is unreachable
+        done, was_healthy = list(started), [name for name, state in self.fetch_health().items() if state.ok]
+        while not isinstance(action := self._next_action(done, was_healthy, restart_all), rollout.Finished):
+            if not self.apply:
+                self.preview(self.fetch_facts(), restart_all=restart_all)
+                return False
+            self._perform(action)
+            done.append(action.node)
+        return True
+
+    def preview(self, facts: Mapping[str, HostFacts], *, restart_all: bool = False) -> None:
+        """Report the steps of a rollout in a dry run."""
+        for action in rollout.preview(self.cluster, facts, restart_all=restart_all):
+            self._perform(action)
+
+    def _next_action(
+        self, done: Sequence[str], was_healthy: Sequence[str], restart_all: bool
+    ) -> rollout.Start | rollout.Restart | rollout.Finished:
+        ready: list[rollout.Start | rollout.Restart | rollout.Finished] = []
+
+        def poll() -> str:
+            facts, health = self.fetch_facts(), self.fetch_health()
+            action = rollout.next_action(
+                self.cluster, facts, health, done, restart_all=restart_all, was_healthy=was_healthy
+            )
+            if isinstance(action, rollout.Abort):
+                raise ForbiddenError(action.reason)
+            if isinstance(action, rollout.Wait):
+                return action.reason
+            ready.append(action)
+            return ""
+
+        self.wait(poll)
+        return ready[0]
+
+    def _perform(self, action: rollout.Start | rollout.Restart) -> None:
+        self.control("start" if isinstance(action, rollout.Start) else "restart", action.node)
+
+    def _run(self, node: NodeSpec, summary: str, command: list[str]) -> None:
+        self.on_step(node, summary, command)
+        if self.apply:
+            try:
+                remote.run(command, "")
+            except UnreachableError as error:
+                raise UnreachableError(f"{node.name}: {error.message}") from error

@@ -125,11 +125,12 @@ class CliContext:
         from unibus.cli.log_handler import enable_wait_notice
 
         enable_wait_notice()
+        timeout = timeout_for(",".join(self.profile.node_urls()))
         async with unibus.connect(
             profile=self.profile,
             on_first_contact=_report_first_contact,
             bot=bot,
-            **{"timeout": self.timeout} | self._timeouts,
+            **{"timeout": timeout} | self._timeouts,
         ) as client:
             yield client
 

@@ -18,7 +18,7 @@ from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import uninitialized_node_error, verify_bus_id
 from unibus.client._http.health import NodeHealth, check_node
-from unibus.client._http.nodes import parse_urls, shareable_nodes
+from unibus.client._http.nodes import format_url, parse_urls, shareable_nodes
 from unibus.client._http.tls import read_certificates, resolve_tls_context
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.invitations import Invitation, fetch_invitations
@@ -191,7 +191,8 @@ class Client:
             role: The new user's role.
             ttl: Seconds until the invite expires.
             handle: The new user's handle. By default they choose their own.
-            url: Node URLs that the new user can reach. Defaults to those passed to `connect`.
+            url: Node URLs that the new user can reach. Defaults to those passed to `connect`, with their
+                cluster's other nodes as a fallback.
             include_ca: For https URLs, put the certificates from this connection's `ca` file in the token.
 
         Returns:
@@ -212,7 +213,8 @@ class Client:
         fixed_handle = None if handle is None else check_handle(handle)
         expires = int(time.time()) + ttl
         await self._append(lambda: InviteCreate(invite=key.public, role=role, expires=expires, handle=fixed_handle))
-        return InviteToken(self.id, key, ",".join(str(node).rstrip("/") for node in nodes), ca)
+        fallback = api.nodes.fallback if url is None and nodes == api.nodes.configured else ()
+        return InviteToken(self.id, key, ",".join(map(format_url, nodes)), ca, fallback)
 
     async def wait_for_join(self, invite: InviteToken) -> User:
         """Wait until an invite has been used.
@@ -581,6 +583,7 @@ async def connect(
     await api.open()
     try:
         trust_store = TrustStore(state)
+        api.nodes.restore_peers(trust_store.peers)
         expected_id = bus or trust_store.bus
         if expected_id is not None and api.nodes.can_fail_over:
             api.bus = expected_id  # lets failover skip nodes of another bus
@@ -605,6 +608,8 @@ async def connect(
                     "this identity is not on the bus: "
                     "ask an admin for an invite, or give them the output of `unibus identity show --card`"
                 )
+            trust_store.record_peers(api.nodes.peers, time.time())
+            await trust_store.save()
             yield Client(context, sessions, ca, send_timeout, bot=bot)
         finally:
             close_task = asyncio.create_task(_close(context, sessions), name="close client")

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
+from unibus.client._http.nodes import format_url
 from unibus.client._http.tls import create_tls_context, resolve_tls_context
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._logs.conflicts import retry_on_conflict
@@ -65,6 +66,8 @@ async def join_bus(
     address = url or token.url
     api = ControlApi(address, token.key, time.time, timeout, tls_context)
     api.bus = token.bus
+    if address == token.url:
+        api.nodes.restore_peers({format_url(api.url): list(token.fallback)})
     attempted_handles: list[str] = []
     used_error: InviteUsedError | None = None
     await api.open()
@@ -80,6 +83,7 @@ async def join_bus(
     if attempted_handles:
         await trust_store.save()
     # Confirm the join and the invite's handle in the verified directory.
+    address = ",".join(map(format_url, api.nodes))
     try:
         async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=tls_context) as client:
             final_handle, invite = (
@@ -98,6 +102,9 @@ async def join_bus(
         raise used_error or VerificationError(
             "the server acknowledged the join, but did not record it; tell the person who invited you"
         )
+    if api.url not in api.nodes.configured:  # they are down, so keep the invite's list until they can name their peers
+        trust_store.record_peers(api.nodes.peers, time.time())
+        await trust_store.save()
     return final_handle
 
 

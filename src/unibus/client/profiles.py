@@ -16,6 +16,7 @@ from typing import Any
 import platformdirs
 
 from unibus._util import files
+from unibus.client._http.nodes import NodePool, format_url, parse_urls
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.identity_file import state_path
@@ -62,6 +63,12 @@ class Profile:
     def pinned_bus(self) -> str | None:
         """Return the bus id in the state file, or None before the first connection."""
         return TrustStore(self.state_path).bus
+
+    def node_urls(self) -> list[str]:
+        """Return the nodes in `url`, followed by the others of their cluster that the state file remembers."""
+        nodes = NodePool(parse_urls(self.url))
+        nodes.restore_peers(TrustStore(self.state_path).peers)
+        return [format_url(node) for node in nodes]
 
     def tls_context(self) -> ssl.SSLContext | None:
         """Return a TLS context for `ca` and `client_cert`, or None if neither is set."""

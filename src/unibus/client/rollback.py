@@ -95,6 +95,7 @@ async def accept_rollback(
         return []
     api = ControlApi(profile.url, identity.signing, time.time, timeout, profile.tls_context())
     api.bus = trusted.bus
+    api.nodes.restore_peers(trusted.peers)
     replica = LogReplica(api, current, trusted.bus, identity.user)
 
     async def fetch(log: str) -> None:

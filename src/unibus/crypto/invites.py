@@ -3,7 +3,8 @@
 An invite is an nkey. Its token contains the secret key, the bus ID and the daemon's URL, so the server can neither
 redeem the invite nor redirect the invitee to another bus.
 
-    token = "unibus1." base64url(bus id, 32 bytes | secret, 32 bytes) "." base64url(URL) *("." base64url(CA, DER))
+    token = "unibus1." base64url(bus id, 32 bytes | secret, 32 bytes) "." base64url(URLs) *("." base64url(CA, DER))
+    URLs  = URL *(LF fallback URL)
 """
 
 from dataclasses import dataclass
@@ -25,17 +26,19 @@ class InviteToken:
         key: The invite's secret key.
         url: The daemon's URL.
         ca: The certificates (DER) of the only CAs to trust for this bus. Empty means the system's CAs.
+        fallback: Other nodes to try while those in `url` are down. They come from the server, so no profile keeps them.
     """
 
     bus: str
     key: nkeys.SigningKey
     url: str
     ca: tuple[bytes, ...] = ()
+    fallback: tuple[str, ...] = ()
 
     @property
     def text(self) -> str:
         """The encoded token. Keep it secret until it has been redeemed."""
-        parts = (unb64u(self.bus, size=32) + self.key.seed, self.url.encode(), *self.ca)
+        parts = (unb64u(self.bus, size=32) + self.key.seed, "\n".join((self.url, *self.fallback)).encode(), *self.ca)
         return ".".join((PREFIX, *map(b64u, parts)))
 
     def prove(self, user: str) -> str:
@@ -66,11 +69,11 @@ def read_token(text: str) -> InviteToken:
     if not 3 <= len(parts) <= 3 + MAX_INVITE_CAS or not all(parts[3:]) or parts[0] != PREFIX:
         raise InvalidInputError(f"this is not an invite token: expected dot-separated parts, starting with {PREFIX}")
     try:
-        secret, url = unb64u(parts[1], size=64), unb64u(parts[2]).decode()
+        secret, (url, *fallback) = unb64u(parts[1], size=64), unb64u(parts[2]).decode().split("\n")
         ca = tuple(unb64u(part) for part in parts[3:])
     except (InvalidInputError, UnicodeDecodeError) as error:
         raise InvalidInputError("invalid invite token: it is mistyped or truncated") from error
-    return InviteToken(b64u(secret[:32]), nkeys.SigningKey.from_seed(secret[32:]), url, ca)
+    return InviteToken(b64u(secret[:32]), nkeys.SigningKey.from_seed(secret[32:]), url, ca, tuple(fallback))
 
 
 def verify_invite_proof(bus: str, invite: str, user: str, proof: str) -> bool:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from unibus.deploy import layout
 from unibus.deploy.deployment import DeployStep, DesiredState, only_reloads, plan
-from unibus.deploy.health import HealthCheckResult
+from unibus.deploy.health import HealthCheckResult, find_unlisted_nodes
 from unibus.deploy.host_facts import HostFacts
 from unibus.deploy.runner import ClusterRunner
 from unibus.errors import ForbiddenError
@@ -54,7 +54,10 @@ def converge(runner: ClusterRunner, desired: DesiredState, *, allow_downtime: bo
     running = [name for name in facts if name not in stopped]
 
     # Plan both stages now, so that nothing changes if the second is impossible.
-    health = {} if allow_downtime else runner.fetch_health()
+    health = runner.fetch_health()
+    if unlisted := find_unlisted_nodes(cluster, health):
+        raise ForbiddenError("; ".join(unlisted))
+    health = {} if allow_downtime else health
     first = (
         plan(cluster, desired, facts, health, only=stopped, stopped=allow_downtime, will_start=True) if stopped else []
     )

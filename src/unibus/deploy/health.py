@@ -122,8 +122,14 @@ def find_unapplied_settings(cluster: ClusterSpec, health: Mapping[str, HealthChe
             else f"it cannot be lowered, so set KV_REPLICAS={replicas}"
         )
         problems.append(f"KV_REPLICAS is {cluster.replicas}, but the cluster's replica count is {replicas}: {remedy}")
+    return problems + find_unlisted_nodes(cluster, health)
+
+
+def find_unlisted_nodes(cluster: ClusterSpec, health: Mapping[str, HealthCheckResult]) -> list[str]:
+    """Describe the cluster's members that `nodes.env` does not list."""
+    reports = [state.report for state in health.values() if state.report and state.quorum]
     members = {node.name for report in reports if report.cluster for node in report.cluster.nodes}
-    return problems + [
+    return [
         f"{name} is in the cluster, but has no NODE row: add one, or stop it and run unibus cluster remove {name}"
         for name in sorted(members - {node.name for node in cluster.nodes})
     ]

@@ -3,7 +3,7 @@
 # Usage: boot-host.sh NAME SSH SCRATCH, as the first process in a full set of new namespaces.
 #
 # SSH contains sshd's configuration and keys. All writes go to SCRATCH, a tmpfs, so the real machine is not modified.
-# Running it again with the same SCRATCH is a reboot.
+# Running this again with the same SCRATCH is a reboot.
 set -eu
 name=$1 ssh=$2 scratch=$3
 
@@ -11,14 +11,12 @@ mkdir -p "$scratch/upper" "$scratch/work" "$scratch/root"
 mount --make-rprivate /
 mount -t overlay overlay -o "lowerdir=/,upperdir=$scratch/upper,workdir=$scratch/work" "$scratch/root"
 cd "$scratch/root"
-cp -r -T "$ssh" etc/ssh/host
-chmod 755 etc/ssh/host
 # Hide the real machine's state.
 for own in dev run tmp; do
 	mount -t tmpfs -o mode=755 tmpfs "$own"
 done
 for own in home opt root var/lib var/log; do
-	mkdir -p "$scratch/disk/$own"
+	install -d "$scratch/disk/$own"
 	mount --bind "$scratch/disk/$own" "$own"
 done
 chmod 1777 tmp
@@ -39,7 +37,9 @@ ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
 
 hostname "$name"
-if [ ! -f etc/systemd/system/host-ssh.service ]; then
+if [ ! -e etc/ssh/host ]; then
+	cp -r "$ssh" etc/ssh/host
+	chmod 755 etc/ssh/host
 	echo "$name" >etc/hostname
 	: >etc/machine-id
 	chroot . usermod -p '*' root

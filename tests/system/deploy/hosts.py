@@ -32,25 +32,23 @@ ip link set bridge up
 echo ready
 exec sleep infinity
 """
-_LINK_SCRIPT = """\
+_HOST_SCRIPT = """\
 set -eu
-name=$1 public=$2 wireguard=$3
-ip netns add "$name"
-ip link add "$name" type veth peer name eth0 netns "$name"
-ip link set "$name" master bridge up
-ip route add "$public" dev bridge
-ip -n "$name" link set lo up
-ip -n "$name" link set eth0 up
-for address in $public $wireguard; do
-	ip -n "$name" address add "$address" dev eth0
-done
-ip -n "$name" -4 route add default dev eth0
-ip -n "$name" -6 route add default dev eth0
-"""
-_BOOT_SCRIPT = """\
-set -eu
-name=$1 cgroup=$2
-shift 2
+name=$1 public=$2 wireguard=$3 cgroup=$4
+shift 4
+if [ ! -e "/run/netns/$name" ]; then
+	ip netns add "$name"
+	ip link add "$name" type veth peer name eth0 netns "$name"
+	ip link set "$name" master bridge up
+	ip route add "$public" dev bridge
+	ip -n "$name" link set lo up
+	ip -n "$name" link set eth0 up
+	for address in $public $wireguard; do
+		ip -n "$name" address add "$address" dev eth0
+	done
+	ip -n "$name" -4 route add default dev eth0
+	ip -n "$name" -6 route add default dev eth0
+fi
 echo $$ >"$cgroup/cgroup.procs"
 exec nsenter "--net=/run/netns/$name" unshare --mount --pid --uts --ipc --cgroup --fork --kill-child "$@"
 """
@@ -84,9 +82,10 @@ class Hosts:
         self._network = self._spawn(network, "world")
         try:
             wait_until(lambda: self._read_log("world") == "ready\n", "the network namespace", COMMAND_TIMEOUT)
-            for name, address in self.addresses.items():
-                self.run("sh", "-c", _LINK_SCRIPT, "link", name, *address).check_returncode()
-            self._boot(*self.addresses)
+            for name in self.addresses:
+                self._boot(name)
+            for name in self.addresses:
+                wait_until(partial(self._is_up, name), f"the host {name}", COMMAND_TIMEOUT)
         except BaseException:
             self._stop()
             raise
@@ -107,14 +106,13 @@ class Hosts:
         self._hosts.pop(name).wait()
         remove_cgroup(self._cgroup / name)
 
-    def power_cycle(self, *names: str) -> None:
-        """Kill the hosts, then boot them again with their disks."""
-        for name in names:
-            (self._cgroup / name / "cgroup.kill").write_text("1")
-        for name in names:
-            self._hosts[name].wait()
-            remove_cgroup(self._cgroup / name)
-        self._boot(*names)
+    def reboot(self, name: str) -> None:
+        """Shut a host down, and boot it again from the same disk."""
+        self._ssh(name, "systemctl --no-block poweroff")
+        self._hosts[name].wait(COMMAND_TIMEOUT * 2)
+        remove_cgroup(self._cgroup / name)
+        self._boot(name)
+        wait_until(partial(self._is_up, name), f"the host {name}", COMMAND_TIMEOUT)
 
     def run(self, *command: str | Path) -> subprocess.CompletedProcess[str]:
         """Run a command on the hosts' network, as the operator's machine."""
@@ -127,15 +125,12 @@ class Hosts:
         assert result.returncode == 0, result.stdout + result.stderr
         return result.stdout
 
-    def _boot(self, *names: str) -> None:
-        for name in names:
-            cgroup = self._cgroup / name
-            cgroup.mkdir(parents=True)
-            boot = ["sh", str(_BOOT), name, str(self.home / "ssh"), str(self.home / "scratch" / name)]
-            host = ["sh", "-c", _BOOT_SCRIPT, "host", name, str(cgroup), *boot]
-            self._hosts[name] = self._spawn(self._in_namespace(host), name)
-        for name in names:
-            wait_until(partial(self._is_up, name), f"the host {name}", COMMAND_TIMEOUT)
+    def _boot(self, name: str) -> None:
+        cgroup = self._cgroup / name
+        cgroup.mkdir(parents=True)
+        boot = ["sh", str(_BOOT), name, str(self.home / "ssh"), str(self.home / "scratch" / name)]
+        host = ["sh", "-c", _HOST_SCRIPT, "host", name, *self.addresses[name], str(cgroup), *boot]
+        self._hosts[name] = self._spawn(self._in_namespace(host), name)
 
     def _ssh(self, name: str, script: str) -> subprocess.CompletedProcess[str]:
         return self.run("ssh", "-F", self.ssh_config, f"root@{self.addresses[name].public}", script)

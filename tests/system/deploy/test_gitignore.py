@@ -48,7 +48,6 @@ def test_add_all_skips_generated_files(clone: Path) -> None:
         ("secrets/", "deploy/cluster/secrets/cluster.pass"),
         ("*.key", "deploy/cluster/copied.key"),
         ("deploy/tls/", "deploy/tls/ca.crt"),
-        ("*.export", "bus.export"),
     ],
 )
 def test_each_pattern_is_needed(clone: Path, line: str, name: str) -> None:

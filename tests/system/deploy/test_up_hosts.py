@@ -2,14 +2,17 @@
 
 import json
 import os
+import re
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from tests.support.paths import ROOT
 from tests.support.user_manager import wait_until
-from tests.system.deploy.checkout import CLUSTER, POSTURE, Operator
+from tests.system.deploy.checkout import CLUSTER, POSTURE, PROGRAMS, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
 from unibus.deploy.certificate_plan import RenewalMode
 from unibus.deploy.certificates import NODE_VALIDITY
@@ -76,7 +79,8 @@ def test_roll_after_a_late_renewal(operator: Operator) -> None:
 
 
 def test_cluster_survives_a_reboot(operator: Operator) -> None:
-    operator.hosts.power_cycle(*ADDRESSES)
+    with ThreadPoolExecutor(len(ADDRESSES)) as pool:
+        list(pool.map(operator.hosts.reboot, ADDRESSES))
     assert operator.wait_healthy()
     assert "hello" in operator.read_first_message("https://10.88.0.3:8470")
     steps = [json.loads(line)["subject"] for line in operator.run_ok(f"{UP} --json").stdout.splitlines()]
@@ -87,7 +91,7 @@ def test_expired_certificates_are_renewed_after_a_reboot(operator: Operator) -> 
     issue_certificates(operator, days_left=-1)
     for name, address in ADDRESSES.items():
         operator.run_ok(f"rsync deploy/cluster/out/{name}/*.crt root@{address.public}:/opt/unibus/tls/")
-    operator.hosts.power_cycle("n1")
+    operator.hosts.reboot("n1")
     operator.hosts.run_on("n2", "systemctl reload membershipd-cluster")
     operator.run_error(POSTURE)
     operator.run_ok(UP)
@@ -111,3 +115,40 @@ def test_settings_that_cannot_be_rolled_out(operator: Operator) -> None:
 
     operator.write_nodes_file("ROUTE_PORT=6251", "KV_REPLICAS=1")
     assert "cannot be lowered, so set KV_REPLICAS=3" in operator.run_error(UP)
+
+
+def test_lost_node_is_replaced_under_a_new_name(operator: Operator) -> None:
+    operator.write_nodes_file("ROUTE_PORT=6251")
+    nodes = operator.base / "cluster/nodes.local.env"
+    nodes.write_text(nodes.read_text().replace("NODE=n3", "NODE=n4"))
+    operator.hosts.run_on("n3", "systemctl stop membershipd-cluster; rm -r /var/lib/unibus /opt/unibus")
+    wait_until(lambda: "n3 was last seen" in operator.run(POSTURE).stderr, "the loss", 60)
+    follow_advice(operator, operator.run_error(UP))
+    operator.run_ok(UP)
+    assert "hello" in operator.read_first_message("https://10.88.0.3:8470")
+
+
+def test_migration_guide(operator: Operator) -> None:
+    guide = (ROOT / "docs/how-to/migrate.md").read_text().partition("## Move to a cluster")[2]
+    export, start_import, clean_up, update_profile = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)[:4]
+    for name in ADDRESSES:
+        operator.hosts.run_on(name, "systemctl stop membershipd-cluster; rm -rf /var/lib/unibus")
+    operator.write_nodes_file()
+    operator.run_ok(f"rm -rf ~/.config && {UP} && cp deploy/tls/ca.crt .")
+    operator.environment["PATH"] += f":{PROGRAMS}"
+    operator.run_ok(
+        "unibus-membershipd & trap 'kill $!; wait' EXIT; timeout 60 sh -c 'until unibus health; do sleep 1; done' && "
+        "unibus init ada && unibus room create ops && unibus send ops moved"
+    )
+    printed = operator.run_ok(export.splitlines()[-1]).stdout.split()[-1]
+
+    def run(block: str) -> None:
+        operator.run_ok("set -e\n" + block.replace("n1.example", "10.88.0.1").replace("THE-PRINTED-VALUE", printed))
+
+    run(start_import)
+    journal = "journalctl --unit membershipd-cluster"
+    wait_until(lambda: "imported the bus" in operator.hosts.run_on("n1", journal), "the import", 90)
+    run(clean_up)
+    run(update_profile)
+    operator.hosts.run_on("n1", "systemctl stop membershipd-cluster")
+    assert "moved" in operator.run_ok("unibus tail ops --since start --count 1").stdout

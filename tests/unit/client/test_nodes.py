@@ -3,7 +3,7 @@
 import pytest
 from yarl import URL
 
-from unibus.client._http.nodes import MAX_NODES, NodePool, merge_nodes, parse_urls
+from unibus.client._http.nodes import MAX_NODES, NodePool, merge_nodes, parse_url, parse_urls
 from unibus.errors import InvalidInputError
 
 A, B, C = (URL(f"https://{name}.example/") for name in "abc")
@@ -113,3 +113,25 @@ def test_update_keeps_current_and_drops_unlisted() -> None:
     assert (nodes.current, len(nodes)) == (B, 2)
     nodes.update([])
     assert (nodes.current, nodes.can_fail_over) == (A, False)
+
+
+def test_peers_come_only_from_a_configured_node() -> None:
+    urls = ["https://a.example", "https://b.example"]
+    a, b = map(parse_url, urls)
+    nodes = NodePool([a])
+    nodes.record_peers(a, "https://a.example:443", [*urls, "http://c.example", "https://127.0.0.1"])
+    nodes.record_peers(b, urls[1], ["https://evil.example"])
+    assert nodes.peers == {urls[0]: [urls[1]]}
+
+    later, elsewhere = NodePool([a]), NodePool([parse_url("https://new.example")])
+    for pool in (later, elsewhere):
+        pool.restore_peers(nodes.peers)
+    assert (list(later), len(elsewhere)) == ([a, b], 1)
+    later.record_peers(a, urls[0], [])
+    assert later.fallback == ()
+
+
+def test_nodes_behind_a_proxy_are_not_remembered() -> None:
+    nodes = NodePool([parse_url("https://proxy.example")])
+    nodes.record_peers(nodes.current, "https://10.0.0.1:8470", ["https://10.0.0.1:8470", "https://10.0.0.2:8470"])
+    assert nodes.fallback == ()

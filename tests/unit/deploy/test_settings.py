@@ -10,8 +10,9 @@ from tests.support.example_cluster import GOLDEN, NAMES, NODES, example_cluster,
 from tests.support.paths import ROOT
 from unibus._util.files import write_new
 from unibus.deploy.layout import UNIT
-from unibus.deploy.nodes import parse
+from unibus.deploy.nodes import DAEMON_SETTINGS, parse
 from unibus.deploy.settings import generate_secret, render, render_unit
+from unibus.errors import InvalidInputError
 from unibus.server.daemon.config.flags import Flags, click_options
 from unibus.server.daemon.config.options import resolve
 
@@ -78,3 +79,12 @@ def test_daemon_accepts_operators_and_public_routes(tmp_path: Path, monkeypatch:
     assert options.cluster.peers == (("homer.example.org", 6250), ("2001:db8::3", 6250))
     assert options.cluster.bind == (options.http_host, 6250)
     assert options.cluster.tls is not None
+
+
+def test_daemon_settings_reach_the_daemon() -> None:
+    assert {name.lower() for name in DAEMON_SETTINGS} <= set(Flags.model_fields)
+    assert all(f"`{name}`" in (ROOT / "deploy/cluster/README.md").read_text() for name in DAEMON_SETTINGS)
+    cluster = parse(NODES + "BLOB_QUOTA_USER=50G\n")
+    assert "\nUNIBUS_BLOB_QUOTA_USER=50G\n" in render(cluster, cluster.nodes[0])
+    with pytest.raises(InvalidInputError, match="without quotes"):
+        parse(NODES + 'BLOB_QUOTA_USER="50G"\n')

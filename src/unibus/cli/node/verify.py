@@ -1,5 +1,6 @@
 """`unibus verify`: check a running node or a backup file for damage."""
 
+from hashlib import file_digest
 from pathlib import Path
 
 import click
@@ -32,7 +33,7 @@ def command(cli: CliContext, backup: Path | None, nats_server: Path | None) -> N
     and no running node; temporary copies go to $TMPDIR.
 
     Exits with status 1 if anything is damaged. Exits with status 3 if no damage was found but something could not be
-    checked, for example because a node is down.
+    checked, for example because a node is down or the file is an unsigned export of migrate-to-kv.
     """
     try:
         report = _check(cli, backup, nats_server)
@@ -50,6 +51,13 @@ def command(cli: CliContext, backup: Path | None, nats_server: Path | None) -> N
     if count := len(report.damage):
         advice = "use another backup" if backup else "keep your backups, and see docs/how-to/backup-and-restore.md"
         raise DataDamagedError(f"found {count} damaged item{'s' if count > 1 else ''}: {advice}")
+    if backup is not None and report.unchecked:
+        with backup.open("rb") as file:
+            digest = file_digest(file, "sha256").hexdigest()
+        raise CheckIncompleteError(
+            f"{backup} is an export for a cluster's --import, not a backup. no damage was found, "
+            f"but it is unaltered only if unibus migrate-to-kv --export printed this SHA-256: {digest}"
+        )
     if report.unchecked:
         raise CheckIncompleteError("found no damage, but could not check everything: try again when all nodes are up")
 
@@ -58,8 +66,11 @@ def _check(cli: CliContext, backup: Path | None, nats_server: Path | None) -> Da
     with progress_bar() as progress:
         if backup is None:
             return cli.run_with_client(lambda client: client.verify_storage(progress=progress))
+        from unibus.server.backup.archive import NO_SIGNATURE
         from unibus.server.backup.verify_file import verify_backup
 
         damage = run_with_cleanup(verify_backup(backup, progress=progress, nats_server=nats_server))
         note_partial_check()
-        return DamageReport(damage=damage)
+        # A backup that was edited and stripped of its signature looks like an export, so neither may pass.
+        unsigned = [item for item in damage if item.detail == NO_SIGNATURE]
+        return DamageReport(damage=[item for item in damage if item not in unsigned], unchecked=unsigned)

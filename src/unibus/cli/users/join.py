@@ -26,6 +26,6 @@ def command(cli: CliContext, token: str, handle: str | None, url: str | None) ->
     invite = unibus.read_token(text)
     if click.get_current_context().find_root().get_parameter_source("url") is ParameterSource.COMMANDLINE:
         url = url or cli.overrides["url"]  # UNIBUS_URL may belong to another bus, so it does not override the invite
-    settings, timeout = cli.overrides | {"url": url}, timeout_for(url or invite.url)
+    settings, timeout = cli.overrides | {"url": url}, timeout_for(url or ",".join((invite.url, *invite.fallback)))
     result = run(unibus.join_profile(invite, handle, name=cli.profile_name, timeout=timeout, **settings))
     print_enrollment(cli, result, f"you are {result.handle} on bus {invite.bus}", "room list")

@@ -137,6 +137,7 @@ class ControlApi:
         node, view = await self._with_failover(attempt)
         if view.bus is not None:
             self._bus_by_node[node] = view.bus
+            self.nodes.record_peers(node, view.public_url, view.nodes)
         self.nodes.update(view.nodes)
         self.public_url = None if view.nodes else view.public_url
         return node, view

@@ -2,10 +2,13 @@
 
 A failed node moves to the end, so a client stays with one that works. Nodes that the server advertises must not weaken
 security: they come after the configured nodes, must use the same scheme, and may be local only if a configured node is.
+
+Across runs, a client remembers only the *peers* that a configured node names, and asks that node first. So no server
+can keep a client from its configured nodes, or stay in the list once they no longer name it.
 """
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv6Address, ip_address
 
 from yarl import URL
@@ -27,6 +30,11 @@ def parse_url(text: str) -> URL:
     if url.scheme not in {"http", "https"} or not _HOST.fullmatch(url.raw_host or "") or extra_parts:
         raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
     return url.with_path(url.raw_path.rstrip("/") + "/")
+
+
+def format_url(node: URL) -> str:
+    """Return a node's base URL as a user would write it."""
+    return str(node).rstrip("/")
 
 
 def endpoint_url(node: URL, path: URL) -> URL:
@@ -97,6 +105,8 @@ class NodePool:
         self.configured = tuple(configured)
         self.on_demote: Callable[[URL], None] = lambda _: None
         """Called with each node that is moved to the end."""
+        self.peers: dict[str, list[str]] = {}
+        """By configured node: the other nodes of its cluster."""
         self._order = list(configured)
 
     def __len__(self) -> int:
@@ -130,3 +140,22 @@ class NodePool:
         """Replace the advertised nodes, keeping the order of those that are already known."""
         nodes = merge_nodes(self.configured, advertised)
         self._order = [*(url for url in self._order if url in nodes), *(url for url in nodes if url not in self._order)]
+
+    def record_peers(self, node: URL, public_url: str | None, advertised: Iterable[object]) -> None:
+        """Note the nodes that `node` advertises, unless it is a proxy: the nodes behind one may be out of reach."""
+        if node in self.configured:
+            own_url = try_parse_url(public_url or "")
+            is_node = own_url is not None and format_url(own_url) == format_url(node)
+            peers = merge_nodes([node], advertised if is_node else ())[1:]
+            self.peers[format_url(node)] = [format_url(url) for url in peers]
+
+    def restore_peers(self, peers: Mapping[str, list[str]]) -> None:
+        """Add the peers that the configured nodes named earlier."""
+        self.peers = {url: peers[url] for url in map(format_url, self.configured) if url in peers}
+        self.update(self.fallback)
+
+    @property
+    def fallback(self) -> tuple[str, ...]:
+        """The peers that are not configured."""
+        nodes = merge_nodes(self.configured, (url for urls in self.peers.values() for url in urls))
+        return tuple(map(format_url, nodes[len(self.configured) :]))

@@ -59,6 +59,7 @@ class _State:
     rooms: dict[str, tuple[int, str | None]] = field(default_factory=dict)
     fork_evidence: ForkEvidence = field(default_factory=ForkEvidence)
     fallback: tuple[int, bool] = (0, False)
+    peers: dict[str, tuple[float, list[str]]] = field(default_factory=dict)
     generation: int = 0
     changed_roles: dict[str, Mapping[str, str | None]] = field(default_factory=dict)
 
@@ -86,6 +87,7 @@ class TrustStore:
         self._rooms = state.rooms
         self.fork_evidence = state.fork_evidence
         self._fallback = state.fallback
+        self._peers = state.peers
         self.generation = state.generation
         self.changed_roles = state.changed_roles
         """By log, as of its head: the users whose role has changed, with None for a revocation or removal."""
@@ -191,6 +193,18 @@ class TrustStore:
         recorded_at, websocket = self._fallback
         return websocket and recorded_at <= now < recorded_at + FALLBACK_TTL
 
+    @property
+    def peers(self) -> dict[str, list[str]]:
+        """By node URL: the other nodes that it last named."""
+        return {url: peers for url, (_, peers) in self._peers.items()}
+
+    def record_peers(self, peers: Mapping[str, list[str]], now: float) -> None:
+        """Record the other nodes that each node URL has named, at `now` (Unix seconds)."""
+        for url, urls in peers.items():
+            recorded_at, recorded = self._peers.get(url, (0, []))
+            if urls != recorded:
+                self._peers[url], self._dirty = (max(now, recorded_at + 1), urls), True
+
     def mark_dirty(self) -> None:
         """Make the next `save` write the file."""
         self._dirty = True
@@ -244,6 +258,7 @@ class TrustStore:
             "settled_revocations": self._settled_revocations,
             "rooms": self._rooms,
             "fallback": self._fallback,
+            "peers": self._peers,
             "fork_evidence": self.fork_evidence.dump(),
         }
         return json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
@@ -267,6 +282,7 @@ class TrustStore:
                 replay_state.clear_heads()
             self.get_replay_state(room).merge(replay_state)
         self._fallback = max(self._fallback, other.fallback)
+        self._peers |= {url: max(entry, self._peers.get(url, entry)) for url, entry in other.peers.items()}
         if other.generation < self.generation:
             return
         for log, head in other.heads.items():
@@ -363,6 +379,7 @@ def _parse(path: Path, content: bytes | None) -> _State:
                     },
                     load_fork_evidence(more.get("fork_evidence", [])),
                     fallback=_parse_fallback(more.get("fallback", (0, False))),
+                    peers={url: _parse_peers(entry) for url, entry in _parse_object(more.get("peers", {})).items()},
                     generation=int(str(more.get("generation", 0))),
                     changed_roles={
                         log: {user: None if role is None else str(role) for user, role in _parse_object(roles).items()}
@@ -395,6 +412,14 @@ def _parse_fallback(data: object) -> tuple[int, bool]:
             return recorded_at, websocket
         case _:
             raise InvalidInputError("malformed fallback entry")
+
+
+def _parse_peers(data: object) -> tuple[float, list[str]]:
+    match data:
+        case [int() | float() as recorded_at, list(urls)]:
+            return recorded_at, [str(url) for url in urls]
+        case _:
+            raise InvalidInputError("malformed peers entry")
 
 
 def _parse_room(data: object) -> tuple[int, str | None]:

@@ -3,6 +3,7 @@
 import secrets
 import ssl
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
@@ -11,7 +12,7 @@ from unibus.client._http.tls import resolve_tls_context
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.identity import Identity
-from unibus.errors import BootstrapTokenError, WrongBusError
+from unibus.errors import BootstrapTokenError, UnibusError, WrongBusError
 
 
 async def create_bus(
@@ -61,7 +62,11 @@ async def create_bus(
         # Our own earlier attempt may have used the token, with its response lost.
         if (await api.get_bus()).bus != bus_id:
             raise
+    else:
+        with suppress(UnibusError):  # the token is spent, and the next connection also learns the other nodes
+            await api.get_bus()
     finally:
         await api.close()
+    trust_store.record_peers(api.nodes.peers, time.time())
     await trust_store.save()
     return bus_id

@@ -37,6 +37,7 @@ from unibus.model.numbering import Numbering
 from unibus.server.services.interfaces import StreamState
 
 READ_SIZE = 2**20
+NO_SIGNATURE = "it has no signature; only an export of `unibus migrate-to-kv` may lack one, and needs --import-sha256"
 
 
 def stream_state(part: MessagesPart) -> StreamState:
@@ -116,9 +117,7 @@ class ArchiveReader:
         actual_digest = b64u(self.digest)
         header = self._read_exactly(TAR_BLOCK_BYTES)
         if not any(header):
-            raise BackupInvalidError(
-                "it has no signature; only an export of `unibus migrate-to-kv` may lack one, and needs --import-sha256"
-            )
+            raise BackupInvalidError(NO_SIGNATURE)
         size = read_size(header, SIGNATURE)
         if size > MAX_SIGNATURE_BYTES:
             raise BackupInvalidError(f"the signature is too long: {size} bytes")

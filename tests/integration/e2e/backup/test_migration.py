@@ -12,6 +12,7 @@ import pytest
 
 from tests.support.archives import without_triggers
 from tests.support.builders import identity
+from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon, fork, run_until_exit
 from tests.support.full_disk import full_disk
@@ -135,6 +136,14 @@ async def test_target_filled_from_another_copy_is_rejected(
     assert "from another copy" in await startup_error(
         await start_named_daemon("node", **await export_for_import(source))
     )
+
+
+async def test_verify_recognizes_an_export(source_bus: SourceBus, tmp_path: Path) -> None:
+    settings = await export_for_import(source_bus.copy(tmp_path / "source"))
+    result = await asyncio.to_thread(CliUser(tmp_path / "home").run, "verify", settings["UNIBUS_IMPORT"])
+    assert (result.status, "damaged" in result.out + result.err) == (3, False)
+    assert "is an export" in result.err
+    assert settings["UNIBUS_IMPORT_SHA256"] in result.err
 
 
 async def test_standalone_kv_node_can_be_the_source(start_named_daemon: Start, tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ export function readToken(token) {
   const [version, keys, url] = token.split("."); // any further parts are CA certificates
   if (version !== "unibus1" || url === undefined) throw new ProtocolError("invalid-input", "invalid invite token");
   const keyBytes = unb64u(keys, 64);
-  const address = unb64u(url).toString("utf-8").replace(/\/$/, "");
+  const address = unb64u(url).toString("utf-8").split(/[,\n]/)[0].replace(/\/$/, "");
   return { bus: b64u(keyBytes.subarray(0, 32)), seed: identitySeed(keyBytes.subarray(32)), url: address };
 }
 

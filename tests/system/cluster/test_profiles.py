@@ -15,7 +15,9 @@ async def test_new_commands_and_open_invites_outlive_their_node(tmp_path: Path) 
     ada, bob, cyd = (CliUser(tmp_path / name) for name in ("ada", "bob", "cyd"))
 
     async def run(user: CliUser, *arguments: str) -> str:
-        return await asyncio.to_thread(user.run_ok, *arguments)
+        result = await asyncio.to_thread(user.run, *arguments)
+        assert result.status == 0, result
+        return result.out
 
     async with open_cluster(tmp_path / "cluster") as nodes:
         await nodes.start()

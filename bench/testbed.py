@@ -60,7 +60,7 @@ async def start_testbed(directory: Path) -> AsyncIterator[Testbed]:
             await enter(connect(url, receiver)),
             await enter(_nats_reference(directory / "plain", synced=False)),
             await enter(_nats_reference(directory / "synced", synced=True)),
-            await enter(run_http_reference(directory, sender.user)),
+            await enter(run_http_reference(directory, sender.device.nkey)),
         )
 
 

@@ -32,7 +32,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         [(f"user-{number}", user) for number, user in enumerate(users)],
         0,
     )
-    static_logins = [user.nats_login(swarm.STATIC_BUS) for user in users]
+    static_logins = [user.nats_login(swarm.STATIC_BUS, user.device.nkey) for user in users]
     settings = {"authorization": {"users": [{"nkey": login.key.public} for login in static_logins]}}
     http_port, nats_port, static_port = free_ports(3)
 
@@ -59,7 +59,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 
     async with run_unibus(), run_static():
         bus = await bus_id(f"http://127.0.0.1:{http_port}")
-        logins = [user.nats_login(bus) for user in users]
+        logins = [user.nats_login(bus, user.device.nkey) for user in users]
         yield Case(
             (Metric("login", "logins/s"),),
             (

@@ -39,7 +39,9 @@ BuildChange = Callable[[Client, Identity, str], Awaitable[SignedChange]]
 
 
 async def _revoke(client: Client, victim: Identity, _room: str) -> SignedChange:
-    return context_of(client).writer.signer().sign_directory_record(client.directory, UserRevoke(user=victim.user))
+    return (
+        context_of(client).writer.signer().sign_directory_record(client.directory, UserRevoke(user=victim.device.nkey))
+    )
 
 
 async def _remove(client: Client, victim: Identity, room: str) -> SignedChange:
@@ -47,7 +49,7 @@ async def _remove(client: Client, victim: Identity, room: str) -> SignedChange:
     return (
         context_of(client)
         .writer.signer()
-        .remove(state, client.directory, await context_of(client).keyring.get_current_key(state), victim.user)
+        .remove(state, client.directory, await context_of(client).keyring.get_current_key(state), victim.device.nkey)
     )
 
 
@@ -56,7 +58,9 @@ async def _demote(client: Client, victim: Identity, room: str) -> SignedChange:
         context_of(client)
         .writer.signer()
         .sign_room_record(
-            context_of(client).replica.rooms[room], client.directory, RoomSetRole(user=victim.user, role="reader")
+            context_of(client).replica.rooms[room],
+            client.directory,
+            RoomSetRole(user=victim.device.nkey, role="reader"),
         )
     )
 
@@ -96,7 +100,9 @@ async def busy_bus(directory: Path, others: int, victims: int) -> AsyncIterator[
         try:
             for first in range(victims, len(users), 50):
                 batch = users[first : first + 50]
-                connections += await asyncio.gather(*(connect(port, user.nats_login(id_), []) for user in batch))
+                connections += await asyncio.gather(
+                    *(connect(port, user.nats_login(id_, user.device.nkey), []) for user in batch)
+                )
             async with connect_client(url, owner) as client:
                 yield BusyBus(client, port, list(zip(users[:victims], rooms, strict=True)))
         finally:
@@ -106,8 +112,8 @@ async def busy_bus(directory: Path, others: int, victims: int) -> AsyncIterator[
 
 async def measure_disconnect(busy: BusyBus, victim: Identity, room: str, build_change: BuildChange) -> DisconnectDelay:
     client = busy.client
-    await (await client.room(room)).add(victim.user)
-    connection = await connect(busy.nats_port, victim.nats_login(busy.client.id), [room])
+    await (await client.room(room)).add(victim.device.nkey)
+    connection = await connect(busy.nats_port, victim.nats_login(busy.client.id, victim.device.nkey), [room])
     try:
         change = await build_change(client, victim, room)
         closing = asyncio.create_task(connection.wait_closed())
@@ -147,7 +153,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 
         async def remove_member() -> Sample:
             started = time.perf_counter()
-            await room.remove(users.pop().user)
+            await room.remove(users.pop().device.nkey)
             return (time.perf_counter() - started,)
 
         yield Case((Metric(f"removal from {plan.members:,} members", "s", "< 1"),), (Variant("unibus", remove_member),))

@@ -64,11 +64,11 @@ class RoomData:
     def changes(self) -> Iterator[Append]:
         log = room_log(self.id)
         head = Head(1, digest(self.created.record))
-        owned = self._index_entries(self.signer.identity.user, b"owner")
+        owned = self._index_entries(self.signer.identity.device.nkey, b"owner")
         yield Append(log, 1, self.created.record, self.created.sealed, owned)
         ref = EpochRef(self.bus.directory.bus or "", self.id, 1)
         for member in self.members:
-            user = member.user
+            user = member.device.nkey
             sealed = {user: seal_to(self.key, ref, user, member.sealing.public)}
             raw = self._record(head, RoomAdd(user=user, role="member", sealed=b64u(sealed_digest(sealed))))
             head = Head(head.sequence + 1, digest(raw))

@@ -29,7 +29,7 @@ async def flood(url: str, identity: Identity, attack: str) -> None:
     """Flood until the process is terminated, and reconnect whenever the server disconnects."""
     async with connect(url, identity) as client:
         room = await client.create_room("flood")
-        login = identity.nats_login(client.id)
+        login = identity.nats_login(client.id, identity.device.nkey)
     address, rooms = f"nats://127.0.0.1:{await nats_port(url)}", frozenset({room.id})
     while True:
         with contextlib.suppress(NatsError, OSError):
@@ -37,7 +37,7 @@ async def flood(url: str, identity: Identity, attack: str) -> None:
                 login, address, None, rooms=rooms, writable_rooms=rooms, on_event=lambda _: None
             )
             try:
-                await _publish(connection, room_messages(room.id, identity.user), attack)
+                await _publish(connection, room_messages(room.id, identity.device.nkey), attack)
             finally:
                 await connection.close()
         await asyncio.sleep(BURST_INTERVAL)

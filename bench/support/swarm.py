@@ -64,9 +64,9 @@ class Swarm:
         raise AssertionError
 
     def _login(self, user: Identity, bus: str) -> NatsLogin:
-        if user.user not in self._logins:
-            self._logins[user.user] = user.nats_login(bus)
-        return self._logins[user.user]
+        if user.device.nkey not in self._logins:
+            self._logins[user.device.nkey] = user.nats_login(bus, user.device.nkey)
+        return self._logins[user.device.nkey]
 
     async def _connect(self, user: Identity) -> RawConnection:
         if self._url is None:

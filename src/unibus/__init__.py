@@ -21,9 +21,9 @@ if TYPE_CHECKING:
     from unibus.client._signals.rules import EphemeralMessage
     from unibus.client.bot import Bot
     from unibus.client.client import Client, connect
-    from unibus.client.enrollment import Enrollment, init_profile, join_profile
+    from unibus.client.devices import Devices
+    from unibus.client.enrollment import Enrollment, init_profile, join_profile, recover_profile
     from unibus.client.identities.bootstrap import create_bus
-    from unibus.client.identities.identity_export import export_identity, import_identity
     from unibus.client.identities.identity_file import load_identity, new_identity
     from unibus.client.join import join_bus
     from unibus.client.messages import START, Message, Position, Receipt, RejectedFrame, parse_position
@@ -43,9 +43,11 @@ if TYPE_CHECKING:
     from unibus.crypto.fingerprint import fingerprint
     from unibus.crypto.identity import Identity
     from unibus.crypto.invites import InviteToken, read_token
+    from unibus.crypto.nkeys import DeviceId
+    from unibus.crypto.recovery import new_recovery_code
     from unibus.errors import UnibusError
     from unibus.model.bodies import History, Role, RoomRole
-    from unibus.model.directory.state import DirectoryState, Invite, User
+    from unibus.model.directory.state import Device, DirectoryState, Invite, User
     from unibus.model.headers import Attachment
     from unibus.model.names import check_handle
     from unibus.model.room.state import RoomState
@@ -59,6 +61,9 @@ __all__ = [
     "Blob",
     "Bot",
     "Client",
+    "Device",
+    "DeviceId",
+    "Devices",
     "DirectoryState",
     "Enrollment",
     "EphemeralMessage",
@@ -94,10 +99,8 @@ __all__ = [
     "create_bus",
     "current_profile_name",
     "errors",
-    "export_identity",
     "fetch_health",
     "fingerprint",
-    "import_identity",
     "init_profile",
     "is_outage",
     "join_bus",
@@ -106,8 +109,10 @@ __all__ = [
     "load_identity",
     "load_profile",
     "new_identity",
+    "new_recovery_code",
     "parse_position",
     "read_token",
+    "recover_profile",
     "remove_profile",
     "resolve_profile",
     "retry_outages",
@@ -123,6 +128,9 @@ _EXPORT_MODULES = {
     "Blob": "unibus.client._blobs.manifests",
     "Bot": "unibus.client.bot",
     "Client": "unibus.client.client",
+    "Device": "unibus.model.directory.state",
+    "DeviceId": "unibus.crypto.nkeys",
+    "Devices": "unibus.client.devices",
     "DirectoryState": "unibus.model.directory.state",
     "Enrollment": "unibus.client.enrollment",
     "Event": "unibus.client._events",
@@ -156,10 +164,8 @@ _EXPORT_MODULES = {
     "connect": "unibus.client.client",
     "create_bus": "unibus.client.identities.bootstrap",
     "current_profile_name": "unibus.client.profiles",
-    "export_identity": "unibus.client.identities.identity_export",
     "fetch_health": "unibus.client._http.health",
     "fingerprint": "unibus.crypto.fingerprint",
-    "import_identity": "unibus.client.identities.identity_export",
     "init_profile": "unibus.client.enrollment",
     "is_outage": "unibus.client.outages",
     "join_bus": "unibus.client.join",
@@ -168,8 +174,10 @@ _EXPORT_MODULES = {
     "load_identity": "unibus.client.identities.identity_file",
     "load_profile": "unibus.client.profiles",
     "new_identity": "unibus.client.identities.identity_file",
+    "new_recovery_code": "unibus.crypto.recovery",
     "parse_position": "unibus.client.messages",
     "read_token": "unibus.crypto.invites",
+    "recover_profile": "unibus.client.enrollment",
     "remove_profile": "unibus.client.profiles",
     "resolve_profile": "unibus.client.profiles",
     "retry_outages": "unibus.client.outages",

@@ -128,10 +128,13 @@ class NonceUnknownError(UnibusError):
 
 
 class UnknownUserError(UnibusError):
-    """The signer is not in the directory or has been revoked."""
+    """The signer is not in the directory, or this device or its user has been revoked."""
 
     code, status, title = "unknown-user", 403, "Unknown User"
-    default_message = "this identity is not an active user of the bus; ask an admin to add it"
+    default_message = (
+        "this identity is not an active user of the bus; ask an admin to add it, "
+        "or if only this device was revoked, run `unibus recover` or link it again"
+    )
 
 
 class WrongBusError(UnibusError):
@@ -144,6 +147,12 @@ class ForbiddenError(UnibusError):
     """The signer is authenticated but lacks the required permission."""
 
     code, status, title = "forbidden", 403, "Forbidden"
+
+
+class RecoveryCodeRequiredError(ForbiddenError):
+    """The user has a recovery code, and this change must be signed with it."""
+
+    code, status, title = "recovery-code-required", 403, "Recovery Code Required"
 
 
 class BootstrapTokenError(UnibusError):
@@ -340,6 +349,12 @@ class SealedKeyInvalidError(VerificationError):
     code, status, title = "sealed-key-invalid", 500, "Invalid Sealed Key"
 
 
+class UserKeyUnreadableError(SealedKeyInvalidError):
+    """A room key was sealed to a user key that another of the user's devices published without sharing it."""
+
+    code, status, title = "user-key-unreadable", 500, "Unreadable User Key"
+
+
 class HistoryUnreadableError(VerificationError):
     """An epoch's link to the previous key is invalid. `extra` has that `epoch` and its `signer` (a public nkey)."""
 
@@ -350,6 +365,12 @@ class FrameInvalidError(VerificationError):
     """A frame is malformed, has an invalid signature or sender, or cannot be decrypted."""
 
     code, status, title = "frame-invalid", 500, "Invalid Frame"
+
+
+class DeviceUnknownError(FrameInvalidError):
+    """A frame's signer is not in the directory: the frame is forged, or the server hides a new device."""
+
+    code, status, title = "device-unknown", 500, "Unknown Device"
 
 
 class EpochHiddenError(VerificationError):

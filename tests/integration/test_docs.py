@@ -128,7 +128,7 @@ async def test_route_table(tmp_path: Path) -> None:
     async with open_services(tmp_path / "unibus.db") as node:
         claims = ClaimService(node.store, node.cache)
         nonces = ServerNonces(secrets.token_bytes, time.monotonic)
-        users = Authenticator(claims, nonces, bus_id=node.queries.bus_id, is_user=lambda _: False, clock=time.time)
+        users = Authenticator(claims, nonces, bus_id=node.queries.bus_id, user_of=lambda _: None, clock=time.time)
         served = api.RecordsApi(
             users,
             users,

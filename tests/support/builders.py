@@ -13,6 +13,7 @@ from unibus.crypto.blobs import CHUNK_BYTES, BlobEncryptor, sealed_size
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.crypto.identity import Identity
+from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.roomkey import commitment, link, sealed_digest
 from unibus.crypto.sealing import SEALED_BYTES
 from unibus.model.bodies import (
@@ -47,7 +48,12 @@ def identity(name: str) -> Identity:
 
 def user(name: str) -> str:
     """Return the public nkey of `name`."""
-    return identity(name).user
+    return identity(name).device.nkey
+
+
+def device(name: str) -> DeviceId:
+    """Return the device that `name` signs with."""
+    return identity(name).device
 
 
 def salt(text: str) -> str:

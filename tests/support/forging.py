@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from unibus.crypto import nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_json, transcript, unb64u
 from unibus.crypto.frames import FrameContent
@@ -32,7 +32,7 @@ FRAME_HEADER = struct.Struct(">BI32s16sQ")
 
 def header(typ: str = TYP, by: str = "ada", **changes: object) -> Mapping[str, object]:
     """Return a valid protected header with `changes` applied."""
-    return {"alg": "EdDSA", "kid": identity(by).user, "typ": typ} | changes
+    return {"alg": "EdDSA", "kid": user(by), "typ": typ} | changes
 
 
 def token(head: object, payload: object, *, by: str = "ada") -> bytes:
@@ -66,7 +66,7 @@ def alter_record(raw: bytes, path: str, value: object) -> bytes:
 def card(by: str = "ada", typ: str = CARD_TYP, **changes: object) -> str:
     """Return ada's card with `changes` applied, signed by `by`."""
     ada = identity("ada")
-    payload = {"sealing": sealing_field(ada.sealing.public), "user": ada.user, "v": 1}
+    payload = {"sealing": sealing_field(ada.sealing.public), "user": ada.device.nkey, "v": 1}
     return token(header(typ, by), payload | changes, by=by).decode()
 
 
@@ -96,9 +96,9 @@ def frame(
 ) -> bytes:
     """Seal arbitrary plaintext as a frame, following the specification independently of `seal_frame`."""
     signer = identity(by)
-    head = FRAME_HEADER.pack(version, epoch.number, nkeys.decode_public(signer.user), session, counter)
+    head = FRAME_HEADER.pack(version, epoch.number, nkeys.decode_public(signer.device.nkey), session, counter)
     associated_data = transcript("unibus frame v1", epoch.bus, epoch.room, head)
-    info = transcript("unibus frame key v1", epoch.bus, epoch.room, epoch.number, signer.user)
+    info = transcript("unibus frame key v1", epoch.bus, epoch.room, epoch.number, signer.device.nkey)
     cipher = AESGCM(HKDF(SHA256(), 32, session, info).derive(room_key))
     ciphertext = cipher.encrypt(counter.to_bytes(12, "big"), plaintext, associated_data)
     return (

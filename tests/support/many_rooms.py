@@ -40,14 +40,16 @@ async def many_rooms(directory: Path, rooms: int) -> AsyncIterator[ManyRooms]:
     owner = Identity.from_secret(secrets.token_bytes(32))
     room_ids = await prepare_bus(directory / "unibus", owner, [], rooms)
     async with daemon(directory) as (url, _):
-        yield ManyRooms(url, await nats_port(url), owner, room_ids, owner.nats_login(await bus_id(url)))
+        yield ManyRooms(
+            url, await nats_port(url), owner, room_ids, owner.nats_login(await bus_id(url), owner.device.nkey)
+        )
 
 
 async def measure_login(setup: ManyRooms, room_count: int) -> LoginSize:
     rooms = setup.rooms[:room_count]
     connection = await connect(setup.nats_port, setup.login, rooms)
     connection.close()
-    return LoginSize(connection.connect_bytes, token_size(setup.owner.user, rooms))
+    return LoginSize(connection.connect_bytes, token_size(setup.owner.device.nkey, rooms))
 
 
 def token_size(user: str, rooms: Sequence[str]) -> int:

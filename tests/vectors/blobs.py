@@ -2,7 +2,7 @@
 
 from hashlib import sha256
 
-from tests.support.builders import identity, seal_chunks
+from tests.support.builders import identity, seal_chunks, user
 from tests.vectors.frames import HEADS, SESSION
 from tests.vectors.keys import EPOCH, KEY
 from unibus.crypto.blobs import COMMITMENT_BYTES, commitment
@@ -74,7 +74,7 @@ def _manifest() -> Json:
     blob = b64u(sha256(sealed).digest())
     manifest = BlobManifest(name="notes.txt", size=5, key=b64u(BLOB_KEY), media_type="text/plain")
     content = FrameContent(1_800_000_000_123, *HEADS, (manifest.model_dump_json(exclude_none=True).encode(),))
-    frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content, manifest_purpose(blob))
+    frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content, manifest_purpose(blob)).data
     return {
         "comment": "a frame of purpose 'blob manifest' about the blob's id; invalid as a message or for another id",
         "bus": EPOCH.bus,
@@ -82,7 +82,7 @@ def _manifest() -> Json:
         "number": EPOCH.number,
         "room_key_hex": KEY.hex(),
         "blob": blob,
-        "sender": identity("ada").user,
+        "sender": user("ada"),
         "manifest": manifest.model_dump(exclude_none=True),
         "frame_hex": frame.hex(),
         "other_blob": b64u(bytes(32)),
@@ -99,6 +99,6 @@ def _invite() -> Json:
         "invite": token.key.public,
         "seed_hex": token.key.seed.hex(),
         "url": token.url,
-        "user": identity("bob").user,
-        "proof": token.prove(identity("bob").user),
+        "user": user("bob"),
+        "proof": token.prove(identity("bob").device),
     }

@@ -1,6 +1,15 @@
 """Vectors for invites, joining, role changes, consent, direct rooms, leaving, retention, deletion and archiving."""
 
-from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, SignedChange, identity, user
+from tests.support.builders import (
+    ANY_DIGEST,
+    SIGNED_AT,
+    DirectoryBuilder,
+    RoomBuilder,
+    SignedChange,
+    device,
+    identity,
+    user,
+)
 from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_cases
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import InviteToken
@@ -184,7 +193,7 @@ def _join_record(
     proof: str | None = None,
     by: str | None = None,
 ) -> bytes:
-    valid_proof = InviteToken(dir_builder.bus, _key(invite), "").prove(user(name))
+    valid_proof = InviteToken(dir_builder.bus, _key(invite), "").prove(device(name))
     body = UserJoin(
         invite=_key(invite).public, handle=handle or name, card=identity(name).card(), proof=proof or valid_proof
     )
@@ -194,7 +203,7 @@ def _join_record(
 
 
 def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
-    eves_proof = InviteToken(dir_builder.bus, _key("open"), "").prove(user("eve"))
+    eves_proof = InviteToken(dir_builder.bus, _key("open"), "").prove(device("eve"))
     mistyped = InviteCreate.model_construct(invite="U" + "A" * 55, role="member", expires=SIGNED_AT + 3600, handle=None)
     with_user_key = InviteCreate(invite=user("cyd"), role="member", expires=SIGNED_AT + 3600)
     expired = InviteCreate(invite=_key("another").public, role="member", expires=dir_builder.at)

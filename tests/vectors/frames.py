@@ -3,7 +3,7 @@
 from dataclasses import asdict, replace
 
 from tests.support import forging
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.vectors.keys import EPOCH, KEY
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
@@ -13,7 +13,6 @@ from unibus.crypto.frames import (
     FrameContent,
     MessageWithHeaders,
     seal_frame,
-    seal_frame_with_id,
 )
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
@@ -46,8 +45,8 @@ def frame_vectors() -> Json:
         _valid_case("the second message has headers", 3, (b"a", add_headers({"content_type": "a/b"}, b"b"), b"c")),
     ]
     content = FrameContent(1_800_000_000_123, *HEADS, (b"hello",))
-    frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content)
-    bob = seal_frame(identity("bob").signing, KEY, EPOCH, SESSION, 0, content)
+    frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content).data
+    bob = seal_frame(identity("bob").signing, KEY, EPOCH, SESSION, 0, content).data
     invalid = [
         _invalid_case(f"a bit flipped in the {region}", _flip(frame, offset)) for region, offset in REGIONS.items()
     ]
@@ -56,9 +55,7 @@ def frame_vectors() -> Json:
         _invalid_case("moved to another bus", frame, replace(EPOCH, bus=b64u(bytes(32)))),
         _invalid_case("read as of another epoch", frame, replace(EPOCH, number=3)),
         _invalid_case("another room key", frame, key=bytes(32)),
-        _invalid_case(
-            "another sender's key in the header", frame[:5] + nkeys.decode_public(identity("bob").user) + frame[37:]
-        ),
+        _invalid_case("another sender's key in the header", frame[:5] + nkeys.decode_public(user("bob")) + frame[37:]),
         _invalid_case("another sender's signature on it", frame[:-64] + bob[-64:]),
         _invalid_case("truncated", frame[:-1]),
         _invalid_case("truncated to its header", frame[:61]),
@@ -93,7 +90,7 @@ def frame_vectors() -> Json:
 
 def _valid_case(comment: str, counter: int, messages: tuple[bytes, ...]) -> Json:
     content = FrameContent(1_800_000_000_123, *HEADS, messages)
-    frame, frame_id = seal_frame_with_id(identity("ada").signing, KEY, EPOCH, SESSION, counter, content)
+    frame, frame_id = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, counter, content)
     return {
         "comment": comment,
         "seed": identity("ada").seed,

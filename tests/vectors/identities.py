@@ -35,15 +35,18 @@ def nkey_vectors() -> Json:
         }
         for kind in "UANX"
     ]
-    last = ada.user[-1]
+    last = ada.device.nkey[-1]
     invalid = [
-        ("one character mistyped", ada.user[:9] + ("A" if ada.user[9] != "A" else "B") + ada.user[10:]),
-        ("the last character replaced", ada.user[:-1] + ("A" if last != "A" else "B")),
-        ("lower case", ada.user.lower()),
-        ("padded", ada.user + "="),
-        ("truncated", ada.user[:-1]),
-        ("with a trailing character that encodes no full byte", ada.user + "A"),
-        ("a trailing newline", ada.user + "\n"),
+        (
+            "one character mistyped",
+            ada.device.nkey[:9] + ("A" if ada.device.nkey[9] != "A" else "B") + ada.device.nkey[10:],
+        ),
+        ("the last character replaced", ada.device.nkey[:-1] + ("A" if last != "A" else "B")),
+        ("lower case", ada.device.nkey.lower()),
+        ("padded", ada.device.nkey + "="),
+        ("truncated", ada.device.nkey[:-1]),
+        ("with a trailing character that encodes no full byte", ada.device.nkey + "A"),
+        ("a trailing newline", ada.device.nkey + "\n"),
         ("an account's key", nkeys.encode_public("A", raw)),
         ("a seed", nkeys.encode_seed("U", ada.signing.seed)),
         ("empty input", ""),
@@ -98,17 +101,17 @@ def card_vectors() -> Json:
         {
             "comment": f"{name}: the seed gives the signing key, and by HKDF-SHA256 and SHAKE-256 the sealing key",
             "seed": identity(name).seed,
-            "user": identity(name).user,
+            "user": identity(name).device.nkey,
             "sealing_hex": identity(name).sealing.public.hex(),
             "card": identity(name).card(),
         }
         for name in ("ada", "bob")
     ]
     duplicate_key = dump_json(header(CARD_TYP))[:-1] + b',"typ":"unibus-card+jws"}'
-    payload = {"sealing": sealing_field(ada.sealing.public), "user": ada.user, "v": 1}
+    payload = {"sealing": sealing_field(ada.sealing.public), "user": ada.device.nkey, "v": 1}
     invalid = [
         ("signed by another user", card("bob")),
-        ("another user's id with the signer's sealing key", card(user=bob.user)),
+        ("another user's id with the signer's sealing key", card(user=bob.device.nkey)),
         ("of another typ", card(typ="unibus-record+jws")),
         ("of another version", card(v=2)),
         ("a version that only equals 1 in some languages: true", card(v=True)),
@@ -149,13 +152,13 @@ def login_vectors() -> Json:
     """Build `nats-logins.json`."""
     ada, bob = identity("ada"), identity("bob")
     bus, other_bus = b64u(bytes([1]) * 32), b64u(bytes([2]) * 32)
-    login, other_login = ada.nats_login(bus), ada.nats_login(other_bus)
+    login, other_login = ada.nats_login(bus, ada.device.nkey), ada.nats_login(other_bus, ada.device.nkey)
     valid = [("ada's login", bus, login), ("another bus gives another key", other_bus, other_login)]
     invalid = [
         ("for another bus", other_login.key.public, other_login.certificate),
-        ("for another key", bob.nats_login(bus).key.public, login.certificate),
-        ("with another user's name", login.key.public, login.certificate.replace(ada.user, bob.user)),
-        ("for the identity key itself", ada.user, certify(ada.signing, ada.user, bus)),
+        ("for another key", bob.nats_login(bus, bob.device.nkey).key.public, login.certificate),
+        ("with another user's name", login.key.public, login.certificate.replace(ada.device.nkey, bob.device.nkey)),
+        ("for the identity key itself", ada.device.nkey, certify(ada.signing, ada.device.nkey, bus)),
         ("truncated", login.key.public, login.certificate[:-1]),
     ]
     return {

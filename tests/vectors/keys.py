@@ -29,7 +29,7 @@ def fresh_sealed() -> bytes:
 def opens(sealed: bytes) -> bool:
     """Return whether `sealed` still decrypts to the expected key."""
     try:
-        return open_sealed(identity("ada"), sealed, EPOCH, commitment(KEY, EPOCH)) == KEY
+        return open_sealed(identity("ada").sealing, user("ada"), sealed, EPOCH, commitment(KEY, EPOCH)) == KEY
     except SealedKeyInvalidError:
         return False
 
@@ -110,7 +110,9 @@ def key_vectors(sealed: bytes) -> Json:
                 "room_key_hex": KEY.hex(),
                 "seed": identity(member).seed,
                 "other_seed": identity(other).seed,
-                "pair_key_hex": derive_pairwise_key(KEY, identity(member), identity(other).sealing.public).hex(),
+                "pair_key_hex": derive_pairwise_key(
+                    KEY, identity(member).sealing, identity(other).sealing.public
+                ).hex(),
             }
             for member, other in (("ada", "bob"), ("bob", "ada"), ("ada", "cyd"))
         ],

@@ -24,6 +24,7 @@ from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity, read_card
 from unibus.crypto.invites import read_token, verify_invite_proof
 from unibus.crypto.nats_login import verify_certificate
+from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.roomkey import EpochRef, decrypt_topic, derive_pairwise_key, follow_link, open_sealed, sealed_digest
 from unibus.errors import BY_CODE, UnibusError
 from unibus.model.blobs import manifest_purpose
@@ -87,7 +88,7 @@ def test_signatures(case: Case) -> None:
 @cases("identities.json", "identities")
 def test_identities(case: Case) -> None:
     identity = Identity.from_seed(case["seed"])
-    assert (identity.user, identity.sealing.public.hex(), identity.card()) == (
+    assert (identity.device.nkey, identity.sealing.public.hex(), identity.card()) == (
         case["user"],
         case["sealing_hex"],
         case["card"],
@@ -97,9 +98,9 @@ def test_identities(case: Case) -> None:
 
 @cases("nats-logins.json", "logins")
 def test_nats_logins(case: Case) -> None:
-    login = Identity.from_seed(case["seed"]).nats_login(case["bus"])
+    login = Identity.from_seed(case["seed"]).nats_login(case["bus"], Identity.from_seed(case["seed"]).device.nkey)
     assert (login.seed, login.key.public, login.certificate) == (case["nats_seed"], case["nkey"], case["certificate"])
-    assert verify_certificate(case["certificate"], case["nkey"], case["bus"]) == login.user
+    assert verify_certificate(case["certificate"], case["nkey"], case["bus"]).nkey == login.user
 
 
 @cases("nats-logins.json", "invalid")
@@ -166,7 +167,9 @@ def test_every_record_type_is_covered() -> None:
 
 def open_key(case: Case) -> bytes:
     identity, sealed = Identity.from_seed(case["seed"]), bytes.fromhex(case["sealed_hex"])
-    return open_sealed(identity, sealed, epoch(case), bytes.fromhex(case["commitment_hex"]))
+    return open_sealed(
+        identity.sealing, identity.device.nkey, sealed, epoch(case), bytes.fromhex(case["commitment_hex"])
+    )
 
 
 @cases("room-keys.json", "sealed")
@@ -200,7 +203,7 @@ def test_topics(case: Case) -> None:
 def test_pairs(case: Case) -> None:
     member, other = (Identity.from_seed(case[name]) for name in ("seed", "other_seed"))
     assert (
-        derive_pairwise_key(bytes.fromhex(case["room_key_hex"]), member, other.sealing.public).hex()
+        derive_pairwise_key(bytes.fromhex(case["room_key_hex"]), member.sealing, other.sealing.public).hex()
         == case["pair_key_hex"]
     )
 
@@ -226,7 +229,7 @@ def test_frames(case: Case) -> None:
     content = FrameContent(case["sent_at_ms"], head(case["room_head"]), head(case["directory_head"]), messages)
     key, session = bytes.fromhex(case["room_key_hex"]), bytes.fromhex(case["session_hex"])
     signing = Identity.from_seed(case["seed"]).signing
-    frame = seal_frame(signing, key, epoch(case), session, case["counter"], content)
+    frame = seal_frame(signing, key, epoch(case), session, case["counter"], content).data
     assert frame.hex() == case["frame_hex"]
     assert open_frame(frame, read_envelope(frame), key, epoch(case)) == content._replace(frame_id=case["id"])
 
@@ -285,7 +288,7 @@ def test_manifest_is_bound_to_blob() -> None:
     case = load("blobs.json", "manifest")
     frame, key = bytes.fromhex(case["frame_hex"]), bytes.fromhex(case["room_key_hex"])
     envelope = read_envelope(frame)
-    assert envelope.sender == case["sender"]
+    assert envelope.device.nkey == case["sender"]
     content = open_frame(frame, envelope, key, epoch(case), manifest_purpose(case["blob"]))
     assert json.loads(content.messages[0]) == case["manifest"]
     for purpose in (MESSAGE_PURPOSE, manifest_purpose(case["other_blob"])):
@@ -298,6 +301,6 @@ def test_invite() -> None:
     token = read_token(case["token"])
     assert (token.bus, token.key.public, token.url) == (case["bus"], case["invite"], case["url"])
     assert token.key.seed.hex() == case["seed_hex"]
-    assert token.prove(case["user"]) == case["proof"]
-    assert verify_invite_proof(case["bus"], case["invite"], case["user"], case["proof"])
-    assert not verify_invite_proof(case["bus"], case["invite"], case["invite"], case["proof"])
+    assert token.prove(DeviceId(case["user"])) == case["proof"]
+    assert verify_invite_proof(case["bus"], case["invite"], DeviceId(case["user"]), case["proof"])
+    assert not verify_invite_proof(case["bus"], case["invite"], DeviceId(case["invite"]), case["proof"])

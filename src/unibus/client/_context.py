@@ -23,20 +23,20 @@ from unibus.model.records import DIRECTORY
 
 
 class ClientContext:
-    """Creates and connects the shared components. `rooms` is a live view of the open rooms, by id."""
+    """Creates and connects the shared components. `replica` is synced; `rooms` is a live view of the open rooms."""
 
     def __init__(
         self,
         api: ControlApi,
         identity: Identity,
         trust_store: TrustStore,
-        bus_id: str,
+        replica: LogReplica,
         rooms: Mapping[str, RoomListener],
         *,
         allow_plaintext_nats: bool,
     ) -> None:
-        self.bus_id = bus_id
-        self.user = identity.user
+        self.bus_id = replica.bus
+        self.user = replica.user
         self._allow_plaintext_nats = allow_plaintext_nats
         self._trust_store = trust_store
         self._nats_node = api.nodes.current
@@ -47,14 +47,14 @@ class ClientContext:
         """Tokens of deliveries that have ended. Each new delivery asks the server to replace one of them, which would
         otherwise count against the user's limit until it expires after a minute.
         """
-        self.replica = LogReplica(api, trust_store, bus_id, identity.user)
+        self.replica = replica
         self.keyring = Keyring(api, identity, self.replica)
         self.flusher = StateFlusher(trust_store)
         self.writer = LogWriter(api, identity, self.replica, self.keyring)
         self.resolver = RoomResolver(api, self.replica, trust_store)
         self.follower = LogFollower(self.replica, self.keyring, rooms)
         self.connections = ConnectionManager(
-            identity.nats_login(bus_id),
+            identity.nats_login(replica.bus, replica.user),
             locate=self._locate,
             check_access=self._check_access,
             may_subscribe=self.may_subscribe,

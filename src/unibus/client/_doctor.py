@@ -25,6 +25,7 @@ from unibus.client._state.trust_store import TrustStore, check_writable
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.crypto.identity import Identity
 from unibus.crypto.nats_login import NatsLogin
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import (
     CertificateRejectedError,
     NotFoundError,
@@ -37,8 +38,9 @@ from unibus.errors import (
 from unibus.model.addresses import is_loopback
 from unibus.model.api.health import Health
 from unibus.model.api.schemas import BusView
+from unibus.model.directory import Directory
 
-CHECKS = ("dns", "tls", "http", "clock", "identity", "state", "nats", "websocket")
+CHECKS = ("dns", "tls", "http", "clock", "identity", "recovery", "state", "nats", "websocket")
 TIMEOUT = 5.0
 _TRANSPORT_FIXES = {
     "nats": "open that port, or give the daemon its forwarded address with --nats-advertise",
@@ -88,17 +90,22 @@ async def _run_checks(
         await api.open()
         try:
             view, bus = await _authenticate(api, bus)
-            state_check = await _check_state(api, state, bus, identity.user)
+            replica = LogReplica(api, TrustStore(), bus, identity.device)
+            directory = await replica.sync_directory()
+            state_check = await _check_state(api, state, bus, identity.device)
         finally:
             await api.close()
     except UnknownUserError:
-        yield Check("identity", "fail", "unknown to this bus, or revoked; ask an admin for an invite")
+        yield Check("identity", "fail", "unknown to this bus, or revoked; ask for an invite, or run unibus recover")
     except UnibusError as error:
         yield Check("identity", "fail", error.message)
     else:
-        yield Check("identity", "ok", f"{identity.user[:12]}… is a user of this bus")
+        yield Check(
+            "identity", "ok", f"{identity.device.nkey[:12]}… is a device of {directory.handle_of(replica.user)}"
+        )
+        yield _check_recovery(directory, replica.user)
         yield state_check
-        for check in await _check_transports(node, view, tls, identity.nats_login(bus)):
+        for check in await _check_transports(node, view, tls, identity.nats_login(bus, replica.user)):
             yield check
 
 
@@ -145,7 +152,15 @@ async def _authenticate(api: ControlApi, expected_bus: str | None) -> tuple[BusV
     return view, bus
 
 
-async def _check_state(api: ControlApi, path: Path, bus: str, user: str) -> Check:
+def _check_recovery(directory: Directory, user: str) -> Check:
+    if directory.recovery_key(user) is not None:
+        return Check("recovery", "ok", "you have a recovery code")
+    if directory.is_admin(user):
+        return Check("recovery", "warn", "an admin who loses all devices cannot return; run unibus recovery new")
+    return Check("recovery", "skip", "no recovery code; unibus recovery new creates one")
+
+
+async def _check_state(api: ControlApi, path: Path, bus: str, device: DeviceId) -> Check:
     """Verify the node's logs against the state file as other commands do, but without saving it."""
 
     async def sync_room(room: str) -> None:
@@ -157,7 +172,7 @@ async def _check_state(api: ControlApi, path: Path, bus: str, user: str) -> Chec
         trust_store.detach()
         check_writable(path)
         trust_store.pin_bus(bus)
-        replica = LogReplica(api, trust_store, bus, user)
+        replica = LogReplica(api, trust_store, bus, device)
         await replica.sync_directory()
         await for_each(sync_room, trust_store.joined_rooms(), MAX_CONCURRENT_FETCHES)
     except UnibusError as error:

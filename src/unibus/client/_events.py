@@ -29,7 +29,9 @@ from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, Record
 from unibus.model.room import VerifiedRoom
 
-EventKind = Literal["invited", "uninvited", "added", "removed", "role_changed", "archived", "deleted"]
+EventKind = Literal[
+    "invited", "uninvited", "added", "removed", "role_changed", "archived", "deleted", "device_added", "device_revoked"
+]
 MAX_ANNOUNCED_ROOMS = 64
 """New rooms to fetch one by one. Beyond that, all rooms are listed instead."""
 
@@ -42,14 +44,16 @@ class Event:
         kind: "added", "removed" or "role_changed" for a member; "archived" for the room. Creating a room
             counts as being added. Leaving it or being revoked from the bus counts as being removed. An invitee is
             "added" on accepting. On request, "invited" and "uninvited" report when an invitation to this identity
-            appears and when it is answered, withdrawn or void; the actor is the inviter.
-        room_id: The room's id, for `Client.room`.
+            appears and when it is answered, withdrawn or void; the actor is the inviter. Also on request,
+            "device_added" and "device_revoked" report the devices and recovery codes of this identity's user.
+        room_id: The room's id, for `Client.room`. It is empty for a device.
         user: The affected member's public nkey, which equals `Client.user` if it is this identity. None if the change
             concerns the room.
         handle: That member's handle.
         actor: The handle of the user who made the change.
         message_id: For the kind "deleted", the id of the deleted message, which `user` sent. If a whole frame was
             deleted, this is the part before the hyphen, which all its messages share. See also `Message.deleted`.
+        device: The name of the device that was added or revoked.
     """
 
     kind: EventKind
@@ -58,12 +62,13 @@ class Event:
     handle: str | None
     actor: str
     message_id: str | None = None
+    device: str | None = None
 
 
-def _changes(record: Record) -> Iterator[tuple[EventKind, str | None]]:
+def _changes(record: Record, signer: str) -> Iterator[tuple[EventKind, str | None]]:
     match record.body:
         case RoomCreate() | RoomAccept():
-            yield "added", record.signer
+            yield "added", signer
         case RoomAdd(user=user):
             yield "added", user
         case RoomRemove(user=user) | UserRevoke(user=user):
@@ -71,7 +76,7 @@ def _changes(record: Record) -> Iterator[tuple[EventKind, str | None]]:
         case RoomLeave(successor=successor):
             if successor is not None:
                 yield "role_changed", successor
-            yield "removed", record.signer
+            yield "removed", signer
         case RoomSetRole(user=user):
             yield "role_changed", user
         case RoomDelete(sender=sender):
@@ -83,9 +88,12 @@ def _changes(record: Record) -> Iterator[tuple[EventKind, str | None]]:
 class EventStream:
     """The state of one `Client.events` iterator."""
 
-    def __init__(self, context: ClientContext, *, invitations: bool, on_invalid: InvalidRoomHandler | None) -> None:
+    def __init__(
+        self, context: ClientContext, *, invitations: bool, devices: bool, on_invalid: InvalidRoomHandler | None
+    ) -> None:
         self._context = context
         self._on_invalid = on_invalid
+        self._devices = devices
         self._invitations: set[Invitation] | None = set() if invitations else None
         self._events: deque[Event] = deque()
         self._to_fetch: set[str | None] = {None}  # room ids; None stands for all rooms
@@ -173,21 +181,33 @@ class EventStream:
                 if state.role_at(me, record.sequence) or state.role_at(me, record.sequence - 1):
                     self._emit(state, record)
             elif isinstance(record.body, UserRevoke):
-                for room in self._context.replica.rooms.values():
-                    if me in room.roles and record.body.user in room.roles:
-                        self._emit(room, record)
-                if invitations := self._invitations:
-                    inviter = state.handle_of(record.body.user)
-                    self._update_invitations(invitations, [item for item in invitations if item.inviter != inviter])
+                self._emit_revocation(record, record.body.user)
+            elif self._devices:
+                self._emit_devices(state, record)
+
+    def _emit_revocation(self, record: Record, user: str) -> None:
+        for room in self._context.replica.rooms.values():
+            if self._context.user in room.roles and user in room.roles:
+                self._emit(room, record)
+        if invitations := self._invitations:
+            inviter = self._context.directory.handle_of(user)
+            self._update_invitations(invitations, [item for item in invitations if item.inviter != inviter])
+
+    def _emit_devices(self, directory: Directory, record: Record) -> None:
+        me = self._context.user
+        for device in directory.devices_of(me):
+            if record.sequence in {device.added, device.revoked}:
+                kind: EventKind = "device_added" if device.added == record.sequence else "device_revoked"
+                actor = directory.handle_of(directory.user_of(record.device))
+                self._events.append(Event(kind, "", me, directory.handle_of(me), actor, device=device.name))
+                self._wake.set()
 
     def _emit(self, room: VerifiedRoom, record: Record) -> None:
-        handle_of = self._context.directory.handle_of
+        handle_of, signer = self._context.directory.handle_of, self._context.directory.user_of(record.device)
         message_id = record.body.message_id if isinstance(record.body, RoomDelete) else None
-        for kind, user in _changes(record):
+        for kind, user in _changes(record, signer):
             sequences = record.sequence - 1, record.sequence
             if user and record.log != DIRECTORY and not any(room.role_at(user, number) for number in sequences):
                 continue  # only an invitation has changed
-            self._events.append(
-                Event(kind, room.id, user, user and handle_of(user), handle_of(record.signer), message_id)
-            )
+            self._events.append(Event(kind, room.id, user, user and handle_of(user), handle_of(signer), message_id))
             self._wake.set()

@@ -1,9 +1,10 @@
-"""Rotates the keys of a revoked user's rooms, and reports what is left to do.
+"""Rotates room keys after a user or devices were revoked, and reports what is left to do.
 
-Until a room's log refers to the revocation, the revoked user and the server can still extend it, for example by adding
+Until a room's log refers to the revocation, a revoked device and the server can still extend it, for example by adding
 a member who then gets the next key. A rotation is such a reference.
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -12,20 +13,20 @@ from unibus.client._context import ClientContext
 from unibus.client._logs.history import fetch_changes
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
 from unibus.errors import UnibusError
-from unibus.model.directory.state import User
+from unibus.model.directory.state import Device, User
 from unibus.model.room import VerifiedRoom
 
 
 @dataclass(frozen=True, slots=True)
 class AffectedRoom:
-    """A room that the revoker shares with the revoked user.
+    """A room of the revoker that the revoked user or devices had access to.
 
     Attributes:
         id: The room's id.
         name: The room's name.
-        status: "rotated" if the revoked user no longer has the current key, "read-only" if the revoker may not rotate
-            it, or "failed".
-        added: The handles of the other members whom the revoked user added or gave a role. Review them.
+        status: "rotated" if they no longer have the current key, "read-only" if the revoker may not rotate it, or
+            "failed".
+        added: The handles of the other members and invitees whom they added or gave a role. Review them.
         ownerless: No active owner is left.
         error: Why it failed, otherwise None.
     """
@@ -40,27 +41,41 @@ class AffectedRoom:
 
 @dataclass(frozen=True, slots=True)
 class Revocation:
-    """The result of `Client.revoke_user`. The user is revoked even if it is not `complete`.
+    """The result of `Client.revoke_user` and `Devices.revoke`. The revocation holds even if it is not `complete`.
 
     Attributes:
-        handle: The revoked user's handle.
+        handle: The handle of the revoked user, or of the devices' user.
         rooms: The affected rooms that the revoker is in, sorted by name. Archived rooms are left out.
         errors: Why some of the revoker's rooms could not be fetched.
+        devices: The names of the revoked devices.
+        added: The handles of the other active users whom those devices added or invited to the bus. Review them.
     """
 
     handle: str
     rooms: list[AffectedRoom] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
+    devices: tuple[str, ...] = ()
+    added: tuple[str, ...] = ()
 
     @property
     def complete(self) -> bool:
-        """Whether nothing failed. Otherwise, call `revoke_user` again."""
+        """Whether nothing failed. Otherwise, repeat the call."""
         return not self.errors and all(room.status != "failed" for room in self.rooms)
 
 
-async def update_rooms(context: ClientContext, revoked: User) -> Revocation:
-    """Rotate the key of each room that `revoked` has been in, where that is due. One failure does not stop the rest."""
-    result = Revocation(revoked.handle)
+async def update_rooms(context: ClientContext, revoked: User, devices: Collection[Device]) -> Revocation:
+    """Rotate the key of each room that `revoked` has been in, where that is due. One failure does not stop the rest.
+
+    `devices` are those of `revoked` that were revoked, whose changes need a review.
+    """
+    directory, ids = context.directory, {device.id for device in devices}
+    users = (device.user for device in directory.devices.values() if device.added_by in ids)
+    added = {
+        directory.handle_of(user)
+        for user in users
+        if directory.is_active(user) and user not in {revoked.user, context.user}
+    }
+    result = Revocation(revoked.handle, devices=tuple(device.name for device in devices), added=tuple(sorted(added)))
     try:
         # The revoked user must not be able to protect all rooms from rotation by breaking the log of one.
         rooms = await context.resolver.fetch_all(
@@ -75,7 +90,7 @@ async def update_rooms(context: ClientContext, revoked: User) -> Revocation:
             return
         was_due = room.rotation_due(context.directory)
         try:
-            outcome = await _update_room(context, room.id, revoked)
+            outcome = await _update_room(context, room.id, revoked, result.devices)
         except UnibusError as error:
             outcome = AffectedRoom(room.id, context.room_log(room.id).name, "failed", error=error.message)
         if was_due or revoked.user in room.roles or outcome.added or outcome.error:
@@ -86,16 +101,17 @@ async def update_rooms(context: ClientContext, revoked: User) -> Revocation:
     return result
 
 
-async def _update_room(context: ClientContext, room_id: str, revoked: User) -> AffectedRoom:
+async def _update_room(context: ClientContext, room_id: str, revoked: User, devices: Collection[str]) -> AffectedRoom:
     log = context.room_log(room_id)
     if log.state.may_write(context.user, context.directory):
         await log.rotate(only_if_due=True)
     # Read the history after rotating, to include whatever the server slipped in before the rotation.
     directory, room = context.directory, log.state
     changes = await fetch_changes(context.api, room, directory, 0)
-    granted = {change.handle for change in changes if change.actor == revoked.handle and change.kind != "remove"}
+    signed = (change for change in changes if change.actor == revoked.handle and change.device in devices)
+    granted = {change.handle for change in signed if change.kind != "remove"}
     members = room.members(directory)
-    others = {directory.handle_of(user) for user in members if user != context.user}
+    others = {directory.handle_of(user) for user in room.key_recipients(directory) if user != context.user}
     return AffectedRoom(
         room_id,
         log.name,

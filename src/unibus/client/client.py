@@ -2,12 +2,11 @@
 
 import asyncio
 import contextlib
-import logging
-import secrets
 import ssl
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from pathlib import Path
+from typing import get_args
 
 from yarl import URL
 
@@ -18,23 +17,23 @@ from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import uninitialized_node_error, verify_bus_id
 from unibus.client._http.health import NodeHealth, check_node
-from unibus.client._http.nodes import format_url, parse_urls, shareable_nodes
-from unibus.client._http.tls import read_certificates, resolve_tls_context
-from unibus.client._logs.changes import SignedChange
+from unibus.client._http.tls import resolve_tls_context
+from unibus.client._invites import new_token, wait_until_used
 from unibus.client._logs.invitations import Invitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, MissingRoomHandler
 from unibus.client._logs.naming import find_user
+from unibus.client._logs.replica import LogReplica
 from unibus.client._revocation import Revocation, update_rooms
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.outbox import SEND_TIMEOUT
 from unibus.client._state.trust_store import TrustStore
+from unibus.client.devices import Devices
 from unibus.client.identities.identity_file import load_identity
 from unibus.client.profiles import Profile, resolve_profile
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity, read_card
-from unibus.crypto.invites import MAX_INVITE_CAS, InviteToken
-from unibus.crypto.nkeys import SigningKey
-from unibus.errors import InvalidInputError, InviteUnknownError, UnknownUserError, WrongBusError
+from unibus.crypto.invites import InviteToken
+from unibus.errors import InvalidInputError, InviteUnknownError, WrongBusError
 from unibus.model.api.damage import DamageReport, ProgressHandler
 from unibus.model.api.schemas import AuditEntry
 from unibus.model.bodies import (
@@ -42,29 +41,28 @@ from unibus.model.bodies import (
     InviteCreate,
     InviteWithdraw,
     Role,
-    StrictModel,
     UserAdmit,
     UserRevoke,
     UserRole,
 )
-from unibus.model.directory.rules import get_usable_invite
 from unibus.model.directory.state import DirectoryState, User
 from unibus.model.names import check_handle, check_room_id, check_room_name
 
 DEFAULT_INVITE_TTL = 3600
-_JOIN_POLL_INTERVAL = 1.0
-log = logging.getLogger("unibus.client")
 
 
 class Client:
     """A connection to a bus as one identity. Create it with `connect`.
 
     Any method that contacts the server can raise `UnreachableError`, `UnknownUserError` after a revocation, and
-    `VerificationError` if the server's data is invalid.
+    `VerificationError` if the server's data is invalid. Those that take `recovery_code` raise
+    `RecoveryCodeRequiredError` if it is needed and missing.
 
     Attributes:
         id: The bus id. Pass it to `connect` as `bus` to pin it.
-        identity: The identity that this client acts as.
+        identity: The identity of the device that this client acts as.
+        user: The id of that device's user.
+        devices: That user's devices and recovery code.
     """
 
     def __init__(
@@ -78,17 +76,15 @@ class Client:
     ) -> None:
         self.id = context.bus_id
         self.identity = context.identity
+        self.user = context.user
+        self.devices = Devices(context, ca)
         self._bot = bot
         self._ca = ca
         self._send_timeout = send_timeout
         self._context = context
+        self._append = context.writer.append_directory
         self._sessions = sessions
         self._rooms: dict[str, Room] = {}
-
-    @property
-    def user(self) -> str:
-        """This identity's public nkey."""
-        return self.identity.user
 
     @property
     def directory(self) -> DirectoryState:
@@ -123,13 +119,16 @@ class Client:
         directory = await self._context.replica.sync_directory()
         return sorted((user for user in directory.users.values() if user.revoked is None), key=lambda user: user.handle)
 
-    async def add_user(self, handle: str, card: str, role: Role = "member") -> None:
+    async def add_user(
+        self, handle: str, card: str, role: Role = "member", *, recovery_code: str | None = None
+    ) -> None:
         """Add a user to the bus. Requires the admin role.
 
         Args:
             handle: The new user's handle.
             card: The user's public keys, from `Identity.card`.
             role: "member" or "admin".
+            recovery_code: This user's recovery code, if they have one and the role is "admin".
 
         Raises:
             ForbiddenError: This identity is not an admin.
@@ -138,9 +137,9 @@ class Client:
         """
         card = card.strip()  # a card file ends in a newline
         read_card(card)  # gives a clearer error than the record's validation
-        await self._append(lambda: UserAdmit(handle=check_handle(handle), role=role, card=card))
+        await self._append(lambda: UserAdmit(handle=check_handle(handle), role=role, card=card), recovery_code)
 
-    async def revoke_user(self, handle: str) -> Revocation:
+    async def revoke_user(self, handle: str, *, recovery_code: str | None = None) -> Revocation:
         """Revoke a user permanently, then rotate the key of each of their rooms that this identity can write to.
 
         Their other rooms rotate before the next message. If the user is already revoked, only the rooms are updated,
@@ -148,6 +147,7 @@ class Client:
 
         Args:
             handle: The user to revoke.
+            recovery_code: This user's recovery code, if they have one and revoke an admin or themselves.
 
         Returns:
             What was done in each room, and what remains. A failure in a room is reported here, and not raised.
@@ -159,22 +159,27 @@ class Client:
         """
         directory = await self._context.replica.sync_directory()
         user = directory.owner_of(handle) or directory.users.get(handle) or self.find_user(handle)
-        await self._append(lambda: UserRevoke(user=user.user) if self.directory.is_active(user.user) else None)
-        return Revocation(user.handle) if user.user == self.user else await update_rooms(self._context, user)
+        await self._append(
+            lambda: UserRevoke(user=user.user) if self.directory.is_active(user.user) else None, recovery_code
+        )
+        if user.user == self.user:
+            return Revocation(user.handle)
+        return await update_rooms(self._context, user, self.directory.devices_of(user.user))
 
-    async def set_role(self, handle: str, role: Role) -> None:
+    async def set_role(self, handle: str, role: Role, *, recovery_code: str | None = None) -> None:
         """Change a user's role on the bus. Requires the admin role.
 
         Args:
             handle: The user.
             role: "member" or "admin".
+            recovery_code: This user's recovery code, if they have one.
 
         Raises:
             NotFoundError: There is no such active user.
             ForbiddenError: This identity is not an admin.
             ConstraintError: The change is not allowed, such as demoting the last admin.
         """
-        await self._append(lambda: UserRole(user=self.find_user(handle).user, role=role))
+        await self._append(lambda: UserRole(user=self.find_user(handle).user, role=role), recovery_code)
 
     async def invite(
         self,
@@ -184,6 +189,7 @@ class Client:
         handle: str | None = None,
         url: str | None = None,
         include_ca: bool = True,
+        recovery_code: str | None = None,
     ) -> InviteToken:
         """Create a single-use invite. Requires the admin role.
 
@@ -194,6 +200,7 @@ class Client:
             url: Node URLs that the new user can reach. Defaults to those passed to `connect`, with their
                 cluster's other nodes as a fallback.
             include_ca: For https URLs, put the certificates from this connection's `ca` file in the token.
+            recovery_code: This user's recovery code, if they have one and the role is "admin".
 
         Returns:
             The token. It is a secret: anyone who has it can join.
@@ -203,18 +210,15 @@ class Client:
             ConstraintError: The directory's rules do not allow this invite.
             InvalidInputError: An argument is invalid.
         """
-        api = self._context.api
-        nodes = shareable_nodes(api.nodes.configured, api.public_url) if url is None else parse_urls(url)
-        ca = read_certificates(self._ca) if include_ca and self._ca and nodes[0].scheme == "https" else ()
-        if len(ca) > MAX_INVITE_CAS:
-            log.warning("the invite includes no CA: %s has more than %d certificates", self._ca, MAX_INVITE_CAS)
-            ca = ()
-        key = SigningKey.from_seed(secrets.token_bytes(32))
+        if role not in get_args(Role):
+            raise InvalidInputError(f"role: expected one of {', '.join(get_args(Role))}, not {role!r}")
+        token = new_token(self._context, url, self._ca if include_ca else None)
+        key, expires = token.key.public, int(time.time()) + ttl
         fixed_handle = None if handle is None else check_handle(handle)
-        expires = int(time.time()) + ttl
-        await self._append(lambda: InviteCreate(invite=key.public, role=role, expires=expires, handle=fixed_handle))
-        fallback = api.nodes.fallback if url is None and nodes == api.nodes.configured else ()
-        return InviteToken(self.id, key, ",".join(map(format_url, nodes)), ca, fallback)
+        await self._append(
+            lambda: InviteCreate(invite=key, role=role, expires=expires, handle=fixed_handle), recovery_code
+        )
+        return token
 
     async def wait_for_join(self, invite: InviteToken) -> User:
         """Wait until an invite has been used.
@@ -230,17 +234,11 @@ class Client:
             InviteRevokedError: It was withdrawn.
             InviteUnknownError: There is no such invite.
         """
-        while True:
-            now = int(time.time())
-            directory = await self._context.replica.sync_directory()
-            entry = directory.invites.get(invite.key.public)
-            if entry is not None and entry.used_by is not None:
-                return directory.users[entry.used_by]
-            get_usable_invite(directory, invite.key.public, now)
-            await asyncio.sleep(_JOIN_POLL_INTERVAL)
+        entry = await wait_until_used(self._context, invite)
+        return self.directory.users[str(entry.used_by)]
 
     async def withdraw_invite(self, invite: InviteToken | str) -> None:
-        """Withdraw an unused invite. Requires the admin role.
+        """Withdraw an unused invite. Requires the admin role, except for one's own device invite.
 
         Args:
             invite: The token or its public key.
@@ -258,17 +256,6 @@ class Client:
             return InviteWithdraw(invite=key)
 
         await self._append(withdraw)
-
-    async def _append(self, body: Callable[[], StrictModel | None]) -> None:
-        """Append a directory record. `body` is called after each sync, and returns None if nothing is left to do."""
-
-        async def build() -> SignedChange | None:
-            change = body()
-            return (
-                None if change is None else self._context.writer.signer().sign_directory_record(self.directory, change)
-            )
-
-        await self._context.writer.append(build)
 
     async def create_room(self, name: str, history: History = "shared") -> Room:
         """Create a room that this identity owns.
@@ -378,7 +365,7 @@ class Client:
         await decline_invitation(self._context, invitation)
 
     def events(
-        self, *, invitations: bool = False, on_invalid: InvalidRoomHandler | None = None
+        self, *, invitations: bool = False, devices: bool = False, on_invalid: InvalidRoomHandler | None = None
     ) -> AsyncGenerator[Event, None]:
         """Follow changes to this identity's rooms and their members, including new rooms and deleted messages.
 
@@ -387,12 +374,13 @@ class Client:
 
         Args:
             invitations: Also report this identity's invitations, starting with those that it already has.
+            devices: Also report the devices that this user gains or loses from now on.
             on_invalid: As for `rooms`.
 
         Returns:
             An endless async iterator of verified events, in order for each room.
         """
-        return EventStream(self._context, invitations=invitations, on_invalid=on_invalid).events()
+        return EventStream(self._context, invitations=invitations, devices=devices, on_invalid=on_invalid).events()
 
     async def audit_log(self, after: int = 0, *, wait: int = 0) -> list[AuditEntry]:
         """Fetch one page of a node's audit log. Requires the admin role.
@@ -599,17 +587,17 @@ async def connect(
         if first_contact and bus is None and on_first_contact is not None:
             on_first_contact(bus_id)
         api.bus = bus_id
+        replica = LogReplica(api, trust_store, bus_id, identity.device)
+        await replica.sync_directory()
         sessions: dict[str, RoomSession] = {}
-        context = ClientContext(api, identity, trust_store, bus_id, sessions, allow_plaintext_nats=allow_plaintext_nats)
+        context = ClientContext(
+            api, identity, trust_store, replica, sessions, allow_plaintext_nats=allow_plaintext_nats
+        )
         try:
-            await context.replica.sync_directory()
-            if not context.directory.is_active(identity.user):
-                raise UnknownUserError(
-                    "this identity is not on the bus: "
-                    "ask an admin for an invite, or give them the output of `unibus identity show --card`"
-                )
             trust_store.record_peers(api.nodes.peers, time.time())
             await trust_store.save()
+            if replica.user in replica.directory.exposed:  # an admin has revoked other devices of this user
+                await context.writer.replace_user_key()
             yield Client(context, sessions, ca, send_timeout, bot=bot)
         finally:
             close_task = asyncio.create_task(_close(context, sessions), name="close client")

@@ -1,40 +1,68 @@
-"""What `unibus init` and `unibus join` do: create an identity, enroll it in a bus and save a profile."""
+"""What `unibus init`, `join` and `recover` do: create an identity, enroll it in a bus and save a profile."""
 
 import asyncio
 import logging
+import secrets
 import ssl
+import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
+from itertools import count
 from pathlib import Path
 
-from unibus.client._http.api import DEFAULT_TIMEOUT
+from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
+from unibus.client._http.bus_id import verify_bus_id
 from unibus.client._http.tls import create_tls_context
+from unibus.client._revocation import Revocation
+from unibus.client.client import connect
 from unibus.client.identities.bootstrap import create_bus
-from unibus.client.identities.identity_file import load_identity, new_identity
+from unibus.client.identities.identity_file import load_identity, new_identity, replace_identity
 from unibus.client.join import join_bus
-from unibus.client.profiles import Profile, default_identity_path, draft_profile, save_ca, save_profile, use_profile
+from unibus.client.profiles import (
+    Profile,
+    default_identity_path,
+    draft_profile,
+    resolve_profile,
+    save_ca,
+    save_profile,
+    use_profile,
+)
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken, read_token
-from unibus.errors import KeyStoreError, WrongBusError
-from unibus.model.names import check_handle
+from unibus.crypto.nkeys import SigningKey
+from unibus.crypto.recovery import read_recovery_code, recovery_identity
+from unibus.errors import (
+    InvalidInputError,
+    KeyStoreError,
+    UnknownUserError,
+    VerificationError,
+    WrongBusError,
+    is_rollback,
+)
+from unibus.model.directory.device_rules import require_new_name
+from unibus.model.directory.state import DirectoryState
+from unibus.model.names import check_device_name, check_handle
 
 log = logging.getLogger("unibus.client")
 
 
 @dataclass(frozen=True, slots=True)
 class Enrollment:
-    """The result of `init_profile` and `join_profile`.
+    """The result of `init_profile`, `join_profile` and `recover_profile`.
 
     Attributes:
         profile: The settings to pass to `connect`.
-        handle: The new user's handle.
-        user: The new user's public nkey.
+        handle: The user's handle.
+        user: The user's id.
         saved: False if the profile could not be written, for example in a read-only container.
+        revocation: After a recovery, the devices that were revoked and what to review.
     """
 
     profile: Profile
     handle: str
     user: str
     saved: bool
+    revocation: Revocation | None = None
 
 
 async def init_profile(
@@ -61,7 +89,7 @@ async def init_profile(
     profile = draft_profile(name, **settings)
     identity, tls = await asyncio.to_thread(_ensure_identity, profile, None), profile.tls_context()
     bus_id = await create_bus(profile.url, identity, token, handle, state=profile.state_path, timeout=timeout, tls=tls)
-    return await asyncio.to_thread(_save, replace(profile, bus=bus_id), handle, identity)
+    return await asyncio.to_thread(_save, replace(profile, bus=bus_id), handle, identity.device.nkey)
 
 
 async def join_profile(
@@ -70,15 +98,17 @@ async def join_profile(
     *,
     name: str | None = None,
     timeout: float = DEFAULT_TIMEOUT,
+    on_digits: Callable[[str], None] | None = None,
     **settings: Path | str | None,
 ) -> Enrollment:
     """Join a bus with an invite and save a profile, like `init_profile`. Repeating the call is safe.
 
     Args:
-        invite: The token, or the whole line that `unibus user invite` prints.
+        invite: The token, or the whole line that `unibus user invite` or `unibus device add` prints.
         handle: The requested handle, unless the invite specifies one.
         name: The profile's name. A named profile gets its own identity file, unless `settings` names one.
         timeout: Seconds per request, including retries.
+        on_digits: As for `join_bus`.
         **settings: Values for `url`, `identity`, `ca`, `client_cert` and `state`. The invite supplies `url` and `ca`.
 
     Returns:
@@ -93,9 +123,95 @@ async def join_profile(
     tls = create_tls_context(b"".join(invite_ca), profile.client_cert) if invite_ca else profile.tls_context()
     identity = await asyncio.to_thread(_ensure_identity, profile, token.bus)
     handle = await join_bus(
-        token, identity, handle, url=profile.url, state=profile.state_path, timeout=timeout, tls=tls
+        token,
+        identity,
+        handle,
+        url=profile.url,
+        state=profile.state_path,
+        timeout=timeout,
+        tls=tls,
+        on_digits=on_digits,
     )
-    return await asyncio.to_thread(_save, replace(profile, bus=token.bus), handle, identity, invite_ca)
+    user = token.user or identity.device.nkey
+    return await asyncio.to_thread(_save, replace(profile, bus=token.bus), handle, user, invite_ca)
+
+
+async def recover_profile(
+    code: str,
+    device: str | None = None,
+    *,
+    name: str | None = None,
+    timeout: float = DEFAULT_TIMEOUT,
+    **settings: Path | str | None,
+) -> Enrollment:
+    """Revoke all devices of a recovery code's user, make this machine their only one, and save a profile.
+
+    The code stays valid, so repeating the call is safe. If this machine's identity has been a device of the user, its
+    file is renamed and a new one is created, because a thief may have a copy.
+
+    Args:
+        code: The recovery code.
+        device: The new device's name. Defaults to the first free one of `recovered`, `recovered-2` and so on.
+        name: The profile's name, as for `init_profile`. Without it and `url`, the current profile is recovered.
+        timeout: Seconds per request, including retries.
+        **settings: Values for `url`, `identity`, `ca`, `client_cert` and `state`. They default to the environment.
+
+    Returns:
+        The profile, the user and the revocation.
+
+    Raises:
+        InvalidInputError: The code is mistyped, or this machine's identity belongs to another user.
+        UnknownUserError: The code is not current on this bus, or its user was revoked.
+        ConstraintError: The user has had a device with this name.
+        UnibusError: See `connect`.
+    """
+    read_recovery_code(code)
+    profile = draft_profile(name, **settings) if name or settings.get("url") else resolve_profile(None, **settings)
+    bus_id = profile.bus or await _fetch_bus_id(profile, timeout)
+    identity = await asyncio.to_thread(_ensure_identity, profile, bus_id)
+    key = recovery_identity(code, bus_id)
+    # Only the code can sign a card for this bus id, so finding its device in the directory authenticates the bus.
+    try:
+        async with connect(None, key, profile=profile, state=profile.state_path, timeout=timeout) as client:
+            user, directory = client.user, client.directory
+            device = _free_device_name(directory, user) if device is None else check_device_name(device)
+            if existing := directory.devices.get(identity.device):
+                if existing.user != user:
+                    raise InvalidInputError(
+                        f"{profile.identity} belongs to {directory.handle_of(existing.user)}, and the code to "
+                        f"{directory.handle_of(user)}: add --profile NAME and --url URL"
+                    )
+                require_new_name(directory, user, device)
+                identity = await asyncio.to_thread(replace_identity, profile.identity)
+            revocation = await client.devices.recover(device, identity)
+    except UnknownUserError:
+        raise UnknownUserError(
+            f"the bus at {profile.url} does not accept this recovery code: "
+            "it was replaced or is for another bus, or its user was revoked"
+        ) from None
+    except VerificationError as error:
+        if is_rollback(error):
+            advice = "if this device is newer than the restored backup, recover with --profile NAME and --url URL"
+            raise type(error)(f"{error.message}; {advice}") from error
+        raise
+    result = await asyncio.to_thread(_save, replace(profile, bus=bus_id), revocation.handle, user)
+    return replace(result, revocation=revocation)
+
+
+async def _fetch_bus_id(profile: Profile, timeout: float) -> str:
+    unused_key = SigningKey.from_seed(secrets.token_bytes(32))  # this request is not signed
+    api = ControlApi(profile.url, unused_key, time.time, timeout, profile.tls_context())
+    await api.open()
+    try:
+        return verify_bus_id(await api.get_bus())
+    finally:
+        await api.close()
+
+
+def _free_device_name(directory: DirectoryState, user: str) -> str:
+    used = {device.name for device in directory.devices_of(user)}
+    names = ("recovered" if number == 1 else f"recovered-{number}" for number in count(1))
+    return next(name for name in names if name not in used)
 
 
 def _ensure_identity(profile: Profile, bus_id: str | None) -> Identity:
@@ -108,7 +224,7 @@ def _ensure_identity(profile: Profile, bus_id: str | None) -> Identity:
     return identity
 
 
-def _save(profile: Profile, handle: str, identity: Identity, ca: tuple[bytes, ...] = ()) -> Enrollment:
+def _save(profile: Profile, handle: str, user: str, ca: tuple[bytes, ...] = ()) -> Enrollment:
     try:
         if ca:
             profile = replace(profile, ca=save_ca(profile, "".join(map(ssl.DER_cert_to_PEM_cert, ca))))
@@ -117,5 +233,5 @@ def _save(profile: Profile, handle: str, identity: Identity, ca: tuple[bytes, ..
             use_profile(profile.name)
     except KeyStoreError as error:  # the token is spent, so the call must not appear to have failed
         log.warning("the profile was not saved: %s", error.message)
-        return Enrollment(profile, handle, identity.user, saved=False)
-    return Enrollment(profile, handle, identity.user, saved=True)
+        return Enrollment(profile, handle, user, saved=False)
+    return Enrollment(profile, handle, user, saved=True)

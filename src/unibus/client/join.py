@@ -1,25 +1,39 @@
-"""Joins a bus with an invite: the new user signs a record, then verifies that it is in the log.
+"""Redeems an invite as a new user or a new device: signs a record, then verifies the result in the log.
 
-The bus id comes from the invite, so the server cannot direct the user to another bus.
+The bus id and a device's user come from the invite, so the server cannot substitute either.
 """
 
+import asyncio
 import secrets
 import ssl
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.nodes import format_url
 from unibus.client._http.tls import create_tls_context, resolve_tls_context
+from unibus.client._invites import POLL_INTERVAL
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.client import connect
+from unibus.crypto.devices import DeviceCard, create_device_card
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken
-from unibus.errors import InvalidInputError, InviteUsedError, UnknownUserError, VerificationError
+from unibus.errors import (
+    InvalidInputError,
+    InviteExpiredError,
+    InviteRevokedError,
+    InviteUsedError,
+    UnibusError,
+    UnknownUserError,
+    VerificationError,
+)
+from unibus.model.api.schemas import JoinView
+from unibus.model.directory.rules import DEVICE_INVITE_TTL
 
 
 async def join_bus(
@@ -32,18 +46,22 @@ async def join_bus(
     timeout: float = DEFAULT_TIMEOUT,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
+    on_digits: Callable[[str], None] | None = None,
 ) -> str:
     """Join a bus with an invite. Repeating the call with the same identity is safe.
 
+    With a token from `Devices.invite`, this links `identity` to the token's user, and waits for `Devices.approve`.
+
     Args:
         token: The invite, from `read_token`.
-        identity: The new user's identity.
+        identity: The identity of the new user or device.
         handle: The requested handle. Ignored if the invite specifies one.
         url: Overrides the node URLs in the token.
         state: The state file in which to pin the bus id.
         timeout: Seconds per request, including retries.
         tls: A custom TLS context; see `connect`.
         ca: PEM file with the only CAs to trust. Defaults to those in the invite, if it has any.
+        on_digits: Required to link a device. Called with the digits that the user must type on their other device.
 
     Returns:
         The user's handle.
@@ -53,14 +71,12 @@ async def join_bus(
         InviteUsedError: Another identity has used it.
         InviteExpiredError: It has expired.
         InviteRevokedError: It was withdrawn.
-        InvalidInputError: Neither the caller nor the invite specifies a handle.
+        InvalidInputError: Neither the caller nor the invite specifies a handle, or `on_digits` is missing.
         ConstraintError: The handle is taken.
         WrongBusError: The node serves another bus.
         VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
     """
-    tls_context = resolve_tls_context(tls, ca)
-    if tls_context is None and token.ca:
-        tls_context = create_tls_context(b"".join(token.ca))
+    tls_context = resolve_tls_context(tls, ca) or (create_tls_context(b"".join(token.ca)) if token.ca else None)
     trust_store = TrustStore(state)
     trust_store.pin_bus(token.bus)
     address = url or token.url
@@ -69,43 +85,84 @@ async def join_bus(
     if address == token.url:
         api.nodes.restore_peers({format_url(api.url): list(token.fallback)})
     attempted_handles: list[str] = []
-    used_error: InviteUsedError | None = None
+    invite_error: UnibusError | None = None
     await api.open()
     try:
-        await retry_on_conflict(lambda: _join(api, token, identity, handle, attempted_handles))
-    except InviteUsedError:
-        # Either this identity used it in an earlier attempt, or the token has leaked. The directory tells which.
-        used_error = InviteUsedError(
-            "someone else has used this invite; tell the person who invited you and ask for a new one"
-        )
+        if token.user is None:
+            await retry_on_conflict(lambda: _join(api, token, identity, handle, attempted_handles))
+        else:
+            await _link(api, token, identity, create_device_card(identity, token.bus, token.user), on_digits)
+    except (InviteUsedError, InviteExpiredError, InviteRevokedError) as error:
+        # This identity may have succeeded in an earlier attempt. The directory tells whether it has.
+        invite_error = _explain(error, token)
     finally:
         await api.close()
     if attempted_handles:
         await trust_store.save()
-    # Confirm the join and the invite's handle in the verified directory.
+    # Confirm the result in the verified directory.
     address = ",".join(map(format_url, api.nodes))
     try:
         async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=tls_context) as client:
-            final_handle, invite = (
-                client.directory.handle_of(identity.user),
-                client.directory.invites.get(token.key.public),
-            )
+            user, final_handle = client.user, client.directory.handle_of(client.user)
+            invite = client.directory.invites.get(token.key.public)
     except UnknownUserError:
-        raise used_error or UnknownUserError(
+        raise invite_error or UnknownUserError(
             "the server acknowledged the join, but does not list you as a user; tell the person who invited you"
         ) from None
-    if invite is None or not set(attempted_handles) <= {handle, invite.handle}:
+    if invite is None or invite.used_by != user or token.user not in {None, user}:
+        raise invite_error or VerificationError(
+            "the server acknowledged the join, but did not record it; tell the person who invited you"
+        )
+    if not set(attempted_handles) <= {handle, invite.handle}:
         raise VerificationError(
             f"you have joined as {final_handle}, but the server falsely claimed that the invite requires this handle"
-        )
-    if invite.used_by != identity.user:
-        raise used_error or VerificationError(
-            "the server acknowledged the join, but did not record it; tell the person who invited you"
         )
     if api.url not in api.nodes.configured:  # they are down, so keep the invite's list until they can name their peers
         trust_store.record_peers(api.nodes.peers, time.time())
         await trust_store.save()
     return final_handle
+
+
+def _explain(error: UnibusError, token: InviteToken) -> UnibusError:
+    if token.user is None:
+        advice = "someone else has used this invite; tell the person who invited you and ask for a new one"
+        return InviteUsedError(advice) if isinstance(error, InviteUsedError) else error
+    if isinstance(error, InviteUsedError):
+        return InviteUsedError(
+            "another machine has used this token: do not approve it, and run unibus device add again"
+        )
+    ending = "has expired" if isinstance(error, InviteExpiredError) else "was withdrawn"
+    return type(error)(f"this token {ending}: run unibus device add again on your other device")
+
+
+async def _link(
+    api: ControlApi, token: InviteToken, identity: Identity, card: DeviceCard, on_digits: Callable[[str], None] | None
+) -> None:
+    """Publish the card, and wait until the server says that it was added."""
+    if on_digits is None:
+        raise InvalidInputError("this token links a device, which must show digits to its user: pass on_digits")
+
+    async def request() -> JoinView:
+        view = await api.get_invite()
+        if view.requested_by is None:
+            signer = RecordSigner(identity, int(time.time()), secrets.token_bytes)
+            await api.join(signer.request_link(token, _head(view), card))
+        elif view.requested_by != card.device.nkey:
+            raise InviteUsedError
+        return view
+
+    if (await retry_on_conflict(request)).linked:
+        return
+    on_digits(card.digits)
+    deadline = time.monotonic() + DEVICE_INVITE_TTL
+    while not (await api.get_invite()).linked:
+        if time.monotonic() > deadline:
+            raise InviteExpiredError
+        await asyncio.sleep(POLL_INTERVAL)
+
+
+def _head(view: JoinView) -> Head:
+    return Head(view.head.sequence, unb64u(view.head.hash, size=32))
 
 
 async def _join(
@@ -115,7 +172,6 @@ async def _join(
     join_handle = view.handle or handle
     if join_handle is None:
         raise InvalidInputError("this invite does not specify a handle; choose one with --handle")
-    head = Head(view.head.sequence, unb64u(view.head.hash, size=32))
-    record = RecordSigner(identity, int(time.time()), secrets.token_bytes).join(token, head, join_handle)
+    record = RecordSigner(identity, int(time.time()), secrets.token_bytes).join(token, _head(view), join_handle)
     attempted_handles.append(join_handle)
     await api.join(record)

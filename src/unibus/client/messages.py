@@ -13,6 +13,7 @@ from pydantic import BaseModel
 from unibus.client._checkpoint import NO_CHECKPOINT, Checkpoint
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import FrameMissingError, HistoryUnreadableError, InvalidInputError, UnibusError
 from unibus.model.headers import MESSAGE_ID, Attachment, HeaderBlock, add_headers, split_headers
 from unibus.model.numbering import MAX_NUMBER
@@ -192,7 +193,7 @@ class FrameInfo(NamedTuple):
     """What the messages of one frame share. `size` is their number."""
 
     id: str = ""
-    envelope: Envelope = Envelope(0, "", b"", 0)
+    envelope: Envelope = Envelope(0, DeviceId(""), b"", 0)
     checkpoint: Checkpoint = NO_CHECKPOINT
     size: int = 0
 

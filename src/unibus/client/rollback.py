@@ -12,9 +12,10 @@ from unibus._util.tasks import for_each
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
 from unibus.client._logs.replica import LogReplica
-from unibus.client._state.trust_store import TrustStore
+from unibus.client._state.trust_store import REVOKED_DEVICE, TrustStore
 from unibus.client.identities.identity_file import load_identity
 from unibus.client.profiles import Profile, resolve_profile
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import NotFoundError
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, ROOM_PREFIX
@@ -32,12 +33,14 @@ class UndoneChange:
         handle: The user's handle.
         role: The role that the user has now.
         previous_role: The role before the rollback, or None if the user had been revoked or had left the room.
+        device: The name of the user's device, if only that had been revoked.
     """
 
     user: str
     handle: str
     role: str
     previous_role: str | None
+    device: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +54,7 @@ class RolledBackLog:
         server_records: The number that the server has now, including any that were added since the rollback. It is 0
             if the room, or this identity's membership, is gone.
         undone: The revocations, removals and demotions that were lost and have not been repeated.
-        could_return: Revoked or removed users who are not in the server's log at all, by handle or abbreviated key.
+        could_return: Revoked or removed users and devices that are not in the server's log, by handle or short key.
             They have no access now, but a malicious server can bring back the records that added them, without the
             later ones.
     """
@@ -96,7 +99,7 @@ async def accept_rollback(
     api = ControlApi(profile.url, identity.signing, time.time, timeout, profile.tls_context())
     api.bus = trusted.bus
     api.nodes.restore_peers(trusted.peers)
-    replica = LogReplica(api, current, trusted.bus, identity.user)
+    replica = LogReplica(api, current, trusted.bus, identity.device)
 
     async def fetch(log: str) -> None:
         with suppress(NotFoundError):
@@ -137,14 +140,19 @@ def _find_rolled_back(trusted: TrustStore, replica: LogReplica) -> Iterator[tupl
 def _has_joined(user: str, state: Directory | VerifiedRoom | None) -> bool:
     if isinstance(state, VerifiedRoom):
         return user in state.roles or state.is_former_member(user)
-    return state is not None and user in state.users
+    return state is not None and DeviceId(user.removeprefix(REVOKED_DEVICE)) in state.devices
 
 
 def _find_undone(
     previous_roles: Mapping[str, str | None], state: Directory | VerifiedRoom, directory: Directory
 ) -> Iterator[UndoneChange]:
     for user, previous_role in previous_roles.items():
-        if directory.is_active(user):
+        if user.startswith(REVOKED_DEVICE):
+            device = directory.devices.get(DeviceId(user.removeprefix(REVOKED_DEVICE)))
+            if device is not None and device.revoked is None:
+                owner = directory.users[device.user]
+                yield UndoneChange(owner.user, owner.handle, owner.role, None, device.name)
+        elif directory.is_active(user):
             role: str | None = directory.users[user].role
             if isinstance(state, VerifiedRoom):
                 role = state.invitations[user].role if user in state.invitations else state.roles.get(user)

@@ -3,7 +3,7 @@
     offset size
     0      1    version, 1
     1      4    epoch
-    5      32   sender's Ed25519 public key
+    5      32   Ed25519 public key of the sender's device
     37     16   session: random, new for every run of a sender and every epoch
     53     8    counter: 0, 1, 2 … within the session, below 2^32
     61     n    AES-256-GCM ciphertext and tag (RFC 5116)
@@ -95,10 +95,10 @@ def signal_purpose(recipient: str) -> Purpose:
 
 
 class Envelope(NamedTuple):
-    """The unencrypted part of a frame: epoch, sender (`U…`), session and counter. Not verified yet."""
+    """The unencrypted part of a frame: epoch, signing device, session and counter. Not verified yet."""
 
     epoch: int
-    sender: str
+    device: nkeys.DeviceId
     session: bytes
     counter: int
 
@@ -130,19 +130,6 @@ def _cipher(room_key: bytes, epoch: EpochRef, sender: str, session: bytes, purpo
 
 
 def seal_frame(
-    key: nkeys.SigningKey,
-    room_key: bytes,
-    epoch: EpochRef,
-    session: bytes,
-    counter: int,
-    content: FrameContent,
-    purpose: Purpose = MESSAGE_PURPOSE,
-) -> bytes:
-    """Encrypt and sign a frame whose id is not needed."""
-    return seal_frame_with_id(key, room_key, epoch, session, counter, content, purpose).data
-
-
-def seal_frame_with_id(
     key: nkeys.SigningKey,
     room_key: bytes,
     epoch: EpochRef,
@@ -208,12 +195,12 @@ def read_envelope(frame: bytes) -> Envelope:
     version, epoch, sender, session, counter = _HEADER.unpack_from(frame)
     if version != VERSION:
         raise FrameInvalidError(f"unsupported frame version {version}: a newer unibus may be required")
-    return Envelope(epoch, _sender_nkey(sender), session, counter)
+    return Envelope(epoch, _device_id(sender), session, counter)
 
 
 @lru_cache(maxsize=4096)
-def _sender_nkey(sender: bytes) -> str:
-    return nkeys.encode_public("U", sender)
+def _device_id(public_key: bytes) -> nkeys.DeviceId:
+    return nkeys.DeviceId(nkeys.encode_public("U", public_key))
 
 
 def _ciphertext(frame: bytes) -> memoryview:
@@ -230,7 +217,7 @@ def verify_frame(
     """
     aad = purpose.associated_data(epoch, frame[: _HEADER.size])
     signing_input, frame_id = purpose.signing_input(aad, _ciphertext(frame))
-    if envelope.epoch != epoch.number or not nkeys.verify(envelope.sender, signing_input, frame[-64:]):
+    if envelope.epoch != epoch.number or not nkeys.verify(envelope.device.nkey, signing_input, frame[-64:]):
         raise FrameInvalidError("invalid frame signature: the frame was altered or belongs to another room")
     return aad, frame_id
 
@@ -249,7 +236,7 @@ def open_frame(
         raise FrameInvalidError(
             f"frame counter {envelope.counter} exceeds 32 bits: invalid, or in a pre-release format"
         )
-    cipher = _cipher(room_key, epoch, envelope.sender, envelope.session, purpose.name)
+    cipher = _cipher(room_key, epoch, envelope.device.nkey, envelope.session, purpose.name)
     try:
         plaintext = cipher.decrypt(envelope.counter.to_bytes(12, "big"), _ciphertext(frame), aad)
     except InvalidTag as error:

@@ -52,7 +52,7 @@ class RequestSignature(NamedTuple):
         server_nonce: If set, only the node that issued it may accept the request.
     """
 
-    user: str
+    signer: str
     created: int
     nonce: str
     bus: str
@@ -140,15 +140,15 @@ def parse(signature_input: str, signature: str, digest: str | None) -> RequestSi
     signature_match = _SIGNATURE.fullmatch(signature)
     if input_match is None or signature_match is None:
         raise SignatureInvalidError(_MALFORMED_HEADERS)
-    params, covered, created, nonce, server_nonce, alg, user, bus = input_match.groups()
-    if created is None or nonce is None or alg is None or user is None or bus is None:
+    params, covered, created, nonce, server_nonce, alg, signer, bus = input_match.groups()
+    if created is None or nonce is None or alg is None or signer is None or bus is None:
         raise SignatureInvalidError(_MALFORMED_HEADERS)
     if (covered is None) != (digest is None):
         raise SignatureInvalidError("content-digest must be sent and signed if and only if there is a body")
     if digest is not None and not _DIGEST.fullmatch(digest):
         raise SignatureInvalidError("content-digest must be `sha-256=:…:` and nothing else")
     return RequestSignature(
-        user, int(created), nonce, bus, digest, params, a2b_base64(signature_match[1]), server_nonce
+        signer, int(created), nonce, bus, digest, params, a2b_base64(signature_match[1]), server_nonce
     )
 
 
@@ -176,7 +176,7 @@ def verify(signed: RequestSignature, method: str, target_uri: str) -> None:
         SignatureInvalidError: The signature does not match.
     """
     base = _signature_base(method, target_uri, signed.digest, signed.params)
-    if not nkeys.verify(signed.user, base, signed.signature):
+    if not nkeys.verify(signed.signer, base, signed.signature):
         raise SignatureInvalidError(
             "the signature does not match: sign the URL exactly as it is sent, with the key in keyid"
         )

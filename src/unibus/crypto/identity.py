@@ -1,7 +1,7 @@
-"""An identity: one secret, from which a signing key, a sealing key and NATS login keys are derived.
+"""An identity: one device's secret, from which its signing key, sealing keys and NATS login keys are derived.
 
-An identity's card is its public half: both public keys in a self-signed JWS, so that an attacker cannot pair a user's
-signing key with a sealing key of their own. Storing the secret is up to the client.
+An identity's card makes it the first device of a new user. It holds both public keys in a self-signed JWS, so that an
+attacker cannot pair a user's signing key with a sealing key of their own. See `devices` for further devices.
 """
 
 import hashlib
@@ -13,8 +13,10 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from unibus.crypto import jws, nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
 from unibus.crypto.nats_login import NatsLogin
+from unibus.crypto.sealing import SealingKey
 from unibus.errors import InvalidInputError, MalformedRecordError
 
+_CARD_KEY_INFO, _DEVICE_KEY_INFO = b"unibus sealing key v1", b"unibus device key v1"
 CARD_TYP = "unibus-card+jws"
 SEED_PREFIX = "unibus-identity-v1."
 """Deliberately not the NATS seed format: a stock NATS client would sign anything with the identity key."""
@@ -31,15 +33,15 @@ class PublicKeyBundle:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A user's private keys.
+    """A device's private keys.
 
     Attributes:
         signing: The Ed25519 key for records, requests and frames.
-        sealing: The HPKE key that decrypts room keys.
+        sealing: The HPKE key in the card. If this is a user's first device, it is their first user key.
     """
 
     signing: nkeys.SigningKey
-    sealing: sealing.SealingKey
+    sealing: SealingKey
 
     @classmethod
     def from_secret(cls, secret: bytes) -> "Identity":
@@ -51,8 +53,7 @@ class Identity:
         Returns:
             The identity.
         """
-        kdf = HKDF(SHA256(), length=32, salt=None, info=b"unibus sealing key v1")
-        return cls(nkeys.SigningKey.from_seed(secret), sealing.SealingKey.from_seed(kdf.derive(secret)))
+        return cls(nkeys.SigningKey.from_seed(secret), SealingKey.from_seed(_derive(secret, _CARD_KEY_INFO)))
 
     @classmethod
     def from_seed(cls, text: str) -> "Identity":
@@ -68,10 +69,7 @@ class Identity:
             InvalidInputError: The text is in another format or damaged. The message never quotes it.
         """
         if text.startswith("SU"):
-            raise InvalidInputError(
-                "this is a NATS seed; if an earlier unibus wrote it, export it with that version "
-                "(`identity export`) and import it into a new file (`identity import`)"
-            )
+            raise InvalidInputError("this is a NATS seed, not a unibus identity: create one with unibus identity new")
         if not text.startswith(SEED_PREFIX):
             raise InvalidInputError(f"expected text that starts with {SEED_PREFIX!r}")
         identity = cls.from_secret(unb64u(text.removeprefix(SEED_PREFIX), size=36)[:32])
@@ -80,9 +78,18 @@ class Identity:
         return identity
 
     @property
-    def user(self) -> str:
-        """The public nkey (`U…`) that identifies this user."""
-        return self.signing.public
+    def device(self) -> nkeys.DeviceId:
+        """The device's public key. `Client.user` is the user that it belongs to."""
+        return nkeys.DeviceId(self.signing.public)
+
+    @property
+    def card_seed(self) -> bytes:
+        """The secret seed of `sealing`. It reveals nothing about the other keys."""
+        return _derive(self.signing.seed, _CARD_KEY_INFO)
+
+    def device_key(self) -> SealingKey:
+        """Derive the key that user keys are sealed to. Unlike `sealing`, it is never shared with another device."""
+        return SealingKey.from_seed(_derive(self.signing.seed, _DEVICE_KEY_INFO))
 
     @property
     def seed(self) -> str:
@@ -90,16 +97,17 @@ class Identity:
         secret = self.signing.seed
         return SEED_PREFIX + b64u(secret + hashlib.sha256(secret).digest()[:4])
 
-    def nats_login(self, bus: str) -> NatsLogin:
+    def nats_login(self, bus: str, user: str) -> NatsLogin:
         """Derive the credentials for a NATS client. They cannot sign records, requests or frames, or decrypt anything.
 
         Args:
             bus: The id of the bus to log in to.
+            user: The id of the user that this device belongs to.
 
         Returns:
             The login, whose `seed` and `token()` a stock NATS client needs.
         """
-        return NatsLogin.derive(self.signing, bus)
+        return NatsLogin.derive(self.signing, bus, user)
 
     def card(self) -> str:
         """Create the card that an admin needs to add this user.
@@ -109,10 +117,14 @@ class Identity:
         """
         payload = {
             "sealing": {"key": b64u(self.sealing.public), "suite": sealing.SUITE},
-            "user": self.user,
+            "user": self.signing.public,
             "v": 1,
         }
         return jws.sign(self.signing, CARD_TYP, dump_json(payload)).decode("ascii")
+
+
+def _derive(secret: bytes, info: bytes) -> bytes:
+    return HKDF(SHA256(), length=32, salt=None, info=info).derive(secret)
 
 
 def read_card(text: str) -> PublicKeyBundle:

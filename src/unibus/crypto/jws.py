@@ -1,6 +1,6 @@
 """JWS compact serialization (RFC 7515 section 7.1) with EdDSA (RFC 8037), restricted to what unibus needs.
 
-The protected header has exactly `alg` ("EdDSA"), `kid` (a user's nkey) and `typ`. Anything else is rejected, including
+The protected header has exactly `alg` ("EdDSA"), `kid` (a device's nkey) and `typ`. Anything else is rejected, even
 `crit` and `jwk`. Verification uses the bytes as they were signed, never a new serialization. Any JOSE library can read
 these tokens; this module exists because the strict profile adds almost nothing to the cost of the signature check.
 """

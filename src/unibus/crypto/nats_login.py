@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from unibus.crypto.encoding import b64u, transcript, unb64u
-from unibus.crypto.nkeys import SigningKey, encode_seed, verify
+from unibus.crypto.nkeys import DeviceId, SigningKey, encode_seed, verify
 from unibus.errors import InvalidInputError, SignatureInvalidError
 
 ROOMS_PREFIX = "rooms="
@@ -21,10 +21,10 @@ _CERTIFICATE = re.compile(r"(U[A-Z2-7]{55})\.[A-Za-z0-9_-]{86}")
 
 @dataclass(frozen=True, slots=True)
 class NatsLogin:
-    """A user's NATS credentials for one bus.
+    """A device's NATS credentials for one bus.
 
     Attributes:
-        user: The identity's public nkey, which subjects and the inbox prefix contain.
+        user: The id of the device's user, which subjects and the inbox prefix contain.
         key: The login key, which signs the server's nonce.
         certificate: The identity's statement that `key` logs in for it. It is not secret.
     """
@@ -34,16 +34,17 @@ class NatsLogin:
     certificate: str
 
     @classmethod
-    def derive(cls, identity_key: SigningKey, bus: str) -> "NatsLogin":
+    def derive(cls, identity_key: SigningKey, bus: str, user: str) -> "NatsLogin":
         """Derive and certify the login key. The result is deterministic.
 
         Args:
             identity_key: The identity's signing key.
             bus: The bus id.
+            user: The id of the identity's user.
         """
         kdf = HKDF(SHA256(), length=32, salt=None, info=transcript("unibus nats login key v1", bus))
         key = SigningKey.from_seed(kdf.derive(identity_key.seed))
-        return cls(identity_key.public, key, certify(identity_key, key.public, bus))
+        return cls(user, key, certify(identity_key, key.public, bus))
 
     @property
     def seed(self) -> str:
@@ -61,17 +62,17 @@ class NatsLogin:
 
 def certify(identity_key: SigningKey, nkey: str, bus: str) -> str:
     """Sign the statement that the public key `nkey` logs in to `bus` for this identity."""
-    user = identity_key.public
-    return f"{user}.{b64u(identity_key.sign(_statement(bus, user, nkey)))}"
+    device = identity_key.public
+    return f"{device}.{b64u(identity_key.sign(_statement(bus, device, nkey)))}"
 
 
-def claimed_user(certificate: str) -> str:
-    """Return the user that a certificate names, without verifying it; empty if it is malformed."""
+def claimed_device(certificate: str) -> str:
+    """Return the nkey of the device that a certificate names, without verifying it; empty if it is malformed."""
     match = _CERTIFICATE.fullmatch(certificate)
     return match[1] if match else ""
 
 
-def verify_certificate(certificate: str, nkey: str, bus: str) -> str:
+def verify_certificate(certificate: str, nkey: str, bus: str) -> DeviceId:
     """Verify a login certificate.
 
     Args:
@@ -80,26 +81,26 @@ def verify_certificate(certificate: str, nkey: str, bus: str) -> str:
         bus: The verifier's own bus id.
 
     Returns:
-        The user that `nkey` logs in for.
+        The device that `nkey` logs in for.
 
     Raises:
         SignatureInvalidError: The certificate is malformed or for another key or bus, or `nkey` is the identity key.
     """
-    user = claimed_user(certificate)
-    if nkey == user:
+    device = claimed_device(certificate)
+    if nkey == device:
         raise SignatureInvalidError(
             "an identity key cannot log in to NATS: use the key from `unibus identity nats-seed`"
         )
     try:
-        valid = verify(user, _statement(bus, user, nkey), unb64u(certificate.partition(".")[2]))
+        valid = verify(device, _statement(bus, device, nkey), unb64u(certificate.partition(".")[2]))
     except InvalidInputError:
         valid = False
     if not valid:
         raise SignatureInvalidError(
             "the token is not a login certificate for this key and bus: use `unibus identity nats-seed --token`"
         )
-    return user
+    return DeviceId(device)
 
 
-def _statement(bus: str, user: str, nkey: str) -> bytes:
-    return transcript("unibus nats login certificate v1", bus, user, nkey)
+def _statement(bus: str, device: str, nkey: str) -> bytes:
+    return transcript("unibus nats login certificate v1", bus, device, nkey)

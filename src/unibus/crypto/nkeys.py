@@ -24,6 +24,20 @@ _NONCE = re.compile(rb"[A-Za-z0-9_-]{1,64}")
 _PREFIXES = {"U": USER, "A": ACCOUNT, "N": SERVER, "X": CURVE}
 
 
+@dataclass(frozen=True, slots=True)
+class DeviceId:
+    """The public nkey of a device, which signs records, requests and frames.
+
+    A user's id is the nkey of their first device, and stays so after that device is revoked. This is not a string, so
+    that using one for the other fails type checks and comparisons even then. `DirectoryState.user_of` converts.
+    """
+
+    nkey: str
+
+    def __str__(self) -> str:
+        return self.nkey
+
+
 def _pack(payload: bytes) -> str:
     with_checksum = payload + binascii.crc_hqx(payload, 0).to_bytes(2, "little")
     return base64.b32encode(with_checksum).rstrip(b"=").decode("ascii")

@@ -13,8 +13,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from unibus.crypto.encoding import transcript
-from unibus.crypto.identity import Identity
-from unibus.crypto.sealing import seal
+from unibus.crypto.sealing import SealingKey, seal
 from unibus.errors import SealedKeyInvalidError
 
 KEY_BYTES = 32
@@ -45,21 +44,21 @@ def seal_to(key: bytes, epoch: EpochRef, user: str, public_key: bytes) -> bytes:
     return seal(public_key, key, epoch.bind("unibus sealed key v1", user))
 
 
-def open_sealed(identity: Identity, sealed: bytes, epoch: EpochRef, expected_commitment: bytes) -> bytes:
+def open_sealed(user_key: SealingKey, user: str, sealed: bytes, epoch: EpochRef, expected_commitment: bytes) -> bytes:
     """Decrypt a sealed room key and check it against the record's commitment.
 
     Raises:
         SealedKeyInvalidError: Decryption fails or the key does not match.
     """
-    key = identity.sealing.open(sealed, epoch.bind("unibus sealed key v1", identity.user))
+    key = user_key.open(sealed, epoch.bind("unibus sealed key v1", user))
     if not hmac.compare_digest(commitment(key, epoch), expected_commitment):
         raise SealedKeyInvalidError(f"the sealed key of epoch {epoch.number} does not match the record's commitment")
     return key
 
 
-def derive_pairwise_key(key: bytes, identity: Identity, public_key: bytes) -> bytes:
-    """Derive from a room key the pairwise key that only `identity` and the owner of `public_key` can compute."""
-    return hmac.digest(key, transcript("unibus pair key v1", identity.sealing.exchange(public_key)), "sha256")
+def derive_pairwise_key(key: bytes, user_key: SealingKey, public_key: bytes) -> bytes:
+    """Derive from a room key the pairwise key that only the holders of the two user keys can compute."""
+    return hmac.digest(key, transcript("unibus pair key v1", user_key.exchange(public_key)), "sha256")
 
 
 def link(key: bytes, epoch: EpochRef, previous: bytes) -> bytes:

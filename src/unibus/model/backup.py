@@ -17,7 +17,7 @@ from pydantic import AfterValidator, Field, TypeAdapter, ValidationError
 
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, dump_json, load_json
-from unibus.crypto.nkeys import SigningKey
+from unibus.crypto.nkeys import DeviceId, SigningKey
 from unibus.errors import BackupInvalidError, InvalidInputError, MalformedRecordError
 from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
 from unibus.model.bodies import Digest, StrictModel, UserText
@@ -179,14 +179,14 @@ def sign_backup(key: SigningKey, bus: str, at: int, digest: bytes) -> bytes:
     return jws.sign(key, TYP, dump_json(BackupSignature(bus=bus, at=at, sha256=b64u(digest)).model_dump()))
 
 
-def read_signature(token: bytes) -> tuple[str, BackupSignature]:
-    """Verify a backup signature and return the signer's nkey and the payload.
+def read_signature(token: bytes) -> tuple[DeviceId, BackupSignature]:
+    """Verify a backup signature and return the signing device and the payload.
 
     Raises:
         BackupInvalidError: The signature is malformed or invalid.
     """
     try:
         verified = jws.verify_compact(token, TYP)
-        return verified.signer, BackupSignature.model_validate(load_json(verified.payload))
+        return DeviceId(verified.signer), BackupSignature.model_validate(load_json(verified.payload))
     except (MalformedRecordError, InvalidInputError, ValidationError) as error:
         raise BackupInvalidError("invalid signature on the backup: the file was altered or damaged") from error

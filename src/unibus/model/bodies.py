@@ -3,39 +3,54 @@
 All models are strict: an unknown type or field is an error, and never ignored.
 """
 
+from collections.abc import Callable
 from typing import Annotated, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
+from unibus.crypto.devices import MAX_LINK_BYTES
+from unibus.crypto.encoding import unb64u
 from unibus.crypto.nkeys import decode_public
+from unibus.crypto.sealing import SEALED_BYTES, check_public
 from unibus.errors import InvalidInputError
 from unibus.model.numbering import MAX_NUMBER
 
 Role = Literal["admin", "member"]
+InviteRole = Role | Literal["device"]
 RoomRole = Literal["owner", "member", "reader"]
 History = Literal["shared", "since-join"]
 MAX_ROOM_MEMBERS = 500
 """Bounded because a new room key is sealed to every member, and all must fit in one request and one KV message."""
 
 
-def _validate_nkey(text: str) -> str:
-    try:
-        decode_public(text)
-    except InvalidInputError as error:
-        raise ValueError(error.message) from error
-    return text
+MAX_DEVICES = 10
+"""Active devices per user, besides the recovery key. A new user key is sealed to all of them in one record."""
+
+
+def _decodes_with(decode: Callable[[str], object]) -> AfterValidator:
+    def validate(text: str) -> str:
+        try:
+            decode(text)
+        except InvalidInputError as error:
+            raise ValueError(error.message) from error
+        return text
+
+    return AfterValidator(validate)
 
 
 UserText = Annotated[str, Field(pattern=r"^U[A-Z2-7]{55}$")]
 """A public nkey whose checksum is not verified, for values that are only compared with known keys."""
 # Verifies the checksum, so that a log never contains a key that other implementations reject.
-UserId = Annotated[UserText, AfterValidator(_validate_nkey)]
+UserId = Annotated[UserText, _decodes_with(decode_public)]
 # The last base64url character of 16 or 32 bytes has unused bits. They must be zero, or a record could pass validation
 # and then fail to decode when it is applied.
 Digest = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]$")]
 Salt = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{21}[AQgw]$")]
 Handle = Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,31}$")]
 CardText = Annotated[str, Field(max_length=4096)]
+InviteProof = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{86}$")]
+SealedSeed = Annotated[str, _decodes_with(lambda text: unb64u(text, size=SEALED_BYTES))]
+DeviceKeys = Annotated[list[UserText], Field(min_length=1, max_length=MAX_DEVICES)]
 
 
 class StrictModel(BaseModel):
@@ -78,16 +93,17 @@ class InviteCreate(StrictModel):
     """An admin creates a single-use invite that is valid until `expires` (Unix seconds).
 
     `invite` is its public key; the secret is shared out of band. If `handle` is set, the invitee must use it.
+    Any user may create an invite with the role `device`, which only allows a `device.request`.
     """
 
     invite: UserId
-    role: Role
+    role: InviteRole
     expires: Annotated[int, Field(ge=0, le=2**40)]
     handle: Handle | None = None
 
 
 class InviteWithdraw(StrictModel):
-    """An admin revokes an unused invite."""
+    """An admin revokes an unused invite, or a user their own device invite."""
 
     invite: UserId
 
@@ -102,7 +118,58 @@ class UserJoin(StrictModel):
     invite: UserId
     handle: Handle
     card: CardText
-    proof: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{86}$")]
+    proof: InviteProof
+
+
+class DeviceRequest(StrictModel):
+    """A new device uses up a device invite to publish its card. It signs the record itself, which grants nothing."""
+
+    invite: UserId
+    card: CardText
+    proof: InviteProof
+
+
+class DeviceAdd(StrictModel):
+    """A device adds another to its user, or without `name` the user's first recovery key.
+
+    `key` is the seed of the current user key, sealed to the key in `card`. A user's first device must register its own
+    card in this way before it adds another.
+    """
+
+    name: Handle | None = None
+    card: CardText
+    key: SealedSeed
+
+
+class UserRekey(StrictModel):
+    """A device replaces a user key that `user.lock` has exposed. Subclasses replace the key too.
+
+    `sealing` is the new public key, `sealed` its seed for each remaining device, and `previous` the link to earlier
+    seeds.
+    """
+
+    sealing: Annotated[str, _decodes_with(lambda text: check_public(unb64u(text)))]
+    sealed: dict[UserText, SealedSeed]
+    previous: Annotated[str, Field(max_length=MAX_LINK_BYTES * 4 // 3 + 1), _decodes_with(unb64u)]
+
+
+class DeviceRevoke(UserRekey):
+    """A device permanently revokes other devices of its user, and replaces the user key in the same record."""
+
+    devices: DeviceKeys
+
+
+class RecoveryReplace(UserRekey):
+    """The recovery key replaces itself with the one in `card`, and replaces the user key."""
+
+    card: CardText
+
+
+class UserLock(StrictModel):
+    """An admin permanently revokes devices of another user, whose user key is exposed until they replace it."""
+
+    user: UserId
+    devices: DeviceKeys
 
 
 class Epoch(StrictModel):
@@ -215,6 +282,12 @@ DIRECTORY_TYPES: dict[str, type[StrictModel]] = {
     "invite.create": InviteCreate,
     "invite.withdraw": InviteWithdraw,
     "user.join": UserJoin,
+    "user.lock": UserLock,
+    "user.rekey": UserRekey,
+    "device.request": DeviceRequest,
+    "device.add": DeviceAdd,
+    "device.revoke": DeviceRevoke,
+    "recovery.replace": RecoveryReplace,
 }
 ROOM_TYPES: dict[str, type[StrictModel]] = {
     "room.create": RoomCreate,

@@ -30,6 +30,19 @@ def check_handle(text: str) -> str:
     return text
 
 
+def check_device_name(text: str) -> str:
+    """Validate a device's name and return it.
+
+    Raises:
+        InvalidInputError: The name is invalid.
+    """
+    if not HANDLE.fullmatch(text):
+        raise InvalidInputError(
+            f"invalid device name {text!r:.40}: use 1 to 32 of a-z 0-9 . _ - and start with a letter or digit"
+        )
+    return text
+
+
 def check_room_id(text: str) -> str:
     """Validate a room ID and return it.
 

@@ -18,11 +18,12 @@ from typing import Annotated, NamedTuple
 from pydantic import Field, ValidationError
 
 from unibus.crypto import heads, jws
+from unibus.crypto.devices import DeviceCard, read_device_card
 from unibus.crypto.encoding import dump_json, load_json, transcript, unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import PublicKeyBundle, read_card
 from unibus.crypto.invites import verify_invite_proof
-from unibus.crypto.nkeys import SigningKey
+from unibus.crypto.nkeys import DeviceId, SigningKey
 from unibus.errors import (
     HeadConflictError,
     InvalidInputError,
@@ -31,17 +32,29 @@ from unibus.errors import (
     UnibusError,
     WrongBusError,
 )
-from unibus.model.bodies import DIRECTORY_TYPES, ROOM_TYPES, BusCreate, Digest, StrictModel, UserAdmit, UserJoin
+from unibus.model.bodies import (
+    DIRECTORY_TYPES,
+    ROOM_TYPES,
+    BusCreate,
+    DeviceAdd,
+    DeviceRequest,
+    Digest,
+    RecoveryReplace,
+    StrictModel,
+    UserAdmit,
+    UserJoin,
+)
 
 TYP = "unibus-record+jws"
 DIRECTORY = "directory"
 ROOM_PREFIX = "room/"
-MAX_PLAIN_BYTES, MAX_WITH_CARD_BYTES = 1536, 5120
-"""Upper bounds on the size of an unpadded record, without and with a card."""
+MAX_PLAIN_BYTES = 1536
+"""An upper bound on the size of an unpadded room record."""
 RECORD_TYPES = DIRECTORY_TYPES | ROOM_TYPES
 NAME_FIELDS = frozenset({"handle", "name"})
 """Body fields whose validation errors are reported as `NameInvalidError`."""
 _BODIES_WITH_CARD = (BusCreate, UserAdmit, UserJoin)
+_BODIES_WITH_DEVICE_CARD = (DeviceRequest, DeviceAdd, RecoveryReplace)
 _MAX_COMMAS = 100
 """More than any valid record contains, even if the room name is all commas."""
 
@@ -72,13 +85,13 @@ class Record(NamedTuple):
 
     Attributes:
         raw: The exact signed bytes.
-        signer: The signer's public nkey.
-        card: The identity that the record adds to the bus, if any.
-        has_invite_proof: Whether it carries a valid invite proof for that identity.
+        device: The device that signed it.
+        card: The verified card in the body, if there is one.
+        has_invite_proof: Whether it carries a valid invite proof for `device`.
     """
 
     raw: bytes
-    signer: str
+    device: DeviceId
     bus: str | None
     log: str
     previous: bytes | None
@@ -87,7 +100,7 @@ class Record(NamedTuple):
     directory: Head | None
     type: str
     body: StrictModel
-    card: PublicKeyBundle | None
+    card: PublicKeyBundle | DeviceCard | None
     has_invite_proof: bool
 
     @property
@@ -97,8 +110,8 @@ class Record(NamedTuple):
 
     @property
     def padded(self) -> bool:
-        """Whether the record is longer than any compactly encoded record."""
-        return len(self.raw) > (MAX_PLAIN_BYTES if self.card is None else MAX_WITH_CARD_BYTES)
+        """Whether a room record is longer than any compactly encoded one."""
+        return len(self.raw) > MAX_PLAIN_BYTES
 
     @property
     def new_user(self) -> PublicKeyBundle:
@@ -107,8 +120,19 @@ class Record(NamedTuple):
         Raises:
             MalformedRecordError: The record does not add a user.
         """
-        if self.card is None:
+        if not isinstance(self.card, PublicKeyBundle):
             raise MalformedRecordError("this record does not add a user")
+        return self.card
+
+    @property
+    def new_device(self) -> DeviceCard:
+        """The device that this record adds to a user, or asks to add.
+
+        Raises:
+            MalformedRecordError: The record has no device card.
+        """
+        if not isinstance(self.card, DeviceCard):
+            raise MalformedRecordError("this record does not add a device")
         return self.card
 
 
@@ -171,10 +195,10 @@ def read_record(raw: bytes) -> Record:
                 f"unknown record type {payload.type[:40]!r} for a {payload.log.partition('/')[0]} log"
             )
         body = model.model_validate(payload.body)
-        card = _read_embedded_card(body.card) if isinstance(body, _BODIES_WITH_CARD) else None
+        device = DeviceId(token.signer)
         return Record(
             raw=raw,
-            signer=token.signer,
+            device=device,
             bus=payload.bus,
             log=payload.log,
             previous=unb64u(payload.prev, size=32) if payload.prev else None,
@@ -183,10 +207,9 @@ def read_record(raw: bytes) -> Record:
             directory=Head(payload.dir.seq, unb64u(payload.dir.hash, size=32)) if payload.dir else None,
             type=payload.type,
             body=body,
-            card=card,
-            has_invite_proof=card is not None
-            and isinstance(body, UserJoin)
-            and verify_invite_proof(payload.bus or "", body.invite, card.user, body.proof),
+            card=_read_embedded_card(body),
+            has_invite_proof=isinstance(body, UserJoin | DeviceRequest)
+            and verify_invite_proof(payload.bus or "", body.invite, device, body.proof),
         )
     except ValidationError as error:
         location = error.errors()[0]["loc"]
@@ -208,9 +231,11 @@ def read_records(raw_records: Sequence[bytes]) -> list[Record | UnibusError]:
     return results
 
 
-def _read_embedded_card(text: str) -> PublicKeyBundle:
+def _read_embedded_card(body: StrictModel) -> PublicKeyBundle | DeviceCard | None:
     try:
-        return read_card(text)
+        if isinstance(body, _BODIES_WITH_CARD):
+            return read_card(body.card)
+        return read_device_card(body.card) if isinstance(body, _BODIES_WITH_DEVICE_CARD) else None
     except InvalidInputError as error:
         raise MalformedRecordError(f"cannot verify the record's card: {error}") from error
 

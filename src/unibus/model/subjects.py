@@ -1,6 +1,6 @@
 """The NATS subjects of a bus. Callers must validate each token with `model.names` or `crypto.nkeys`.
 
-`<user>` is the identity's public nkey (`U…`), so nats-server's own permissions prevent sender spoofing:
+`<user>` is the user's id (`U…`), so nats-server's own permissions prevent sender spoofing:
 
     room.<room>.msg.<user>       stored frames of a room, published by that user (through the ingest service)
     room.<room>.sig.<user>.<to>  signals of that user, to `all` or to one other user; never stored

@@ -100,4 +100,4 @@ def build_frame(world: World, room: str, by: str, text: str, counter: int = 0, *
     state = world.rooms[room]
     content = FrameContent((SIGNED_AT + delay) * 1000 + counter, state.head, world.directory.head, (text.encode(),))
     session, epoch = by.encode().ljust(16, b"."), state.epoch_ref(state.epoch.number)
-    return user(by), seal_frame(identity(by).signing, world.key(room), epoch, session, counter, content)
+    return user(by), seal_frame(identity(by).signing, world.key(room), epoch, session, counter, content).data

@@ -30,7 +30,7 @@ def blob_with_unknown_heads(world: World, room: str, number: int, by: str = "mal
     blob, state = b64u(bytes([number]) * 32), world.rooms[room]
     content = FrameContent(SIGNED_AT * 1000, UNKNOWN_HEAD, UNKNOWN_HEAD, (MANIFEST_JSON,))
     epoch, session = state.epoch_ref(state.epoch.number), bytes([number]) * 16
-    frame = seal_frame(identity(by).signing, world.key(room), epoch, session, 0, content, manifest_purpose(blob))
+    frame = seal_frame(identity(by).signing, world.key(room), epoch, session, 0, content, manifest_purpose(blob)).data
     return BlobView(id=blob, size=sealed_size(1), uploader=user(by), stored_at=SIGNED_AT, manifest=b64u(frame))
 
 

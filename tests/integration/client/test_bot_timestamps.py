@@ -18,7 +18,9 @@ async def test_bot_survives_being_added_in_the_far_future(
     world.append(world.sign_add_user("bot", identity))
     monkeypatch.setattr("tests.support.world.SIGNED_AT", 2**40)
     world.append(
-        world.signer("ada").add(world.rooms[room_id], world.directory, world.key(room_id), identity.user, "member")
+        world.signer("ada").add(
+            world.rooms[room_id], world.directory, world.key(room_id), identity.device.nkey, "member"
+        )
     )
     bot = Bot()
 

@@ -19,7 +19,7 @@ from nats.aio.msg import Msg
 
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nats_login import NatsLogin
-from unibus.crypto.nkeys import SigningKey
+from unibus.crypto.nkeys import DeviceId, SigningKey
 from unibus.errors import NotFoundError, UnknownUserError
 from unibus.model import subjects
 from unibus.server.broker.broker import Broker
@@ -56,6 +56,13 @@ class TablePolicy:
 
     def bus_id(self) -> str:
         return BUS
+
+    def user_of(self, device: DeviceId) -> str | None:
+        return device.nkey if device.nkey in self.rooms else None
+
+    def require_device(self, device: DeviceId) -> None:
+        if device.nkey not in self.rooms:
+            raise UnknownUserError
 
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
         if user not in self.rooms:
@@ -107,7 +114,7 @@ class Member:
 
     @cached_property
     def login(self) -> NatsLogin:
-        return NatsLogin.derive(self.key, self.bus)
+        return NatsLogin.derive(self.key, self.bus, self.key.public)
 
     def token(self, rooms: str | None = None) -> str:
         """The auth token, with `rooms` (`rooms=<id>,<id>`) appended unchecked."""

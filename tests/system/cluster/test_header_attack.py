@@ -22,7 +22,7 @@ HOSTILE_HEADERS = {"Nats-Expected-Last-Msg-Id": "nobody's"}
 async def publish_hostile_header(nodes: Cluster, node: ClusterNode, room: str) -> None:
     """Publish as mallory with a plain NATS client."""
     url = f"tls://127.0.0.1:{node.spec.nats_port}"
-    client, login = Client(), identity("mallory").nats_login(nodes.bus_id)
+    client, login = Client(), identity("mallory").nats_login(nodes.bus_id, user("mallory"))
     try:
         await client.connect(
             url,

@@ -35,7 +35,7 @@ async def consumer_count(shared_cluster: Cluster, node: str) -> int:
 @asynccontextmanager
 async def stock_client(shared_cluster: Cluster, node: str, name: str) -> AsyncIterator[NatsClient]:
     """Connect a plain NATS client to one node, without failover."""
-    client, login = NatsClient(), identity(name).nats_login(shared_cluster.bus_id)
+    client, login = NatsClient(), identity(name).nats_login(shared_cluster.bus_id, user(name))
     await client.connect(
         f"tls://127.0.0.1:{shared_cluster[node].spec.nats_port}",
         tls=shared_cluster.tls,

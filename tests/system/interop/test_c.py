@@ -64,7 +64,7 @@ async def run(program: Path, *lines: str) -> dict[str, object]:
 
 
 def login_lines(daemon: Daemon, name: str, bus_id: str) -> tuple[str, ...]:
-    login = identity(name).nats_login(bus_id)
+    login = identity(name).nats_login(bus_id, user(name))
     return f"nats://127.0.0.1:{daemon.nats_port}", login.seed, login.key.public, login.token(), login.user
 
 

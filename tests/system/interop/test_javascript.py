@@ -261,7 +261,7 @@ async def test_stock_client_reads_and_writes_frames(
             f"ctl.{user('ada')}.deliver",
             "$JS.API.INFO",
         ]
-        login = identity("bob").nats_login(bob.id)
+        login = identity("bob").nats_login(bob.id, identity("bob").device.nkey)
         arguments = {
             "server": f"127.0.0.1:{daemon.nats_port}",
             "seed": login.seed,

@@ -47,4 +47,4 @@ def test_mounted_identity(uid: int, owner: int, mode: int, mount: str, error: st
     if error:
         assert error in result.stderr
     else:
-        assert result.stdout == f"{home}/.local/state/unibus/{identity.user}.state\n", result.stderr
+        assert result.stdout == f"{home}/.local/state/unibus/{identity.device.nkey}.state\n", result.stderr

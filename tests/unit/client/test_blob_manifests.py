@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
-from unibus.client._blobs.manifests import Blob, manifest_epoch, open_manifest, seal_manifest, validate_manifest
+from unibus.client._blobs.manifests import Blob, manifest_envelope, open_manifest, seal_manifest, validate_manifest
 from unibus.client._reading.validator import FrameValidator
 from unibus.crypto.blobs import COMMITMENT_BYTES, sealed_size
 from unibus.crypto.encoding import b64u
@@ -51,11 +51,14 @@ def forge_manifest(
     """Seal a manifest with arbitrary content, epoch and room head."""
     content = FrameContent(SIGNED_AT * 1000, room_head or room.state.head, room.builder.directory.head, (text,))
     ref, key = room.state.epoch_ref(epoch), room.key(epoch)
-    return seal_frame(identity(by).signing, key, ref, bytes(16), 0, content, manifest_purpose(ID))
+    return seal_frame(identity(by).signing, key, ref, bytes(16), 0, content, manifest_purpose(ID)).data
 
 
 def verify(listing: BlobView, room: RoomBuilder) -> Blob:
-    content = open_manifest(listing, room.key(manifest_epoch(listing)), room.state)
+    envelope = manifest_envelope(listing)
+    content = open_manifest(
+        listing, room.key(envelope.epoch), room.state, room.builder.directory.user_of(envelope.device)
+    )
     directory = room.builder.directory
 
     def accept(envelope: Envelope, content: FrameContent) -> None:

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._nats.dialer import Dialer, NatsAddress
 
@@ -20,7 +20,7 @@ class OfflineConnection(BrokerConnection):
 
 @pytest.fixture
 def connection() -> BrokerConnection:
-    connection = OfflineConnection(identity("ada").nats_login("bus"), frozenset(), frozenset())
+    connection = OfflineConnection(identity("ada").nats_login("bus", user("ada")), frozenset(), frozenset())
     connection.nats.server_info = {"nonce": "nonce"}
     return connection
 

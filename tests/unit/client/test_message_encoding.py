@@ -42,6 +42,6 @@ def test_empty_headers_add_nothing() -> None:
 
 def test_signal_cannot_have_headers() -> None:
     content, purpose = FrameContent(0, *HEADS, (encode_message({}),)), signal_purpose("all")
-    frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content, purpose)
+    frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content, purpose).data
     with pytest.raises(FrameInvalidError, match="lengths"):
         open_frame(frame, read_envelope(frame), KEY, EPOCH, purpose)

@@ -20,7 +20,7 @@ async def open_manager(
     locate: Callable[[], Awaitable[list[NatsAddress]]], check_access: Callable[[], Awaitable[object]]
 ) -> AsyncIterator[ConnectionManager]:
     manager = ConnectionManager(
-        ADA.nats_login("bus"),
+        ADA.nats_login("bus", ADA.device.nkey),
         locate=locate,
         check_access=check_access,
         may_subscribe=lambda _: True,

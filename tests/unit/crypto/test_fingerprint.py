@@ -14,7 +14,7 @@ VECTORS = json.loads((ROOT / "tests" / "vectors" / "fingerprints.json").read_tex
 @pytest.mark.parametrize("case", VECTORS, ids=[case["comment"] for case in VECTORS])
 def test_vectors(case: dict[str, str]) -> None:
     identity = Identity.from_seed(case["seed"])
-    assert " ".join(fingerprint(identity.user, identity.sealing.public)) == case["fingerprint"]
+    assert " ".join(fingerprint(identity.device.nkey, identity.sealing.public)) == case["fingerprint"]
 
 
 def test_every_group_has_five_digits() -> None:
@@ -29,10 +29,10 @@ def test_depends_on_both_keys() -> None:
     key = first.sealing.public
     altered = bytes([key[0] ^ 1]) + key[1:]
     fingerprints = {
-        fingerprint(first.user, key),
-        fingerprint(first.user, second.sealing.public),
-        fingerprint(second.user, key),
-        fingerprint(first.user, altered),
-        fingerprint(first.user + chr(key[0] & 0x7F), key[1:]),
+        fingerprint(first.device.nkey, key),
+        fingerprint(first.device.nkey, second.sealing.public),
+        fingerprint(second.device.nkey, key),
+        fingerprint(first.device.nkey, altered),
+        fingerprint(first.device.nkey + chr(key[0] & 0x7F), key[1:]),
     }
     assert len(fingerprints) == 5

@@ -23,7 +23,7 @@ PURPOSES = [MESSAGE_PURPOSE, MANIFEST, OTHER, Purpose("blob manifest")]
 
 
 def seal(purpose: Purpose) -> bytes:
-    return seal_frame(identity("ada").signing, KEY, REF, SESSION, 0, CONTENT, purpose)
+    return seal_frame(identity("ada").signing, KEY, REF, SESSION, 0, CONTENT, purpose).data
 
 
 @pytest.mark.parametrize("sealed_for", PURPOSES, ids=str)

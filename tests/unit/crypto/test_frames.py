@@ -36,7 +36,7 @@ CONTENT = FrameContent(1_800_000_000_123, Head(5, b"\5" * 32), Head(9, b"\x09" *
 def seal(
     content: FrameContent = CONTENT, *, by: Identity = ADA, key: bytes = KEY, epoch: EpochRef = EPOCH, counter: int = 0
 ) -> bytes:
-    return seal_frame(by.signing, key, epoch, SESSION, counter, content)
+    return seal_frame(by.signing, key, epoch, SESSION, counter, content).data
 
 
 def read(frame: bytes, key: bytes = KEY, epoch: EpochRef = EPOCH) -> FrameContent:
@@ -56,7 +56,7 @@ def inner(count: int, lengths: Sequence[int], data: bytes) -> bytes:
 
 def test_round_trip() -> None:
     envelope = read_envelope(FRAME)
-    assert (envelope.epoch, envelope.sender, envelope.session, envelope.counter) == (3, ADA.user, SESSION, 0)
+    assert (envelope.epoch, envelope.device, envelope.session, envelope.counter) == (3, ADA.device, SESSION, 0)
     assert read(FRAME) == CONTENT
 
 
@@ -117,7 +117,7 @@ def test_wrong_key_and_forged_sender_are_rejected() -> None:
 
 def test_re_signed_frame_does_not_decrypt() -> None:
     # Bob, without the room key, signs Ada's ciphertext as his own: the key is bound to the sender.
-    header = forging.FRAME_HEADER.pack(1, 3, nkeys.decode_public(BOB.user), SESSION, 0)
+    header = forging.FRAME_HEADER.pack(1, 3, nkeys.decode_public(BOB.device.nkey), SESSION, 0)
     aad = transcript("unibus frame v1", EPOCH.bus, EPOCH.room, header)
     stolen = header + FRAME[61:-64] + BOB.signing.sign(MESSAGE_PURPOSE.signing_input(aad, FRAME[61:-64])[0])
     with pytest.raises(FrameInvalidError, match="room key"):
@@ -169,7 +169,7 @@ def test_small_order_sender_is_rejected() -> None:
 
 def test_keystream_is_never_reused() -> None:
     frames = [seal(counter=counter) for counter in range(4)]
-    frames.append(seal_frame(ADA.signing, KEY, EPOCH, bytes(16), 0, CONTENT))
+    frames.append(seal_frame(ADA.signing, KEY, EPOCH, bytes(16), 0, CONTENT).data)
     frames.append(seal(by=BOB))
     frames.append(seal(epoch=replace(EPOCH, number=4)))
     for first, second in pairwise(sorted(frame[61:-64] for frame in frames)):

@@ -45,7 +45,7 @@ def check(case: dict[str, Any]) -> httpsig.RequestSignature:
 @pytest.mark.parametrize("case", VECTORS["cases"], ids=lambda case: case["name"])
 def test_vectors(case: dict[str, Any]) -> None:
     if case["expect"] == "ok":
-        assert check(case).user == ALICE.public
+        assert check(case).signer == ALICE.public
     else:
         with pytest.raises(UnibusError) as caught:
             check(case)

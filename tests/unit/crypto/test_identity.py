@@ -25,15 +25,19 @@ SMALL_ORDER = [
 
 def test_derivation_is_deterministic() -> None:
     restored = Identity.from_seed(ADA.seed)
-    assert (restored.user, restored.sealing.public, restored.card()) == (ADA.user, ADA.sealing.public, ADA.card())
-    assert ADA.user != BOB.user
+    assert (restored.device.nkey, restored.sealing.public, restored.card()) == (
+        ADA.device.nkey,
+        ADA.sealing.public,
+        ADA.card(),
+    )
+    assert ADA.device.nkey != BOB.device.nkey
     assert ADA.sealing.public != BOB.sealing.public
     assert len(ADA.signing.seed) == crypto_sign_SEEDBYTES
 
 
 def test_card_round_trip() -> None:
     bundle = read_card(ADA.card())
-    assert (bundle.user, bundle.sealing, bundle.text) == (ADA.user, ADA.sealing.public, ADA.card())
+    assert (bundle.user, bundle.sealing, bundle.text) == (ADA.device.nkey, ADA.sealing.public, ADA.card())
     assert card() == ADA.card()
 
 
@@ -41,8 +45,8 @@ def test_card_round_trip() -> None:
     "text",
     [
         card("bob"),
-        card("bob", user=ADA.user),
-        card(user=BOB.user),
+        card("bob", user=ADA.device.nkey),
+        card(user=BOB.device.nkey),
         card(typ="unibus-record+jws"),
         card(v=2),
         card(v=True),
@@ -62,7 +66,7 @@ def test_card_round_trip() -> None:
         ADA.card() + "ä",
         ADA.card() + "\ud800",
         "",
-        ADA.user,
+        ADA.device.nkey,
     ],
     ids=range(23),
 )

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from joserfc import jws as jose
 from joserfc.jwk import OKPKey
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.forging import header, token
 from unibus.crypto import jws, nkeys
 from unibus.crypto.encoding import b64u, dump_json
@@ -22,7 +22,7 @@ TOKEN = jws.sign(ADA.signing, TYP, b'{"a":1}')
 # RFC 9864 prefers the name Ed25519 to EdDSA; joserfc warns but accepts both.
 @pytest.mark.filterwarnings("ignore:EdDSA is deprecated:joserfc.errors.SecurityWarning")
 def test_interoperates_with_joserfc() -> None:
-    raw = nkeys.decode_public(ADA.user)
+    raw = nkeys.decode_public(ADA.device.nkey)
     public = OKPKey.import_key({"kty": "OKP", "crv": "Ed25519", "x": b64u(raw)})
     parsed = jose.deserialize_compact(TOKEN, public, algorithms=["EdDSA"])
     assert (parsed.payload, parsed.headers()) == (b'{"a":1}', header())
@@ -30,12 +30,12 @@ def test_interoperates_with_joserfc() -> None:
     private = OKPKey.import_key({"kty": "OKP", "crv": "Ed25519", "x": b64u(raw), "d": b64u(ADA.signing.seed)})
     jose_token = jose.serialize_compact(dict(header()), b"{}", private, algorithms=["EdDSA"])
     verified = jws.verify_compact(jose_token.encode(), TYP)
-    assert (verified.signer, verified.payload) == (ADA.user, b"{}")
+    assert (verified.signer, verified.payload) == (ADA.device.nkey, b"{}")
 
 
 def test_round_trip() -> None:
     verified = jws.verify_compact(TOKEN, TYP)
-    assert (verified.signer, verified.payload) == (ADA.user, b'{"a":1}')
+    assert (verified.signer, verified.payload) == (ADA.device.nkey, b'{"a":1}')
     assert jws.verify_compact(token(header(), {}), TYP).payload == b"{}"
 
 
@@ -54,12 +54,12 @@ def test_round_trip() -> None:
         header(crit=[]),
         header(jwk={"kty": "OKP"}),
         header(b64=False),
-        header(kid=identity("bob").user),
-        header(kid=ADA.user.lower()),
-        header(kid=[ADA.user]),
+        header(kid=user("bob")),
+        header(kid=ADA.device.nkey.lower()),
+        header(kid=[ADA.device.nkey]),
         header(kid=None),
-        header(kid=nkeys.encode_public("A", nkeys.decode_public(ADA.user))),
-        {"alg": "EdDSA", "kid": ADA.user},
+        header(kid=nkeys.encode_public("A", nkeys.decode_public(ADA.device.nkey))),
+        {"alg": "EdDSA", "kid": ADA.device.nkey},
         {},
         [],
         "EdDSA",
@@ -127,7 +127,7 @@ def test_padded_headers_are_not_cached() -> None:
     padded = (token(dump_json(header()) + b" " * (40_000 + number), {}) for number in range(50))
     tracemalloc.start()
     try:
-        assert {jws.verify_compact(raw, TYP).signer for raw in padded} == {ADA.user}
+        assert {jws.verify_compact(raw, TYP).signer for raw in padded} == {ADA.device.nkey}
         assert tracemalloc.get_traced_memory()[0] < 500_000
     finally:
         tracemalloc.stop()

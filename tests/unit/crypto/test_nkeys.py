@@ -76,7 +76,7 @@ def test_random_text_is_rejected(text: str) -> None:
 
 @given(st.integers(0, 55), st.sampled_from("ABCDEFGHIJKLMNOPQRSTUVWXYZ234567abz018=_+-!\u0662 \n"))
 def test_modified_character_is_detected(offset: int, character: str) -> None:
-    text = identity("ada").user
+    text = identity("ada").device.nkey
     changed = text[:offset] + character + text[offset + 1 :]
     if changed != text:
         with pytest.raises(InvalidInputError):
@@ -101,7 +101,7 @@ def test_modified_character_is_detected(offset: int, character: str) -> None:
 )
 def test_non_canonical_key_is_rejected(change) -> None:  # type: ignore[no-untyped-def]  # a table of functions
     with pytest.raises(InvalidInputError):
-        nkeys.decode_public(change(identity("ada").user))
+        nkeys.decode_public(change(identity("ada").device.nkey))
 
 
 def test_wrong_kind_is_rejected() -> None:
@@ -110,7 +110,7 @@ def test_wrong_kind_is_rejected() -> None:
     with pytest.raises(InvalidInputError, match="starts with SU"):
         nkeys.decode_seed(nkeys.encode_seed("A", bytes(32)))
     with pytest.raises(InvalidInputError):
-        nkeys.decode_seed(identity("ada").user)
+        nkeys.decode_seed(identity("ada").device.nkey)
 
 
 @pytest.mark.parametrize("size", [0, 31, 33])
@@ -133,7 +133,10 @@ def test_non_canonical_seed_is_rejected() -> None:
 
 def test_errors_and_reprs_never_show_a_secret() -> None:
     ada = identity("ada")
-    for parse, seed in ((nkeys.decode_seed, ada.nats_login("bus").seed), (Identity.from_seed, ada.seed)):
+    for parse, seed in (
+        (nkeys.decode_seed, ada.nats_login("bus", ada.device.nkey).seed),
+        (Identity.from_seed, ada.seed),
+    ):
         with pytest.raises(InvalidInputError) as caught:
             parse(seed[:-1] + ("A" if seed[-1] != "A" else "B"))
         assert seed[20:40] not in str(caught.value)
@@ -178,8 +181,8 @@ def test_small_order_key_never_verifies(point: str) -> None:
 
 def test_sign_nonce_is_not_a_signing_oracle() -> None:
     ada = identity("ada")
-    assert nkeys.verify(ada.user, b"WBxDNmlzYqVUJdI", ada.signing.sign_nonce(b"WBxDNmlzYqVUJdI"))
-    record = write_record(ada.signing, b64u(bytes(32)), DIRECTORY, EMPTY_HEAD, UserRevoke(user=ada.user), at=0)
+    assert nkeys.verify(ada.device.nkey, b"WBxDNmlzYqVUJdI", ada.signing.sign_nonce(b"WBxDNmlzYqVUJdI"))
+    record = write_record(ada.signing, b64u(bytes(32)), DIRECTORY, EMPTY_HEAD, UserRevoke(user=ada.device.nkey), at=0)
     signing_input = record.rpartition(b".")[0]
     for challenge in (signing_input, b"", b"a.b", b"a\n", b'"@method": GET', b"a" * 65, b"\0\0\0\x0funibus frame v1"):
         with pytest.raises(InvalidInputError, match="not a nonce"):

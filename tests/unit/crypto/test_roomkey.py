@@ -27,36 +27,59 @@ OTHER_EPOCHS = [
 
 
 def test_sealed_key_round_trip() -> None:
-    assert open_sealed(ADA, seal_to(KEY, EPOCH, ADA.user, ADA.sealing.public), EPOCH, commitment(KEY, EPOCH)) == KEY
+    assert (
+        open_sealed(
+            ADA.sealing,
+            ADA.device.nkey,
+            seal_to(KEY, EPOCH, ADA.device.nkey, ADA.sealing.public),
+            EPOCH,
+            commitment(KEY, EPOCH),
+        )
+        == KEY
+    )
 
 
 @pytest.mark.parametrize("other", OTHER_EPOCHS)
 def test_sealed_key_is_bound_to_epoch(other: EpochRef) -> None:
-    sealed = seal_to(KEY, EPOCH, ADA.user, ADA.sealing.public)
+    sealed = seal_to(KEY, EPOCH, ADA.device.nkey, ADA.sealing.public)
     with pytest.raises(SealedKeyInvalidError):
-        open_sealed(ADA, sealed, other, commitment(KEY, other))
+        open_sealed(ADA.sealing, ADA.device.nkey, sealed, other, commitment(KEY, other))
 
 
 def test_sealed_key_is_bound_to_recipient() -> None:
     # Encrypted to Ada's key but bound to Bob, so entries cannot be swapped between recipients.
     with pytest.raises(SealedKeyInvalidError):
-        open_sealed(ADA, seal_to(KEY, EPOCH, BOB.user, ADA.sealing.public), EPOCH, commitment(KEY, EPOCH))
+        open_sealed(
+            ADA.sealing,
+            ADA.device.nkey,
+            seal_to(KEY, EPOCH, BOB.device.nkey, ADA.sealing.public),
+            EPOCH,
+            commitment(KEY, EPOCH),
+        )
     with pytest.raises(SealedKeyInvalidError):
-        open_sealed(ADA, seal_to(KEY, EPOCH, BOB.user, BOB.sealing.public), EPOCH, commitment(KEY, EPOCH))
+        open_sealed(
+            ADA.sealing,
+            ADA.device.nkey,
+            seal_to(KEY, EPOCH, BOB.device.nkey, BOB.sealing.public),
+            EPOCH,
+            commitment(KEY, EPOCH),
+        )
 
 
 def test_sealed_key_must_match_commitment() -> None:
-    sealed = seal_to(OLD_KEY, EPOCH, ADA.user, ADA.sealing.public)
+    sealed = seal_to(OLD_KEY, EPOCH, ADA.device.nkey, ADA.sealing.public)
     with pytest.raises(SealedKeyInvalidError, match="does not match the record's commitment"):
-        open_sealed(ADA, sealed, EPOCH, commitment(KEY, EPOCH))
+        open_sealed(ADA.sealing, ADA.device.nkey, sealed, EPOCH, commitment(KEY, EPOCH))
 
 
 def test_wrong_key_length_is_rejected() -> None:
     # HMAC pads keys with zeros, so appending a zero byte would not change the commitment.
-    info = EPOCH.bind("unibus sealed key v1", ADA.user)
+    info = EPOCH.bind("unibus sealed key v1", ADA.device.nkey)
     for key in (KEY[:31], KEY + b"\0", b""):
         with pytest.raises(SealedKeyInvalidError):
-            open_sealed(ADA, seal(ADA.sealing.public, key, info), EPOCH, commitment(KEY, EPOCH))
+            open_sealed(
+                ADA.sealing, ADA.device.nkey, seal(ADA.sealing.public, key, info), EPOCH, commitment(KEY, EPOCH)
+            )
 
 
 def test_commitment_format() -> None:
@@ -94,7 +117,11 @@ def test_random_link_is_rejected(ciphertext: bytes) -> None:
         follow_link(KEY, EPOCH, ciphertext, commitment(OLD_KEY, PREVIOUS_EPOCH))
 
 
-@given(st.dictionaries(st.sampled_from([ADA.user, BOB.user, identity("cyd").user]), st.binary(max_size=5)))
+@given(
+    st.dictionaries(
+        st.sampled_from([ADA.device.nkey, BOB.device.nkey, identity("cyd").device.nkey]), st.binary(max_size=5)
+    )
+)
 def test_digest_covers_keys_and_recipients(sealed: dict[str, bytes]) -> None:
     digest = sealed_digest(sealed)
     assert sealed_digest(dict(reversed(sealed.items()))) == digest
@@ -105,4 +132,6 @@ def test_digest_covers_keys_and_recipients(sealed: dict[str, bytes]) -> None:
 
 
 def test_digest_detects_swapped_keys() -> None:
-    assert sealed_digest({ADA.user: b"1", BOB.user: b"2"}) != sealed_digest({ADA.user: b"2", BOB.user: b"1"})
+    assert sealed_digest({ADA.device.nkey: b"1", BOB.device.nkey: b"2"}) != sealed_digest(
+        {ADA.device.nkey: b"2", BOB.device.nkey: b"1"}
+    )

@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 import pytest
 
-from tests.support.builders import identity
+from tests.support.builders import user
 from tests.support.example_cluster import GOLDEN, NAMES, NODES, example_cluster, random_bytes
 from tests.support.paths import ROOT
 from unibus._util.files import write_new
@@ -65,7 +65,7 @@ def test_privileged_port_gets_the_capability() -> None:
 
 
 def test_daemon_accepts_operators_and_public_routes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    operators = (identity("ada").user, identity("bob").user)
+    operators = (user("ada"), user("bob"))
     cluster = parse(f"{NODES.replace('10.9.0.3', '-')}NATS_OPERATOR={' '.join(operators)}")
     for line in render(cluster, cluster.nodes[0]).splitlines()[1:]:
         name, _, value = line.partition("=")

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, salt, user
+from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, device, identity, salt, user
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import (
@@ -40,7 +40,7 @@ def test_genesis_creates_bus_and_admin() -> None:
     assert dir_builder.bus == dir_builder.directory.head.hash
     assert dir_builder.directory.is_admin(user("ada"))
     assert dir_builder.directory.by_handle("ada") == dir_builder.directory.users[user("ada")]
-    assert dir_builder.directory.users[user("ada")].sealing == identity("ada").sealing.public
+    assert dir_builder.directory.users[user("ada")].card_key == identity("ada").sealing.public
 
 
 def test_genesis_must_be_signed_by_card_owner() -> None:
@@ -53,9 +53,9 @@ def test_user_history(dir_builder: DirectoryBuilder) -> None:
     assert [directory.handle_of(name) for name in directory.users if directory.is_active(name)] == ["ada", "bob", "cyd"]
     assert directory.last_revocation == 5
     assert [directory.active_at(user("dan"), sequence) for sequence in range(7)] == [False] * 4 + [True] + [False] * 2
-    assert [directory.revoked_at(user("dan"), sequence) for sequence in range(7)] == [False] * 5 + [True] * 2
+    assert directory.users[user("dan")].revoked == directory.devices[device("dan")].revoked == 5
     assert not directory.active_at(user("eve"), 5)
-    assert not directory.revoked_at(user("eve"), 5)
+    assert directory.active_user_of(device("eve")) is None
     assert directory.handle_of(user("eve")) == user("eve")[:12] + "…"
     assert directory.by_handle("dan") is None
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, salt, user
+from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, device, identity, salt, user
 from tests.support.forging import REMOVED, alter_record, header, payload_of, token
 from unibus.crypto.encoding import b64u, dump_json, unb64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
@@ -37,7 +37,7 @@ def test_round_trip(raw: bytes) -> None:
     record = read_record(raw)
     payload = payload_of(raw)
     assert record.raw == raw
-    assert record.signer == user("ada")
+    assert record.device == device("ada")
     assert record.type == payload["type"]
     assert record.body.model_dump(mode="json", exclude_none=True) == payload["body"]
     assert (record.bus, record.log, record.sequence, record.at) == (

@@ -8,7 +8,16 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, SignedChange, identity, reduce_room, user
+from tests.support.builders import (
+    SIGNED_AT,
+    DirectoryBuilder,
+    RoomBuilder,
+    SignedChange,
+    device,
+    identity,
+    reduce_room,
+    user,
+)
 from unibus.crypto.heads import Head
 from unibus.crypto.invites import InviteToken
 from unibus.errors import UnibusError
@@ -102,7 +111,7 @@ class MembershipMachine(RuleBasedStateMachine):
 
     @rule(key=INVITES, name=NAMES, proof_for=NAMES)
     def join(self, key: str, name: str, proof_for: str) -> None:
-        proof = InviteToken(self.dir_builder.bus, identity(key).signing, "").prove(user(proof_for))
+        proof = InviteToken(self.dir_builder.bus, identity(key).signing, "").prove(device(proof_for))
         body = UserJoin(invite=user(key), handle=name, card=identity(name).card(), proof=proof)
         if self._try(self.dir_builder.directory, lambda: self.dir_builder.apply(self.dir_builder.sign(name, body))):
             _, role = self.invites.pop(key)
@@ -200,7 +209,7 @@ class MembershipMachine(RuleBasedStateMachine):
             assert record.directory is not None
             for holder in state.holders(epoch.number):
                 assert any(state.role_at(holder, n) for n in range(epoch_state.start_sequence, state.head.sequence + 1))
-                assert not self.dir_builder.directory.revoked_at(holder, record.directory.sequence)
+                assert self.dir_builder.directory.active_at(holder, record.directory.sequence)
 
     @invariant()
     def holders_match_recipients(self) -> None:

@@ -148,7 +148,8 @@ async def _enroll(
     identity = unibus.load_identity(profile.identity) if profile.identity.exists() else None
     users = {user.handle: user for user in await client.users()}
     expected = users[name].user if name in users else None
-    actual = identity.user if identity and (expected or client.directory.users.get(identity.user)) else None
+    device = client.directory.devices.get(identity.device) if identity else None
+    actual = device.user if device else None
     if actual != expected or actual == client.user or (profile.bus or profile.pinned_bus() or client.id) != client.id:
         raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
     if expected is None and client.find_user(client.user).role != "admin":

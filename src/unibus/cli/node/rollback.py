@@ -83,6 +83,12 @@ def _label(log: "RolledBackLog") -> str:
 
 
 def _repeat_command(log: "RolledBackLog", change: "UndoneChange") -> str:
+    from unibus.model.directory.state import RECOVERY_NAME
+
+    if change.device == RECOVERY_NAME:
+        return f"unibus recovery new  # as {change.handle}, with the code that had been replaced"
+    if change.device is not None:
+        return f"unibus device revoke {change.device}  # as {change.handle}"
     if log.room is None:
         if change.previous_role is None:
             return f"unibus user revoke {change.handle}"

@@ -1,10 +1,9 @@
-"""`unibus identity`: create and inspect the user's identity."""
+"""`unibus identity`: create and inspect this device's identity."""
 
 import click
 
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
-from unibus.cli.users.identity_transfer import export, fingerprint, import_
 
 
 @click.group("identity")
@@ -23,9 +22,9 @@ def new(cli: CliContext) -> None:
 
     identity = new_identity(cli.identity_path)
     cli.print_result(
-        {"user": identity.user, "path": str(cli.identity_path)},
-        f"created {identity.user}",
-        f"  in {cli.identity_path}: back this file up, it cannot be recovered",
+        {"device": identity.device.nkey, "path": str(cli.identity_path)},
+        f"created {identity.device}",
+        f"  in {cli.identity_path}",
     )
 
 
@@ -43,8 +42,8 @@ def show(cli: CliContext, field: str | None) -> None:
     else:
         bus_id = cli.profile.pinned_bus()
         cli.print_result(
-            {"user": identity.user, "path": str(cli.identity_path), "bus": bus_id},
-            f"user  {identity.user}",
+            {"device": identity.device.nkey, "path": str(cli.identity_path), "bus": bus_id},
+            f"key   {identity.device}",
             f"file  {cli.identity_path}",
             f"bus   {bus_id or 'none yet'}",
         )
@@ -60,16 +59,16 @@ def nats_seed(cli: CliContext, token: bool) -> None:
     """Print credentials for a standard NATS client.
 
     By default, prints the secret seed of your NATS login key for this bus. The client also needs the token and the
-    inbox prefix _INBOX_<your public key>; --json prints all three. The login key cannot decrypt or sign messages, or
+    inbox prefix _INBOX_<your user id>; --json prints all three. The login key cannot decrypt or sign messages, or
     change membership.
     """
     from unibus.formats import inbox_prefix
 
-    async def fetch_bus_id() -> str:
+    async def fetch_ids() -> tuple[str, str]:
         async with cli.connect() as client:
-            return client.id
+            return client.id, client.user
 
-    login = cli.load_identity().nats_login(cli.profile.pinned_bus() or run(fetch_bus_id()))
+    login = cli.load_identity().nats_login(*run(fetch_ids()))
     cli.print_result(
         {
             "seed": login.seed,
@@ -82,5 +81,27 @@ def nats_seed(cli: CliContext, token: bool) -> None:
     )
 
 
-for subcommand in (export, import_, fingerprint):
-    command.add_command(subcommand)
+@command.command("fingerprint", epilog=examples("unibus identity fingerprint", "unibus identity fingerprint bob"))
+@click.argument("handle", required=False)
+@pass_cli
+def fingerprint(cli: CliContext, handle: str | None) -> None:
+    """Show your fingerprint, or another user's.
+
+    Compare fingerprints over another channel, such as a phone call. If they match, nobody has substituted the keys. A
+    fingerprint is the same on all of a user's devices, and never changes.
+    """
+    from unibus import fingerprint as compute_fingerprint
+
+    async def fetch_keys() -> tuple[str, bytes]:
+        async with cli.connect() as client:
+            entry = client.find_user(handle or client.user)
+            return entry.user, entry.card_key
+
+    if handle is None and cli.profile.pinned_bus() is None:  # not on a bus yet, so show what its card would give
+        identity = cli.load_identity()
+        user, card_key = identity.device.nkey, identity.sealing.public
+    else:
+        user, card_key = run(fetch_keys())
+    groups = compute_fingerprint(user, card_key)
+    lines = (" ".join(groups[start : start + 4]) for start in range(0, len(groups), 4))
+    cli.print_result({"user": user, "fingerprint": " ".join(groups)}, *lines)

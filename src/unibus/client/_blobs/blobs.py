@@ -14,7 +14,7 @@ from typing import BinaryIO
 from yarl import URL
 
 from unibus.client._blobs.download import download_blob
-from unibus.client._blobs.manifests import Blob, manifest_epoch, open_manifest, seal_manifest, validate_manifest
+from unibus.client._blobs.manifests import Blob, manifest_envelope, open_manifest, seal_manifest, validate_manifest
 from unibus.client._blobs.parts import PartBuilder
 from unibus.client._blobs.resume import FileUploadJournal, UploadJournal
 from unibus.client._blobs.source import PartSource, file_source, spooled_source
@@ -34,7 +34,7 @@ from unibus.client._reading.decryptor import FrameDecryptor
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import plaintext_size
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.frames import FrameDecryptionError, read_envelope
+from unibus.crypto.frames import FrameDecryptionError
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, UnibusError, VerificationError
 from unibus.model.api.schemas import BlobComplete, BlobsPage, BlobView
 from unibus.model.blobs import (
@@ -185,16 +185,16 @@ class RoomBlobs:
         await api.call(BlobView, "POST", target, body)
 
     async def _verify(self, view: BlobView, received_at: float | None = None) -> Blob:
-        epoch, decryptor = manifest_epoch(view), FrameDecryptor(self._context, self._room.id)
+        envelope, decryptor = manifest_envelope(view), FrameDecryptor(self._context, self._room.id)
+        epoch, sender = envelope.epoch, await decryptor.find_sender(envelope, received_at)
         room = await decryptor.sync_to_epoch(epoch, received_at)
         if epoch not in room.epochs:
-            frame = unb64u(view.manifest)
             # The epoch is not in the log, so this raises: it tells a forged manifest from a record that is hidden.
-            await decryptor.decrypt(frame, read_envelope(frame), manifest_purpose(view.id), received_at)
+            await decryptor.decrypt(unb64u(view.manifest), envelope, manifest_purpose(view.id), received_at)
         try:
-            content = open_manifest(view, await self._context.keyring.get_key(room, epoch), room)
+            content = open_manifest(view, await self._context.keyring.get_key(room, epoch), room, sender)
         except FrameDecryptionError as error:
-            raise decryptor.report_unknown_key(room, read_envelope(unb64u(view.manifest))) from error
+            raise decryptor.report_unknown_key(room, envelope) from error
         await decryptor.catch_up(content, received_at)
         blob = validate_manifest(view, content, self._context.directory, decryptor.accept)
         if await decryptor.is_expired(content, received_at):

@@ -72,19 +72,19 @@ def seal_manifest(
     content = FrameContent(int(now * 1000), room.head, directory.head, (payload,))
     ref = room.epoch_ref(room.epoch.number)
     session, counter = secrets.token_bytes(16), 0
-    return seal_frame(signing_key, room_key, ref, session, counter, content, manifest_purpose(blob_id))
+    return seal_frame(signing_key, room_key, ref, session, counter, content, manifest_purpose(blob_id)).data
 
 
-def manifest_epoch(view: BlobView) -> int:
-    """Return the epoch in the manifest's envelope, without verifying it."""
+def manifest_envelope(view: BlobView) -> Envelope:
+    """Return the manifest's envelope, without verifying it."""
     try:
-        return read_envelope(unb64u(view.manifest)).epoch
+        return read_envelope(unb64u(view.manifest))
     except (FrameInvalidError, InvalidInputError) as error:
         raise BlobInvalidError(f"the server returned a malformed manifest for blob {view.id}") from error
 
 
-def open_manifest(view: BlobView, key: bytes, room: RoomState) -> FrameContent:
-    """Verify a manifest's signature and decrypt it.
+def open_manifest(view: BlobView, key: bytes, room: RoomState, sender: str) -> FrameContent:
+    """Verify a manifest's signature and decrypt it. `sender` is the user whose device its envelope names.
 
     Raises:
         BlobInvalidError: It was not signed for this blob and room, or not by the reported uploader.
@@ -98,7 +98,7 @@ def open_manifest(view: BlobView, key: bytes, room: RoomState) -> FrameContent:
         raise
     except FrameInvalidError as error:
         raise BlobInvalidError(f"the manifest of blob {view.id} was modified or belongs to another blob") from error
-    if envelope.sender != view.uploader:
+    if sender != view.uploader:
         raise BlobInvalidError(f"the reported uploader of blob {view.id} did not sign its manifest")
     return content
 
@@ -118,7 +118,7 @@ def validate_manifest(
         manifest = BlobManifest.model_validate(load_json(payload))
     except (ValueError, InvalidInputError) as error:
         raise BlobInvalidError(f"the manifest of blob {view.id} is malformed") from error
-    handle = directory.handle_of(envelope.sender)
+    handle = directory.handle_of(view.uploader)
     if view.size != sealed_size(manifest.size):
         raise BlobInvalidError(f"the reported size of blob {view.id} does not match its manifest")
-    return Blob(view.id, envelope.sender, handle, from_unix_ms(content.sent_at), manifest)
+    return Blob(view.id, view.uploader, handle, from_unix_ms(content.sent_at), manifest)

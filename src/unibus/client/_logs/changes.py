@@ -9,8 +9,8 @@ import contextlib
 import secrets
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from dataclasses import dataclass, replace
 
 from pydantic import ValidationError
 
@@ -18,10 +18,13 @@ from unibus.client._http.api import ControlApi
 from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.replica import LogReplica
+from unibus.crypto.devices import SEED_BYTES, DeviceCard
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken
+from unibus.crypto.nkeys import DeviceId
+from unibus.crypto.recovery import recovery_identity
 from unibus.crypto.roomkey import KEY_BYTES, EpochRef, commitment, link, seal_to, sealed_digest
 from unibus.errors import (
     ConstraintError,
@@ -33,6 +36,7 @@ from unibus.errors import (
 )
 from unibus.model.bodies import (
     BusCreate,
+    DeviceRequest,
     Epoch,
     History,
     RoomAdd,
@@ -46,6 +50,7 @@ from unibus.model.bodies import (
     UserRevoke,
 )
 from unibus.model.directory import Directory
+from unibus.model.directory.device_rules import check_signer_rank
 from unibus.model.directory.state import DirectoryState
 from unibus.model.names import check_handle
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record, room_id, room_log, write_record
@@ -90,8 +95,13 @@ class RecordSigner:
             invite=token.key.public,
             handle=check_handle(handle),
             card=self.identity.card(),
-            proof=token.prove(self.identity.user),
+            proof=token.prove(self.identity.device),
         )
+        return write_record(self.identity.signing, token.bus, DIRECTORY, head, body, at=self.timestamp)
+
+    def request_link(self, token: InviteToken, head: Head, card: DeviceCard) -> bytes:
+        """Sign the record that redeems a device invite."""
+        body = DeviceRequest(invite=token.key.public, card=card.text, proof=token.prove(self.identity.device))
         return write_record(self.identity.signing, token.bus, DIRECTORY, head, body, at=self.timestamp)
 
     def sign_room_record(
@@ -112,18 +122,19 @@ class RecordSigner:
         """Return the id and first record of a new room."""
         if directory.bus is None:
             raise ConstraintError("this bus has no users yet; its operator must run `unibus init`")
-        salt = b64u(self.random(16))
-        room = VerifiedRoom(directory.bus, room_id(directory.bus, self.identity.user, salt))
-        epoch, key, sealed = self._next_epoch(room, None, {self.identity.user}, directory)
+        salt, user = b64u(self.random(16)), directory.user_of(self.identity.device)
+        room = VerifiedRoom(directory.bus, room_id(directory.bus, user, salt))
+        epoch, key, sealed = self._next_epoch(room, None, {user}, directory)
         body = RoomCreate(name=name, salt=salt, history=history, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return room.id, self.sign_room_record(room, directory, body, sealed, key)
 
     def add(
         self, room: RoomState, directory: DirectoryState, current_key: bytes, user: str, role: RoomRole
     ) -> SignedChange:
-        """Sign the addition of `user`, starting a new epoch if history is private or a rotation is due."""
+        """Sign the addition of `user`, starting a new epoch unless the current key may be sealed to them."""
         check_not_full(room, directory)
-        if room.history == "since-join" or room.rotation_due(directory):
+        has_rekeyed = directory.rekeyed_between(user, room.epoch.directory_sequence, directory.head.sequence)
+        if room.history == "since-join" or room.rotation_due(directory) or has_rekeyed:
             epoch, key, sealed = self._next_epoch(room, current_key, {*room.key_recipients(directory), user}, directory)
         else:
             epoch, key = None, None
@@ -159,7 +170,7 @@ class RecordSigner:
 
 
 def _seal(key: bytes, ref: EpochRef, users: Iterable[str], directory: DirectoryState) -> dict[str, bytes]:
-    return {user: seal_to(key, ref, user, directory.users[user].sealing) for user in users}
+    return {user: seal_to(key, ref, user, directory.user_keys[user][-1].public) for user in users}
 
 
 class LogWriter:
@@ -175,6 +186,49 @@ class LogWriter:
     def signer(self) -> RecordSigner:
         """Return a signer for this identity and the current time."""
         return RecordSigner(self._identity, int(time.time()), secrets.token_bytes)
+
+    async def append_directory(self, body: Callable[[], StrictModel | None], recovery_code: str | None = None) -> None:
+        """Append a directory record. `body` is called after each sync, and returns None if nothing is left to do.
+
+        Raises:
+            RecoveryCodeRequiredError: The change must be signed with `recovery_code`, which was not given.
+            InvalidInputError: The code is mistyped, or not this user's current one.
+        """
+
+        async def build() -> SignedChange | None:
+            signer = self.signer()
+            if recovery_code is not None:
+                signer = replace(signer, identity=self.recovery_identity(recovery_code))
+            if (change := body()) is None:
+                return None
+            check_signer_rank(self._replica.directory, signer.identity.device, change)  # the daemon would audit it
+            return signer.sign_directory_record(self._replica.directory, change)
+
+        await self.append(build)
+
+    async def replace_user_key(self, keep: Collection[DeviceId] | None = None) -> None:
+        """Revoke all other devices but `keep`, by default none, and replace the user key if it is then exposed.
+
+        The devices to keep are given, and not those to revoke, so that one that is added meanwhile does not survive.
+        """
+
+        def body() -> StrictModel | None:
+            directory, seed = self._replica.directory, secrets.token_bytes(SEED_BYTES)
+            return self._keyring.user_keys.revoke_others(directory, directory.devices if keep is None else keep, seed)
+
+        await self.append_directory(body)
+
+    def recovery_identity(self, code: str) -> Identity:
+        """Return the device of a recovery code, or raise `InvalidInputError` unless it is this user's current one."""
+        identity, current = (
+            recovery_identity(code, self._replica.bus),
+            self._replica.directory.recovery_key(self._replica.user),
+        )
+        if current is None or current.id != identity.device:
+            raise InvalidInputError(
+                "this is not your current recovery code: unibus device list shows when that was made"
+            )
+        return identity
 
     async def append(
         self,
@@ -242,7 +296,7 @@ class LogWriter:
                 return  # we just lost access by leaving; anyone else's removal must be visible
             raise
         except UnknownUserError:
-            if record.body == UserRevoke(user=record.signer):
+            if record.body == UserRevoke(user=self._replica.user):
                 return  # we just revoked ourselves
             raise
         if not in_log:

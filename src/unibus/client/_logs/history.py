@@ -26,6 +26,7 @@ class RoomChange:
         handle: The affected member. For "leave", the new owner, if any.
         role: The member's new role, for "add", "invite" and "role".
         name: The room's name, for "create".
+        device: The name of the actor's device that signed it.
     """
 
     sequence: int
@@ -35,6 +36,7 @@ class RoomChange:
     handle: str | None
     role: str | None
     name: str | None
+    device: str
 
 
 async def fetch_changes(api: ControlApi, room: VerifiedRoom, directory: Directory, after: int) -> list[RoomChange]:
@@ -65,8 +67,9 @@ def _to_change(record: Record, room: VerifiedRoom, directory: Directory) -> Room
         record.sequence,
         "invite" if room.needs_consent(record, directory) else record.type.removeprefix("room."),
         from_unix_ms(record.at * 1000),
-        directory.handle_of(record.signer),
+        directory.handle_of(directory.user_of(record.device)),
         directory.handle_of(user) if user else None,
         body.get("role"),
         body.get("name"),
+        directory.devices[record.device].name,
     )

@@ -47,11 +47,14 @@ def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> 
         create, add = read_record(view.create.encode()), read_record(view.add.encode())
     except UnibusError as error:
         raise LogInvalidError(f"the server returned an invalid invitation: {error}") from error
-    if not directory.is_active(add.signer):
+    creator, adder = directory.devices.get(create.device), directory.devices.get(add.device)
+    if creator is None or adder is None or not directory.is_active(adder.user):
         return None
+    if add.directory is None or directory.active_user_of(add.device, add.directory.sequence) is None:
+        raise LogInvalidError("the server returned an invitation that was signed by a revoked device")
     if isinstance(create.body, RoomCreate) and isinstance(add.body, RoomAdd):
-        room, name = room_id(bus, create.signer, create.body.salt), create.body.name
-        handle, inviter = directory.handle_of(user), directory.handle_of(add.signer)
+        room, name = room_id(bus, creator.user, create.body.salt), create.body.name
+        handle, inviter = directory.handle_of(user), directory.handle_of(adder.user)
         if (
             create.log == add.log == room_log(room)
             and add.body.user == user

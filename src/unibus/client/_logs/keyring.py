@@ -9,6 +9,7 @@ from copy import copy
 
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.replica import LogReplica
+from unibus.client._logs.user_keys import UserKeys
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
@@ -23,7 +24,7 @@ from unibus.errors import (
 )
 from unibus.model.api.schemas import KeysPage
 from unibus.model.records import room_log
-from unibus.model.room.state import RoomState
+from unibus.model.room.state import EpochState, RoomState
 
 
 class Keyring:
@@ -32,7 +33,7 @@ class Keyring:
     def __init__(self, api: ControlApi, identity: Identity, replica: LogReplica) -> None:
         self._api = api
         self._replica = replica
-        self._identity = identity
+        self.user_keys = UserKeys(identity)
         self._keys: dict[tuple[str, int], bytes] = {}
         self._invalid_keys: dict[tuple[str, int], SealedKeyInvalidError] = {}
         self._unreadable: dict[tuple[str, int], tuple[int, UnibusError]] = {}
@@ -70,9 +71,12 @@ class Keyring:
         """Store an untrusted sealed key from an announcement, to try before fetching one."""
         self._announced_keys[room] = sealed
 
-    def derive_pair_key(self, key: bytes, public: bytes) -> bytes:
-        """Derive from a room key the pairwise key shared with the owner of the sealing key `public`."""
-        return derive_pairwise_key(key, self._identity, public)
+    def derive_pair_key(self, key: bytes, epoch: EpochState, user: str) -> bytes:
+        """Derive from the key of `epoch` the pairwise key shared with `user`. Raises as `UserKeys.get`."""
+        directory, sequence = self._replica.directory, epoch.directory_sequence
+        return derive_pairwise_key(
+            key, self.user_keys.get(directory, sequence), directory.user_key(user, sequence).public
+        )
 
     async def get_key(self, room: RoomState, epoch: int) -> bytes:
         """Return the key of `epoch`.
@@ -119,7 +123,7 @@ class Keyring:
         """Return the epoch whose key should lead to that of `epoch`: with shared history, the nearest one we hold."""
         if room.history == "shared":
             for number in range(epoch, room.epoch.number + 1):
-                if (room.id, number) in self._keys or room.has_key(self._identity.user, number):
+                if (room.id, number) in self._keys or room.has_key(self._replica.user, number):
                     return number
         return epoch
 
@@ -145,7 +149,7 @@ class Keyring:
     def _is_withheld(self, room: RoomState, epoch: int) -> bool:
         """Return whether the log says that the key was sealed to us, but the server has not provided it."""
         received = (room.id, epoch) in self._keys or (room.id, epoch) in self._invalid_keys
-        return not received and room.has_key(self._identity.user, epoch)
+        return not received and room.has_key(self._replica.user, epoch)
 
     async def get_current_key(self, room: RoomState) -> bytes:
         """Return the key of the epoch that is current at the time of return. See `get_key` for the errors."""
@@ -189,7 +193,8 @@ class Keyring:
             sealed = unb64u(text)
         except InvalidInputError as error:
             raise SealedKeyInvalidError(f"the server returned a malformed sealed key for epoch {epoch}") from error
-        return open_sealed(self._identity, sealed, room.epoch_ref(epoch), room.epochs[epoch].commitment)
+        user_key = self.user_keys.get(self._replica.directory, room.epochs[epoch].directory_sequence)
+        return open_sealed(user_key, self._replica.user, sealed, room.epoch_ref(epoch), room.epochs[epoch].commitment)
 
     def _follow_links(self, room: RoomState) -> None:
         for number in range(len(room.epochs), 1, -1):

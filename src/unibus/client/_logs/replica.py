@@ -8,7 +8,7 @@ Trust rules:
 2. Each record's signature, position and permissions are checked by the same code as in the daemon (`LogInvalidError`).
 3. Records are applied whole and in order, up to the first invalid one.
 4. Verified heads are saved in the `TrustStore` before the caller acts on them.
-5. A revoked user cannot extend a room's log by naming a directory head from before the revocation. Their last honest
+5. A revoked device cannot extend a room's log by naming a directory head from before the revocation. Its last honest
    record may still be in flight, so this applies once the revocation is *settled* (its grace period is over) and the
    room has been synced since.
 6. Other processes of this identity may have verified a newer head. If other tasks already read a log's state, new
@@ -23,10 +23,12 @@ A writer can send any number of frames that refer to nonexistent records. Syncs 
 """
 
 import asyncio
+import logging
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager
+from math import inf
 from typing import NamedTuple
 
 from yarl import URL
@@ -34,8 +36,9 @@ from yarl import URL
 from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._http.api import ControlApi
 from unibus.client._http.pages import read_pages
-from unibus.client._state.trust_store import TrustStore
+from unibus.client._state.trust_store import REVOKED_DEVICE, TrustStore
 from unibus.crypto.heads import EMPTY_HEAD, Head
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import (
     HeadConflictError,
     LogForkedError,
@@ -44,6 +47,7 @@ from unibus.errors import (
     NotFoundError,
     RoomMissingError,
     UnibusError,
+    UnknownUserError,
     VerificationError,
     is_rollback,
 )
@@ -64,6 +68,9 @@ _ROLLBACK_ADVICE = (
 )
 
 
+logger = logging.getLogger("unibus.client")
+
+
 class _Checkpoint(NamedTuple):
     """A log's stored head and settled revocation, and the trust store's generation, at the start of a sync."""
 
@@ -75,9 +82,11 @@ class _Checkpoint(NamedTuple):
 class LogReplica:
     """Verified state of one bus as one client sees it."""
 
-    def __init__(self, api: ControlApi, trust_store: TrustStore, bus: str, user: str) -> None:
+    def __init__(self, api: ControlApi, trust_store: TrustStore, bus: str, device: DeviceId) -> None:
         self._api = api
-        self.user = user
+        self.device = device
+        self.user = ""
+        """The id of the device's user, from the first directory sync on."""
         self._trust_store = trust_store
         self.bus = bus
         self.directory = Directory()
@@ -171,7 +180,9 @@ class LogReplica:
         checkpoint = self._load_checkpoint(DIRECTORY)
         state = Directory() if self._is_superseded(DIRECTORY) else self.directory
         await self._sync(DIRECTORY, state, checkpoint)
-        self.directory, self._generations[DIRECTORY] = state, checkpoint.generation
+        if (user := state.active_user_of(self.device)) is None:
+            raise UnknownUserError
+        self.directory, self.user, self._generations[DIRECTORY] = state, user, checkpoint.generation
 
     async def catch_up(self, room: str) -> None:
         """Sync the directory and a room, sharing any sync that starts after this call."""
@@ -238,7 +249,7 @@ class LogReplica:
                 await self._apply_announced(log, state, [read_record(raw) for raw in raw_records])
             except UnibusError:
                 return False
-        return state.is_active(self.user) if isinstance(state, Directory) else self.user in state.roles
+        return bool(state.active_user_of(self.device)) if isinstance(state, Directory) else self.user in state.roles
 
     async def _apply_announced(self, log: str, state: Directory | VerifiedRoom, records: Sequence[Record]) -> None:
         new_records = [record for record in records if state.head_at(record.sequence) != record.head]
@@ -398,10 +409,9 @@ class LogReplica:
             await self.sync_until(DIRECTORY, lambda: directory_head.sequence <= self.directory.head.sequence)
 
     def _check_signer(self, log: str, record: Record, checkpoint: _Checkpoint) -> None:
-        if record.sequence > checkpoint.head.sequence and self.directory.revoked_at(
-            record.signer, checkpoint.settled_revocation
-        ):
-            handle = self.directory.handle_of(record.signer)
+        device = self.directory.devices[record.device]
+        if record.sequence > checkpoint.head.sequence and (device.revoked or inf) <= checkpoint.settled_revocation:
+            handle = self.directory.handle_of(device.user)
             raise LogInvalidError(f"record {record.sequence} of {log} is signed by {handle}, who was already revoked")
 
     async def _save_checkpoint(
@@ -409,15 +419,31 @@ class LogReplica:
     ) -> None:
         if previous.generation != self._trust_store.generation:
             return  # a rollback was accepted during this sync
-        self._trust_store.record_head(log, state.head, dict(state.changed_roles))
         if isinstance(state, Directory):
+            if known := self._trust_store.heads.get(log):
+                _warn_about_new_devices(state, self.device, known.sequence)
+            revoked_devices = dict.fromkeys(REVOKED_DEVICE + device.nkey for device in state.revoked_devices)
+            self._trust_store.record_head(log, state.head, {**state.changed_roles, **revoked_devices})
             self._trust_store.record_revocation(state.last_revocation, time.time())
         else:
+            self._trust_store.record_head(log, state.head, dict(state.changed_roles))
             is_member = self.user in state.roles
             if is_member:  # a former member sees only part of the log, so their sync does not show where it ends
                 self._trust_store.record_settled_revocation(log, settled_revocation)
             self._trust_store.record_room(state.id, state.head.sequence, state.name if is_member else None)
         await self._trust_store.save()
+
+
+def _warn_about_new_devices(directory: Directory, device: DeviceId, after: int) -> None:
+    """Log the devices that another one added to this device's user after record `after`. A thief would add one."""
+    own = directory.devices.get(device)
+    for new in directory.devices_of(own.user) if own else ():
+        if own and new.added > max(after, own.added) and new.added_by != device and new.revoked is None:
+            logger.warning(
+                "%s was added to your user by %s: if that was not you, see unibus device list",
+                "a recovery code" if new.is_recovery else f"the device {new.name!r}",
+                repr(directory.devices[new.added_by].name),
+            )
 
 
 def not_accepted_error(name: str, room: str, inviter: str) -> NotFoundError:

@@ -11,7 +11,7 @@ from unibus.client._logs.replica import LogReplica
 from unibus.client._logs.topic import build_topic, read_topic
 from unibus.client.messages import RejectedFrame, log_rejection
 from unibus.crypto.roomkey import KEY_BYTES
-from unibus.errors import SealedKeyInvalidError, UnibusError
+from unibus.errors import SealedKeyInvalidError, UnibusError, UserKeyUnreadableError
 from unibus.model.bodies import RoomLeave, RoomRole, StrictModel
 from unibus.model.names import display_name
 from unibus.model.records import room_log
@@ -57,6 +57,8 @@ class RoomLog:
             raise error
         try:
             return await self._keyring.get_current_key(state)
+        except UserKeyUnreadableError:
+            raise
         except SealedKeyInvalidError as error:
             sealer = state.sealed_by(self._replica.user)
             handle = "whoever added you" if sealer is None else self._replica.directory.handle_of(sealer)
@@ -116,12 +118,12 @@ class RoomLog:
         await self._writer.append(build, room_log(self.id))
 
     async def rotate(self, *, only_if_due: bool = False) -> None:
-        """Start a new epoch. With `only_if_due`, do so only if a former member still holds the current key."""
+        """Start a new epoch. With `only_if_due`, do so only if a former member or revoked device holds the key."""
 
         async def build() -> SignedChange | None:
             if only_if_due and not self.state.rotation_due(self._replica.directory):
                 return None
-            key = await self._get_key_to_link()
+            key = await self._get_key_to_link(automatic=only_if_due)
             return self._writer.signer().rotate(self.state, self._replica.directory, key)
 
         await self._writer.append(build, room_log(self.id))
@@ -129,11 +131,17 @@ class RoomLog:
     def _sign(self, body: StrictModel) -> SignedChange:
         return self._writer.signer().sign_room_record(self.state, self._replica.directory, body)
 
-    async def _get_key_to_link(self) -> bytes:
+    async def _get_key_to_link(self, *, automatic: bool = False) -> bytes:
         """Return the key that the next epoch links back to."""
         try:
             return await self._keyring.get_current_key(self.state)
         except SealedKeyInvalidError as error:
+            if automatic and isinstance(error, UserKeyUnreadableError):
+                raise UserKeyUnreadableError(
+                    f"the key of room {self.name!r} was sealed to a user key that a revoked device withheld from you: "
+                    "wait until another member sends a message, or run `unibus room rotate`, which hides the "
+                    "earlier history from later members"
+                ) from error
             # A member could seal an invalid key to the owner to avoid being removed, so continue with a random one. The
             # new epoch's link is then broken and later members cannot read the earlier history, so log the error.
             log_rejection(RejectedFrame(self.id, 0, None, copy(error)))

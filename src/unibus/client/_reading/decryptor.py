@@ -22,7 +22,9 @@ from unibus.crypto.frames import (
     open_frame,
     verify_frame,
 )
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import (
+    DeviceUnknownError,
     EpochHiddenError,
     FrameInvalidError,
     HistoryUnreadableError,
@@ -56,6 +58,22 @@ class FrameDecryptor:
         self._validator = FrameValidator() if validator is None else validator
         self._generation = context.flusher.trust_store.generation
 
+    async def find_sender(self, envelope: Envelope, received_at: float | None = None) -> str:
+        """Return the user whose device a frame names. Call this before any other method that takes the envelope.
+
+        Raises:
+            DeviceUnknownError: No node has the device in its directory.
+        """
+        replica, device = self._replica, envelope.device
+        if device not in replica.directory.devices:
+            await replica.sync_until(DIRECTORY, lambda: device in replica.directory.devices, received_at)
+            if device not in replica.directory.devices:
+                raise DeviceUnknownError(
+                    f"the frame names a device that is not in the directory ({device.nkey[:12]}…): "
+                    "it is forged, or the server is hiding a new device"
+                )
+        return replica.directory.user_of(device)
+
     async def decrypt(
         self,
         frame: bytes,
@@ -85,7 +103,9 @@ class FrameDecryptor:
                 raise  # we left the room after the frame arrived
             return None
         if pairwise:
-            key = self._keyring.derive_pair_key(key, await self._get_sealing_key(envelope.sender, received_at))
+            key = self._keyring.derive_pair_key(
+                key, room.epochs[envelope.epoch], self._replica.directory.user_of(envelope.device)
+            )
         try:
             return open_frame(frame, envelope, key, room.epoch_ref(envelope.epoch), purpose)
         except FrameDecryptionError as error:
@@ -123,34 +143,30 @@ class FrameDecryptor:
             self._validator.accept(envelope, content, room, directory, sequence)
         except (LogForkedError, LogRolledBackError) as error:
             head_hashes = content.room_head.hash, content.directory_head.hash
-            self._record_claim(room, envelope.sender, ForkClaim(position, error.code, error.message, head_hashes))
+            self._record_claim(room, envelope.device, ForkClaim(position, error.code, error.message, head_hashes))
             raise
-        if self._flusher.trust_store.fork_evidence.resolve(room.id, envelope.sender, position):
+        if self._flusher.trust_store.fork_evidence.resolve(room.id, envelope.device, position):
             self._flusher.mark_dirty()
 
     def report_unknown_key(self, room: VerifiedRoom, envelope: Envelope) -> EpochHiddenError | FrameInvalidError:
         """Return the error for a validly signed frame whose key is not in the log, and record it as evidence."""
-        sender, epoch, directory = envelope.sender, envelope.epoch, self._replica.directory
-        if not room.may_write(sender, directory):
+        epoch, directory = envelope.epoch, self._replica.directory
+        sender = directory.active_user_of(envelope.device)
+        if sender is None or not room.may_write(sender, directory):
             return FrameInvalidError("the frame uses an unknown room key, and its sender has no write access")
         error = EpochHiddenError(
             f"{directory.handle_of(sender)} uses a room key that is not in the server's log: either the sender is"
             " misbehaving or the server is hiding a record, such as a removal"
         )
         commitment = key_commitment(room, epoch)
-        self._record_claim(room, sender, ForkClaim((epoch, 0, 0), error.code, error.message, commitment=commitment))
+        self._record_claim(
+            room, envelope.device, ForkClaim((epoch, 0, 0), error.code, error.message, commitment=commitment)
+        )
         return error
 
-    def _record_claim(self, room: VerifiedRoom, sender: str, claim: ForkClaim) -> None:
-        if self._flusher.trust_store.fork_evidence.add(room, self._replica.directory, sender, claim):
+    def _record_claim(self, room: VerifiedRoom, device: DeviceId, claim: ForkClaim) -> None:
+        if self._flusher.trust_store.fork_evidence.add(room, self._replica.directory, device, claim):
             self._flusher.mark_dirty()  # persist it for processes that only send
-
-    async def _get_sealing_key(self, user: str, received_at: float | None) -> bytes:
-        users = self._replica.directory.users
-        await self._replica.sync_until(DIRECTORY, lambda: user in users, received_at)
-        if user not in users:
-            raise FrameInvalidError("the frame's sender is not in the directory")
-        return users[user].sealing
 
     async def sync_to_epoch(self, epoch: int, received_at: float | None = None) -> VerifiedRoom:
         """Return the room's state, syncing first if `epoch` is unknown."""

@@ -376,7 +376,7 @@ class RoomReader:
         sender = None
         try:
             envelope = read_envelope(frame.data)
-            sender = envelope.sender
+            sender = await self._decryptor.find_sender(envelope, self._received_at)
             check_publisher(frame.subject, room_messages(self._room, sender))
             content = await self._decryptor.decrypt(frame.data, envelope, received_at=self._received_at)
         except FRAME_ERRORS as error:
@@ -392,7 +392,7 @@ class RoomReader:
             await self._replica.sync_since(room_log(self._room), self._received_at)
         # Nothing can fail transiently from here on, so that a retry cannot record the frame twice.
         if gap is not None:
-            self._report_missing(frame, envelope, gap)
+            self._report_missing(frame, sender, envelope, gap)
         try:
             self._decryptor.accept(envelope, content, frame.sequence)
             handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
@@ -418,14 +418,14 @@ class RoomReader:
         self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, copy(error)))
         return ()
 
-    def _report_missing(self, frame: DeliveredFrame, envelope: Envelope, gap: Gap) -> None:
+    def _report_missing(self, frame: DeliveredFrame, sender: str, envelope: Envelope, gap: Gap) -> None:
         room = self._replica.rooms[self._room]
-        missing = gap.frames - room.deletions.count_erased(envelope, gap.frames)
+        missing = gap.frames - room.deletions.count_erased(sender, envelope, gap.frames)
         if not missing or is_explained_by_retention(gap, room.retentions, self._clock()):
             return
-        handle = self._replica.directory.handle_of(envelope.sender)
+        handle = self._replica.directory.handle_of(sender)
         error = FrameMissingError(f"{missing} of {handle}'s frames before this one were stored but not delivered")
-        self._on_rejected(RejectedFrame(self._room, frame.sequence, envelope.sender, error))
+        self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, error))
 
 
 async def _unsubscribe(subscription: Subscription) -> None:

@@ -5,11 +5,11 @@ A frame is accepted only if:
 1. It is not a replay. Its counter is new in its session, and no earlier run saw it at another sequence. A live frame
    was sent recently, and stored frames arrive in counter order (see `frame_order`).
 2. The heads that it names are in this client's verified logs. Otherwise the logs have forked.
-3. The sender had write access at those heads and at the newest heads named by any earlier frame, so nobody can send
-   after their removal became known. In an idle room, locally known heads count too (see `record_idle`). The timestamp
-   must also precede the sender's removal: a removed member who names old heads must backdate the frame, which shows.
+3. The sender had write access, and their device was active, at those heads and at the newest heads named by any earlier
+   frame, so nobody can send after their removal became known. In an idle room, locally known heads count too (see
+   `record_idle`). The timestamp must also precede the removal: whoever names old heads must backdate the frame.
 4. It uses the epoch that was current at its room head, and the logs up to its heads show nobody with that key leaving
-   the room or the bus. A sender who knows of a departure must rotate the key first.
+   the room or the bus, or revoking a device. A sender who knows of that must rotate the key first.
 """
 
 from bisect import bisect_right
@@ -53,11 +53,11 @@ class ReplayWindow:
         Raises:
             FrameReplayedError: Its counter was seen before or is outside the window.
         """
-        key = (envelope.sender, envelope.session)
+        key = (envelope.device.nkey, envelope.session)
         newest, recent = self._sessions.get(key) or (-1, set())
         if envelope.counter in recent or envelope.counter <= newest - REORDER_WINDOW:
             raise FrameReplayedError(
-                f"frame {envelope.counter} of a session of {envelope.sender[:12]}… was already delivered"
+                f"frame {envelope.counter} of a session of {envelope.device.nkey[:12]}… was already delivered"
             )
         newest = max(newest, envelope.counter)
         recent.add(envelope.counter)
@@ -164,14 +164,14 @@ class FrameValidator:
         cursor = order.get_cursor(envelope)
         if cursor is not None:
             return cursor
-        if self._from_start and envelope.sender not in order.evicted_senders:
+        if self._from_start and envelope.device.nkey not in order.evicted_senders:
             return SESSION_START
         return self._replay_state.get_cursor(envelope, sequence)
 
     def accept(
         self, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory, sequence: int = 0
     ) -> None:
-        """Validate and record a frame, given up-to-date logs. `sequence` is 0 for a frame that is not stored.
+        """Validate and record a frame, given logs that have its device. `sequence` is 0 for a frame that is not stored.
 
         Raises:
             FrameReplayedError: The frame was delivered before, or is too old to be live.
@@ -186,7 +186,7 @@ class FrameValidator:
         )
         self._check_heads(envelope, content, room, directory, sequence)
         if content.sent_at / 1000 < self._min_sent_at:
-            handle = directory.handle_of(envelope.sender)
+            handle = directory.handle_of(directory.user_of(envelope.device))
             raise FrameReplayedError(
                 f"a frame from {handle} was delivered as new but sent long ago: it is a replay, or a clock is wrong"
             )
@@ -194,14 +194,15 @@ class FrameValidator:
             self._replay_state.check(envelope, content.sent_at, sequence, self._live_after(content.sent_at))
         self._replay_window.record(envelope)
         if out_of_order:
-            handle = directory.handle_of(envelope.sender)
+            handle = directory.handle_of(directory.user_of(envelope.device))
             raise FrameReorderedError(f"a frame from {handle} arrived out of order, after frames that were sent later")
         self._record(envelope, content, sequence)
 
     def _check_heads(
         self, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory, sequence: int
     ) -> None:
-        handle = directory.handle_of(envelope.sender)
+        sender = directory.user_of(envelope.device)
+        handle = directory.handle_of(sender)
         if content.room_head.sequence > room.head.sequence or (
             content.directory_head.sequence > directory.head.sequence
         ):
@@ -214,11 +215,16 @@ class FrameValidator:
             raise LogForkedError(f"{handle} has a different directory: the server or {handle} is misbehaving")
         room_floor, directory_floor = self._enforced_heads(sequence)
         for head in {content.room_head.sequence, max(content.room_head.sequence, room_floor)}:
-            if not room.could_write(envelope.sender, head):
+            if not room.could_write(sender, head):
                 raise FrameInvalidError(f"{handle} could not write in this room when this was sent")
         for head in {content.directory_head.sequence, max(content.directory_head.sequence, directory_floor)}:
-            if not directory.active_at(envelope.sender, head):
-                raise FrameInvalidError(f"{handle} was not an active user when this was sent")
+            if directory.active_user_of(envelope.device, head) is None:
+                problem = (
+                    "used a device that was not active"
+                    if directory.active_at(sender, head)
+                    else "was not an active user"
+                )
+                raise FrameInvalidError(f"{handle} {problem} when this was sent")
         _check_time(handle, envelope, content, room, directory)
         if room.epoch_at(content.room_head.sequence) != envelope.epoch:
             raise OldEpochError(
@@ -226,8 +232,8 @@ class FrameValidator:
             )
         if self._key_is_exposed(room, directory, content):
             raise OldEpochError(
-                f"{handle} sent this without first rotating the room key, so a former member can decrypt it; "
-                "tell a room owner"
+                f"{handle} sent this without first rotating the room key, so a former member or revoked device can "
+                "decrypt it; tell a room owner"
             )
 
     def _enforced_heads(self, sequence: int) -> tuple[int, int]:
@@ -245,7 +251,7 @@ class FrameValidator:
         self._room_floor, self._directory_floor = max(self._room_floor, room), max(self._directory_floor, directory)
 
     def _key_is_exposed(self, room: VerifiedRoom, directory: Directory, content: FrameContent) -> bool:
-        """Return whether a former member holds the room key, as of the heads that the frame names."""
+        """Return whether a former member or revoked device holds the room key, as of the frame's heads."""
         # Keyed on our heads. Keyed on the frame's, a sender could force a recomputation for every frame.
         cache_key = (room.head.sequence, directory.last_revocation)
         if self._revocations_key != cache_key:
@@ -253,15 +259,18 @@ class FrameValidator:
         room_sequence = content.room_head.sequence
         index = bisect_right(self._revocations, room_sequence, key=itemgetter(0))
         revocation = self._revocations[index - 1][1] if index else None
-        return room.leaver_held_key(room_sequence) or (
-            revocation is not None and revocation <= content.directory_head.sequence
+        return (
+            room.leaver_held_key(room_sequence)
+            or (revocation is not None and revocation <= content.directory_head.sequence)
+            or room.holder_has_rekeyed(directory, room_sequence, content.directory_head.sequence)
         )
 
 
 def _check_time(
     handle: str, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory
 ) -> None:
-    removal_times = room.write_access_ended_at(envelope.sender), directory.revocation_time(envelope.sender)
+    device = directory.devices[envelope.device]
+    removal_times = room.write_access_ended_at(device.user), device.revoked_at
     # The sender's clock and the remover's clock may each be skewed.
     if any(
         removed_at is not None and content.sent_at / 1000 > removed_at + 2 * MAX_CLOCK_SKEW

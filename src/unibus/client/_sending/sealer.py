@@ -1,7 +1,7 @@
 """Encrypts and signs one identity's frames for one room, with the current key and heads.
 
-It never uses a key that a former member holds, and never reuses a session counter, which is the nonce. Sealing is
-therefore confined to one event loop: another thread or a forked process could repeat a counter.
+It never uses a key that a former member or revoked device holds, and never reuses a session counter, which is the
+nonce. Sealing is therefore confined to one event loop: another thread or a forked process could repeat a counter.
 """
 
 import asyncio
@@ -20,10 +20,9 @@ from unibus.crypto.frames import (
     FrameContent,
     Purpose,
     SealedFrame,
-    seal_frame_with_id,
+    seal_frame,
 )
 from unibus.crypto.heads import Head
-from unibus.crypto.roomkey import derive_pairwise_key
 from unibus.errors import ForbiddenError, InvalidInputError, SealedKeyInvalidError, SealedKeyMissingError
 
 
@@ -40,7 +39,7 @@ class SealFunction(Protocol):
         messages: Sequence[bytes],
         purpose: Purpose = MESSAGE_PURPOSE,
         *,
-        recipient_key: bytes | None = None,
+        recipient: str | None = None,
         sent_at: int | None = None,
     ) -> SealedFrame:
         """Encrypt and sign one frame.
@@ -48,7 +47,7 @@ class SealFunction(Protocol):
         Args:
             messages: The payloads.
             purpose: Separates messages, signals and manifests.
-            recipient_key: A member's public sealing key, to encrypt for that member alone.
+            recipient: A member's id, to encrypt for that member alone.
             sent_at: The timestamp in Unix milliseconds. Defaults to now.
         """
 
@@ -138,7 +137,7 @@ class FrameSealer:
         self._session = self._seal = None
 
     def _build_seal(self, key: bytes, heads: tuple[Head, Head]) -> SealFunction:
-        state, identity = self._room.state, self._context.identity
+        state, identity, keyring = self._room.state, self._context.identity, self._context.keyring
         session = self._session
         if session is None or session.epoch != state.epoch.number or session.exhausted:
             session = self._session = SenderSession(state.epoch.number, self._session_bytes)
@@ -148,7 +147,7 @@ class FrameSealer:
             messages: Sequence[bytes],
             purpose: Purpose = MESSAGE_PURPOSE,
             *,
-            recipient_key: bytes | None = None,
+            recipient: str | None = None,
             sent_at: int | None = None,
         ) -> SealedFrame:
             if not _is_current_loop(self._loop):
@@ -156,8 +155,8 @@ class FrameSealer:
                     "a client cannot be shared between threads or processes; call connect() in each one"
                 )
             content = FrameContent(unix_ms() if sent_at is None else sent_at, *heads, tuple(messages))
-            frame_key = key if recipient_key is None else derive_pairwise_key(key, identity, recipient_key)
-            frame = seal_frame_with_id(identity.signing, frame_key, ref, session.id, session.counter, content, purpose)
+            frame_key = key if recipient is None else keyring.derive_pair_key(key, state.epochs[ref.number], recipient)
+            frame = seal_frame(identity.signing, frame_key, ref, session.id, session.counter, content, purpose)
             session.counter += 1
             session.bytes += len(frame.data)
             return frame

@@ -186,10 +186,8 @@ class RoomSignals:
             async with asyncio.timeout(SEND_TIMEOUT):
                 connection, seal = await self._prepare()
                 subject = room_signals(self._room.id, self._context.user, recipient)
-                recipient_key = None if recipient == ALL else self._context.directory.users[recipient].sealing
-                await connection.nats.publish(
-                    subject, seal(parts, signal_purpose(recipient), recipient_key=recipient_key).data, reply
-                )
+                frame = seal(parts, signal_purpose(recipient), recipient=None if recipient == ALL else recipient)
+                await connection.nats.publish(subject, frame.data, reply)
                 await connection.wait_writable(SEND_TIMEOUT)
         except (NatsError, OSError, TimeoutError) as error:
             raise BrokerUnavailableError(
@@ -232,7 +230,7 @@ class RoomSignals:
         sender = None
         try:
             envelope = read_envelope(msg.data)
-            sender = envelope.sender
+            sender = await self._decryptor.find_sender(envelope, arrival_time(msg))
             if sender == self._context.user:
                 return
             check_publisher(msg.subject, room_signals(self._room.id, sender, recipient))
@@ -257,10 +255,11 @@ class RoomSignals:
 
     def _dispatch(self, envelope: Envelope, content: FrameContent, recipient: str) -> DirectSignal | None:
         """Validate and dispatch a signal. For a request without a listener, return the reply that declines it."""
-        room, sender = self._room, envelope.sender
-        handle = self._context.directory.handle_of(sender)
+        room, directory = self._room, self._context.directory
+        sender = directory.user_of(envelope.device)
+        handle = directory.handle_of(sender)
         check_fresh(content, time.time(), handle)
-        if not room.state.may_write(sender, self._context.directory):
+        if directory.active_user_of(envelope.device) is None or not room.state.may_write(sender, directory):
             raise FrameInvalidError(f"{handle} may not write in this room now")
         self._decryptor.accept(envelope, content)
         sent_at = from_unix_ms(content.sent_at)
@@ -276,9 +275,9 @@ class RoomSignals:
         request = Request(room.id, sender, handle, direct_signal.data, sent_at, direct_signal.id, self._reply)
         for request_queue in self._request_queues:
             request_queue.put(request)
-        return (
-            None if self._request_queues else DirectSignal(DECLINED, direct_signal.id, b"no request handler is running")
-        )
+        if self._request_queues or len(directory.active_devices(self._context.user)) > 1:
+            return None  # another device may be about to answer
+        return DirectSignal(DECLINED, direct_signal.id, b"no request handler is running")
 
     def _report(self, sender: str | None, error: UnibusError) -> None:
         rejection = RejectedFrame(self._room.id, 0, sender, error)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import EpochHiddenError, InvalidInputError, LogForkedError, LogRolledBackError, VerificationError
 from unibus.model.directory import Directory
 from unibus.model.room import VerifiedRoom
@@ -57,17 +58,17 @@ def _hash(head: Head | None) -> str | None:
 
 
 class ForkEvidence:
-    """The claim with the highest log position, per room and owner.
+    """The claim with the highest log position, per room and device of an owner.
 
     Keeping an earlier one would let the server resolve it by revealing the log only that far, and hide the rest.
     """
 
     def __init__(self) -> None:
-        self._entries: dict[tuple[str, str], ForkClaim | LogPosition] = {}
+        self._entries: dict[tuple[str, DeviceId], ForkClaim | LogPosition] = {}
         """A bare position marks a resolved claim, so that merging another process's state does not revive it."""
 
-    def add(self, room: VerifiedRoom, directory: Directory, sender: str, claim: ForkClaim) -> bool:
-        """Record a claim if `sender` is an owner. Return whether anything changed."""
+    def add(self, room: VerifiedRoom, directory: Directory, sender: DeviceId, claim: ForkClaim) -> bool:
+        """Record a claim if `sender` is an owner's device. Return whether anything changed."""
         existing = self._entries.get((room.id, sender))
         is_new = existing is None or claim.position > _position(existing)
         if isinstance(existing, ForkClaim) and not existing.is_unresolved(room, directory):
@@ -77,7 +78,7 @@ class ForkEvidence:
             return True
         return False
 
-    def resolve(self, room: str, sender: str, position: LogPosition) -> bool:
+    def resolve(self, room: str, sender: DeviceId, position: LogPosition) -> bool:
         """Resolve a claim after a later frame from `sender` matched the logs. Return whether anything changed."""
         existing = self._entries.get((room, sender))
         if isinstance(existing, ForkClaim) and position > existing.position:
@@ -108,7 +109,10 @@ class ForkEvidence:
 
     def dump(self) -> list[list[object]]:
         """Serialize for `load_fork_evidence`."""
-        return [[*key, *(entry if isinstance(entry, ForkClaim) else [entry])] for key, entry in self._entries.items()]
+        return [
+            [room, device.nkey, *(entry if isinstance(entry, ForkClaim) else [entry])]
+            for (room, device), entry in self._entries.items()
+        ]
 
 
 def load_fork_evidence(data: object) -> ForkEvidence:
@@ -118,7 +122,8 @@ def load_fork_evidence(data: object) -> ForkEvidence:
         match item:
             case [str(room), str(sender), [int(epoch), int(room_sequence), int(directory_sequence)], *claim]:
                 position = epoch, room_sequence, directory_sequence
-                evidence._entries[room, sender] = _parse_claim(position, claim) if claim else position  # noqa: SLF001 - same module
+                entry = _parse_claim(position, claim) if claim else position
+                evidence._entries[room, DeviceId(sender)] = entry  # noqa: SLF001 - same module
             case _:
                 raise InvalidInputError("malformed fork evidence")
     return evidence
@@ -138,5 +143,6 @@ def _position(entry: ForkClaim | LogPosition) -> LogPosition:
     return entry.position if isinstance(entry, ForkClaim) else entry
 
 
-def _is_owner(room: VerifiedRoom, directory: Directory, user: str) -> bool:
-    return room.role(user, directory) == "owner"
+def _is_owner(room: VerifiedRoom, directory: Directory, device: DeviceId) -> bool:
+    user = directory.active_user_of(device)  # so that a thief's claim ends with the device's revocation
+    return user is not None and room.role(user, directory) == "owner"

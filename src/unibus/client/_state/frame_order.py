@@ -47,11 +47,11 @@ class OrderTracker:
 
     def get_cursor(self, envelope: Envelope) -> SessionCursor | None:
         """Return the cursor of the frame's session, if this reader has one."""
-        return self._sessions.get((envelope.sender, envelope.session))
+        return self._sessions.get((envelope.device.nkey, envelope.session))
 
     def record(self, envelope: Envelope, sent_at: int, cursor: SessionCursor | None) -> bool:
         """Advance `cursor` past a validly signed frame, even a rejected one. Return whether it is out of order."""
-        key, counter = (envelope.sender, envelope.session), envelope.counter
+        key, counter = (envelope.device.nkey, envelope.session), envelope.counter
         if cursor is None or counter >= cursor.counter:
             cursor = SessionCursor(counter, sent_at)
         evicted_sender = self._sessions.put(key, cursor)

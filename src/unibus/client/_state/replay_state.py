@@ -1,8 +1,9 @@
 """Replay protection that persists across the runs and processes of one identity.
 
-A sender signs each frame with a *session* (a random id for a series of its frames) and a *counter* (the frame's number
-in that series). The *sequence*, the frame's place in the stream, is assigned by the server and is not signed. A server
-could therefore deliver an old frame under a new sequence to a reader that restarts. To detect that, each room records:
+A sender, which here means one device, signs each frame with a *session* (a random id for a series of its frames) and a
+*counter* (the frame's number in that series). The *sequence*, the frame's place in the stream, is assigned by the
+server and is not signed. A server could therefore deliver an old frame under a new sequence to a reader that restarts.
+To detect that, each room records:
 
 1. The delivered counters of each session, and the sequences of the latest ones. A frame may reappear only at the same
    sequence, and before all later frames of its session.
@@ -117,7 +118,7 @@ class ReplayState:
         Raises:
             FrameReplayedError: The frame is a replay.
         """
-        sender, session, counter = envelope.sender, envelope.session, envelope.counter
+        sender, session, counter = envelope.device.nkey, envelope.session, envelope.counter
         window = self._sessions.get((sender, session))
         # A new frame belongs after everything received before. If the server gives it an older sequence, treat it as
         # the newest anyway, so that a replay cannot pass as a rereading of history.
@@ -139,7 +140,7 @@ class ReplayState:
         """Record an accepted frame."""
         counter = envelope.counter
         self._add(
-            (envelope.sender, envelope.session),
+            (envelope.device.nkey, envelope.session),
             SessionWindow(counter, sequence, content.sent_at, 1, {counter: sequence}),
         )
         self.record_heads(sequence, content.room_head.sequence, content.directory_head.sequence)
@@ -186,10 +187,10 @@ class ReplayState:
         start, end = self._contiguous
         if sequence <= end:
             return None
-        window = self._sessions.get((envelope.sender, envelope.session))
+        window = self._sessions.get((envelope.device.nkey, envelope.session))
         if window is not None:
             return SessionCursor(window.max_counter, window.sent_at) if window.sequence > start else None
-        return SESSION_START if start == 0 and envelope.sender not in self._floors else None
+        return SESSION_START if start == 0 and envelope.device.nkey not in self._floors else None
 
     def merge(self, other: "ReplayState") -> None:
         """Merge the state of another process with the same identity. Do not use `other` afterwards."""

@@ -5,7 +5,7 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 SessionKey = tuple[str, bytes]
-"""Sender and session."""
+"""The nkey of the sender's device, and the session."""
 
 
 class PerSenderLRU(Generic[T]):

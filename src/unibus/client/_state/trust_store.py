@@ -32,6 +32,7 @@ REVOCATION_GRACE_PERIOD = 10.0
 """Seconds until a revocation is *settled*: until then, a room record that the user signed just before may arrive."""
 FALLBACK_TTL = 3600
 """Seconds for which the WebSocket is preferred after the NATS port failed. It expires, as networks change."""
+REVOKED_DEVICE = "device/"
 
 
 class KnownRevocation(NamedTuple):
@@ -90,7 +91,10 @@ class TrustStore:
         self._peers = state.peers
         self.generation = state.generation
         self.changed_roles = state.changed_roles
-        """By log, as of its head: the users whose role has changed, with None for a revocation or removal."""
+        """By log, as of its head: the users whose role has changed, with None for a revocation or removal.
+
+        The directory's entry also has None for `REVOKED_DEVICE` followed by the nkey of each revoked device.
+        """
 
     @property
     def path(self) -> Path | None:

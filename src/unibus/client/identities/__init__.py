@@ -1,1 +1,1 @@
-"""Identity files, and creating a bus. Seeds never leave this machine unencrypted."""
+"""Identity files, and creating a bus. An identity's seed never needs to leave its machine."""

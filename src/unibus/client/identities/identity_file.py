@@ -57,6 +57,21 @@ def new_identity(path: Path | str) -> Identity:
     return identity
 
 
+def replace_identity(path: Path) -> Identity:
+    """Generate an identity at `path`, after renaming the one there to `<name>.retired-<key>`.
+
+    Raises:
+        KeyStoreError: A file cannot be renamed or written.
+    """
+    try:
+        path.rename(path.with_name(f"{path.name}.retired-{load_identity(path).device.nkey[:12]}"))
+    except OSError as error:
+        raise KeyStoreError(
+            f"cannot replace the identity {path}: {describe_os_error(error)}; add --profile NAME to create another"
+        ) from error
+    return new_identity(path)
+
+
 def save_identity(identity: Identity, path: Path) -> None:
     """Save `identity` to a new file with mode 0600.
 
@@ -96,4 +111,4 @@ def state_path(identity_path: Path) -> Path:
         directory = user_state_path("unibus", appauthor=False)
     except RuntimeError as error:
         raise KeyStoreError("there is no home directory for the state file: set HOME or UNIBUS_STATE") from error
-    return directory / f"{load_identity(identity_path).user}.state"
+    return directory / f"{load_identity(identity_path).device}.state"

@@ -68,14 +68,19 @@ class AppendRequest(StrictModel):
 
 
 class JoinView(StrictModel):
-    """What an invitee needs to join: the directory head to extend, and the handle if the invite sets one."""
+    """What an invitee needs to join: the directory head to extend, and the handle if the invite sets one.
+
+    For a device invite, `requested_by` is the device that has used it, and `linked` says whether that was added.
+    """
 
     head: HeadView
     handle: str | None
+    requested_by: UserText | None = None
+    linked: bool = False
 
 
 class JoinRequest(StrictModel):
-    """An invitee's `user.join` record."""
+    """An invitee's `user.join` or `device.request` record."""
 
     record: JwsText
 

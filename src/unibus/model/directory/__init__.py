@@ -1,30 +1,39 @@
-"""Derives the bus's users and invites by checking and applying the records of the directory, the log of users.
+"""Derives the bus's users, devices and invites by checking and applying the records of the directory.
 
 The first record creates the bus and its first admin. Only active admins add, invite and revoke others or change roles;
 users may revoke themselves. An invitee signs their own join record. An identity can be added only once, a
-handle belongs to one user forever, an invite reserves its handle, and one admin always remains.
+handle belongs to one user forever, an invite reserves its handle, and one admin always remains. Records are signed by
+devices; `device_rules` says how a user gains and loses them.
 """
 
 from collections.abc import Iterable
 from dataclasses import replace
+from typing import cast
 
-from unibus.crypto.identity import PublicKeyBundle
+from unibus.crypto.encoding import unb64u
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import MalformedRecordError
 from unibus.model.bodies import (
     BusCreate,
+    DeviceAdd,
+    DeviceRequest,
+    DeviceRevoke,
     InviteCreate,
     InviteWithdraw,
+    RecoveryReplace,
     Role,
     UserAdmit,
     UserJoin,
+    UserLock,
+    UserRekey,
     UserRevoke,
     UserRole,
 )
 from unibus.model.directory.rules import check_directory_record
-from unibus.model.directory.state import DirectoryState, Invite, User
+from unibus.model.directory.state import FIRST_DEVICE_NAME, RECOVERY_NAME, Device, DirectoryState, Invite, User, UserKey
 from unibus.model.records import DIRECTORY, Record, check_chain
 
-__all__ = ["Directory", "Invite", "User", "reduce_directory"]
+__all__ = ["Device", "Directory", "Invite", "User", "reduce_directory"]
 
 
 class Directory(DirectoryState):
@@ -52,52 +61,113 @@ class Directory(DirectoryState):
         match record.body:
             case BusCreate() as body:
                 self.bus = record.head.hash
-                self._add_user(record.new_user, body.handle, "admin", record.sequence)
+                self._add_user(record, body.handle, "admin", record.device)
             case UserAdmit() as body:
                 self._withdraw_reservation(body.handle)
-                self._add_user(record.new_user, body.handle, body.role, record.sequence)
+                self._add_user(record, body.handle, body.role, record.device)
             case UserJoin() as body:
                 invite = self.invites[body.invite]
-                self._add_user(record.new_user, body.handle, invite.role, record.sequence)
-                self.invites[body.invite] = replace(invite, used_by=record.signer)
+                self._add_user(record, body.handle, cast("Role", invite.role), invite.device)
+                self.invites[body.invite] = replace(invite, used_by=record.new_user.user)
             case UserRevoke(user=user):
                 self.users[user] = replace(self.users[user], revoked=record.sequence)
-                self.last_revocation, self.revoked[user] = record.sequence, record.at
-                self.changed_roles[user] = None
-                self._withdraw_invites_by(user)
+                self.revoked[user], self.changed_roles[user] = record.at, None
+                self.exposed.discard(user)
+                self._end_devices({device.id for device in self.devices_of(user) if device.revoked is None}, record)
             case UserRole(user=user, role=role):
                 self.users[user] = replace(self.users[user], role=role)
                 self.changed_roles[user] = role
                 self._admin_intervals.setdefault(user, []).append(record.sequence)
                 self.last_demotion = self.last_demotion if role == "admin" else record.sequence
-                self._withdraw_invites_by(user)
+                self._withdraw_invites_by(set(self._user_devices[user]))
             case InviteCreate() as body:
-                if body.handle is not None:
-                    self._withdraw_reservation(body.handle)
-                    self._reservations[body.handle] = body.invite
-                self.invites[body.invite] = Invite(
-                    body.invite, body.role, body.expires, body.handle, inviter=record.signer, created_at=record.at
-                )
+                self._add_invite(record, body)
             case InviteWithdraw(invite=key):
                 self.invites[key] = replace(self.invites[key], withdrawn=True)
-        if self.is_admin(record.signer):
-            self.latest_admin_time = max(self.latest_admin_time, record.at)
+            case _:
+                self._apply_device_record(record)
         self._heads.append(record.head)
+        if (signer := self.active_user_of(record.device)) and self.is_admin(signer):
+            self.latest_admin_time = max(self.latest_admin_time, record.at)
 
-    def _withdraw_invites_by(self, user: str) -> None:
-        """Withdraw the invites created by `user`. They stay withdrawn even if the user becomes an admin again."""
-        invites = {key: invite for key, invite in self.invites.items() if invite.inviter == user}
+    def _apply_device_record(self, record: Record) -> None:
+        match record.body:
+            case DeviceRequest(invite=key):
+                self.invites[key] = replace(
+                    self.invites[key], used_by=record.new_device.user, request=record.new_device
+                )
+            case DeviceAdd(name=name, key=sealed):
+                self._add_device(record, name or RECOVERY_NAME)
+                self.user_keys[record.new_device.user][-1].sealed[record.new_device.device] = unb64u(sealed)
+            case UserLock(user=user, devices=devices):
+                self._revoke_devices(set(map(DeviceId, devices)), record)
+                self.exposed.add(user)
+            case DeviceRevoke(devices=devices):
+                self._revoke_devices(set(map(DeviceId, devices)), record)
+            case RecoveryReplace():
+                self._revoke_devices({record.device}, record)
+                self._add_device(record, RECOVERY_NAME)
+        if isinstance(record.body, UserRekey):
+            self._add_user_key(record, record.body)
+
+    def _add_invite(self, record: Record, body: InviteCreate) -> None:
+        if body.handle is not None:
+            self._withdraw_reservation(body.handle)
+            self._reservations[body.handle] = body.invite
+        inviter = self.user_of(record.device)
+        self.invites[body.invite] = Invite(
+            body.invite, body.role, body.expires, body.handle, inviter, record.device, created_at=record.at
+        )
+
+    def _withdraw_invites_by(self, devices: set[DeviceId]) -> None:
+        """Withdraw the invites that `devices` signed. They stay withdrawn even if the user becomes an admin again."""
+        invites = {key: invite for key, invite in self.invites.items() if invite.device in devices}
         self.invites |= {key: replace(invite, withdrawn=True) for key, invite in invites.items()}
 
     def _withdraw_reservation(self, handle: str) -> None:
         if invite := self.reservation(handle):
             self.invites[invite.invite] = replace(invite, withdrawn=True)
 
-    def _add_user(self, card: PublicKeyBundle, handle: str, role: Role, sequence: int) -> None:
-        self.users[card.user] = User(card.user, handle, role, card.sealing, sequence)
+    def _add_user(self, record: Record, handle: str, role: Role, added_by: DeviceId) -> None:
+        card, sequence = record.new_user, record.sequence
+        user, device = card.user, DeviceId(card.user)
+        self.users[user] = User(user, handle, role, card.sealing, sequence)
+        self.user_keys[user] = [UserKey(1, card.sealing, sequence)]
+        self.devices[device] = Device(device, user, FIRST_DEVICE_NAME, sequence, record.at, added_by)
+        self._user_devices[user] = [device]
         if role == "admin":
-            self._admin_intervals[card.user] = [sequence]
-        self._handles[handle] = card.user
+            self._admin_intervals[user] = [sequence]
+        self._handles[handle] = user
+
+    def _add_device(self, record: Record, name: str) -> None:
+        card = record.new_device
+        if card.device == record.device:  # the first device registers its sealing key
+            self.devices[card.device] = replace(self.devices[card.device], sealing=card.sealing)
+        else:
+            self.devices[card.device] = Device(
+                card.device, card.user, name, record.sequence, record.at, record.device, card.sealing
+            )
+            self._user_devices[card.user].append(card.device)
+
+    def _revoke_devices(self, devices: set[DeviceId], record: Record) -> None:
+        self.revoked_devices |= devices
+        self._end_devices(devices, record)
+
+    def _end_devices(self, devices: set[DeviceId], record: Record) -> None:
+        for device in devices:
+            self.devices[device] = replace(
+                self.devices[device], revoked=record.sequence, revoked_at=record.at, revoked_by=record.device
+            )
+        self._withdraw_invites_by(devices)
+        self.last_revocation = record.sequence
+
+    def _add_user_key(self, record: Record, body: UserRekey) -> None:
+        user = self.user_of(record.device)
+        keys, sealed = self.user_keys[user], {DeviceId(key): unb64u(text) for key, text in body.sealed.items()}
+        keys.append(UserKey(len(keys) + 1, unb64u(body.sealing), record.sequence, sealed, unb64u(body.previous)))
+        self.rekeyed.add(user)
+        self.exposed.discard(user)
+        self.last_revocation = record.sequence
 
 
 def reduce_directory(records: Iterable[Record]) -> Directory:

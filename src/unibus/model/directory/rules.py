@@ -6,6 +6,7 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import (
     ConstraintError,
     ForbiddenError,
@@ -17,18 +18,26 @@ from unibus.errors import (
 )
 from unibus.model.bodies import (
     BusCreate,
+    DeviceAdd,
+    DeviceRequest,
+    DeviceRevoke,
     InviteCreate,
     InviteWithdraw,
+    RecoveryReplace,
     StrictModel,
     UserAdmit,
     UserJoin,
+    UserLock,
+    UserRekey,
     UserRevoke,
     UserRole,
 )
+from unibus.model.directory import device_rules
 from unibus.model.directory.state import DirectoryState, Invite
 from unibus.model.records import Record
 
 CLOCK_TOLERANCE = 300  # seconds by which two users' clocks may differ
+DEVICE_INVITE_TTL = 600  # seconds
 
 
 def get_usable_invite(state: DirectoryState, invite_key: str, at: int) -> Invite:
@@ -45,16 +54,21 @@ def get_usable_invite(state: DirectoryState, invite_key: str, at: int) -> Invite
         raise InviteUnknownError("no such invite on this bus: check the address, or ask for a new one")
     if invite.used_by is not None:
         raise InviteUsedError("this invite was already used: ask for a new one")
+    check_invite_open(state, invite, at)
+    return invite
+
+
+def check_invite_open(state: DirectoryState, invite: Invite, at: int) -> None:
+    """Raise `InviteRevokedError` if an invite was withdrawn, or `InviteExpiredError` if it has expired at `at`."""
     if invite.withdrawn:
         raise InviteRevokedError("this invite was withdrawn: ask for a new one")
     # The invitee chooses `at` and could backdate it. But if an admin's record is dated after the expiry, it has passed.
     if max(at, state.latest_admin_time - CLOCK_TOLERANCE) > invite.expires:
         raise InviteExpiredError("this invite has expired: ask for a new one")
-    return invite
 
 
 def _require_admin(state: DirectoryState, record: Record, action: str) -> None:
-    if not state.is_admin(record.signer):
+    if not state.is_admin(state.user_of(record.device)):
         raise ForbiddenError(f"only an admin can {action}")
 
 
@@ -72,37 +86,26 @@ def _require_free_handle(state: DirectoryState, handle: str) -> None:
 def _require_assignable_handle(state: DirectoryState, record: Record, handle: str) -> None:
     _require_free_handle(state, handle)
     invite = state.reservation(handle)
-    if invite is not None and invite.inviter != record.signer and record.at <= invite.expires:
+    if invite is not None and invite.inviter != state.user_of(record.device) and record.at <= invite.expires:
         raise ConstraintError(
             f"the handle {handle} is reserved by an invite from {state.handle_of(invite.inviter)}: "
             f"choose another, or run `unibus user withdraw {invite.invite}`"
         )
 
 
-def _require_new_identity(state: DirectoryState, user: str) -> None:
-    existing = state.users.get(user)
-    if existing is not None:
-        status = (
-            f"already on the bus as {existing.handle}"
-            if existing.revoked is None
-            else "permanently revoked: use a new identity"
-        )
-        raise ConstraintError(f"this identity is {status}")
-
-
 def _check_create(_state: DirectoryState, record: Record, _body: BusCreate) -> None:
-    if record.new_user.user != record.signer:
+    if record.new_user.user != record.device.nkey:
         raise ForbiddenError("a bus.create record must be signed by the first admin, whose keys it contains")
 
 
 def _check_admit(state: DirectoryState, record: Record, body: UserAdmit) -> None:
     _require_admin(state, record, "add users")
-    _require_new_identity(state, record.new_user.user)
+    device_rules.require_new_key(state, DeviceId(record.new_user.user))
     _require_assignable_handle(state, record, body.handle)
 
 
 def _check_revoke(state: DirectoryState, record: Record, body: UserRevoke) -> None:
-    if record.signer != body.user:
+    if state.user_of(record.device) != body.user:
         _require_admin(state, record, "revoke other users")
     _require_active(state, body.user)
     if not state.has_other_admin(body.user):
@@ -119,8 +122,11 @@ def _check_role(state: DirectoryState, record: Record, body: UserRole) -> None:
 
 
 def _check_invite(state: DirectoryState, record: Record, body: InviteCreate) -> None:
-    _require_admin(state, record, "create invites")
-    if body.invite in state.invites or body.invite in state.users:
+    if body.role != "device":
+        _require_admin(state, record, "create invites")
+    elif body.handle is not None or body.expires > record.at + DEVICE_INVITE_TTL:
+        raise ConstraintError(f"a device invite has no handle and lasts at most {DEVICE_INVITE_TTL} seconds")
+    if body.invite in state.invites or DeviceId(body.invite) in state.devices:
         raise ConstraintError("this key was used before: an invite needs a fresh key")
     if body.expires <= record.at:
         raise ConstraintError("an invite must expire after its creation time")
@@ -129,20 +135,38 @@ def _check_invite(state: DirectoryState, record: Record, body: InviteCreate) -> 
 
 
 def _check_withdraw(state: DirectoryState, record: Record, body: InviteWithdraw) -> None:
+    invite = state.invites.get(body.invite)
+    if invite and invite.role == "device" and invite.inviter == state.user_of(record.device) and not invite.withdrawn:
+        return  # even after a request, which tells the waiting device to give up
     _require_admin(state, record, "withdraw invites")
     get_usable_invite(state, body.invite, at=0)  # only earlier records, not this one's time, can show it expired
 
 
-def _check_join(state: DirectoryState, record: Record, body: UserJoin) -> None:
-    user = record.new_user.user
-    if user != record.signer:
-        raise ForbiddenError("a user.join record must be signed by the joining user, whose keys it contains")
-    invite = get_usable_invite(state, body.invite, record.at)
+def _get_proven_invite(state: DirectoryState, record: Record, invite_key: str) -> Invite:
+    invite = get_usable_invite(state, invite_key, record.at)
     if not record.has_invite_proof:
         raise ForbiddenError("the invite proof is not valid for this identity")
+    device_rules.require_new_key(state, record.device)
+    return invite
+
+
+def _check_request(state: DirectoryState, record: Record, body: DeviceRequest) -> None:
+    if record.new_device.device != record.device:
+        raise ForbiddenError("a device.request record must be signed by the new device, whose card it contains")
+    invite = _get_proven_invite(state, record, body.invite)
+    if invite.role != "device":
+        raise ForbiddenError("this invite adds a user, and cannot link a device")
+    device_rules.require_card_for(state, record.new_device, invite.inviter)
+
+
+def _check_join(state: DirectoryState, record: Record, body: UserJoin) -> None:
+    if record.new_user.user != record.device.nkey:
+        raise ForbiddenError("a user.join record must be signed by the joining user, whose keys it contains")
+    invite = _get_proven_invite(state, record, body.invite)
+    if invite.role == "device":
+        raise ForbiddenError("this invite links a device, and cannot add a user")
     if invite.handle not in {None, body.handle}:
         raise ConstraintError(f"this invite is for the handle {invite.handle}: join with that handle")
-    _require_new_identity(state, user)
     _require_free_handle(state, body.handle)
     # Expiry does not end the reservation here, because the invitee chooses `at`.
     if invite.handle is None and state.reservation(body.handle):
@@ -157,6 +181,12 @@ RULES: Mapping[type[StrictModel], Callable[[DirectoryState, Record, Any], None]]
     InviteCreate: _check_invite,
     InviteWithdraw: _check_withdraw,
     UserJoin: _check_join,
+    DeviceRequest: _check_request,
+    DeviceAdd: device_rules.check_add,
+    DeviceRevoke: device_rules.check_revoke,
+    RecoveryReplace: device_rules.check_replace,
+    UserLock: device_rules.check_lock,
+    UserRekey: device_rules.check_rekey,
 }
 
 
@@ -165,6 +195,8 @@ def check_directory_record(state: DirectoryState, record: Record) -> None:
     body = record.body
     if isinstance(body, BusCreate) != (record.sequence == 1):
         raise ConstraintError("the directory must start with bus.create and cannot contain it twice")
-    if not isinstance(body, BusCreate | UserJoin) and not state.is_active(record.signer):
-        raise UnknownUserError("the signer of this record is not an active user of the bus")
+    if not isinstance(body, BusCreate | UserJoin | DeviceRequest):
+        if state.active_user_of(record.device) is None:
+            raise UnknownUserError("the signer of this record is not an active user of the bus")
+        device_rules.check_signer_rank(state, record.device, body)
     RULES[type(body)](state, record, body)

@@ -1,12 +1,18 @@
-"""Directory state and read-only queries on it: users, handles, invites and heads."""
+"""Directory state and read-only queries on it: users, handles, devices, user keys, invites and heads."""
 
 from bisect import bisect_right
 from dataclasses import dataclass, field
+from operator import attrgetter
 
+from unibus.crypto.devices import DeviceCard
 from unibus.crypto.fingerprint import fingerprint
 from unibus.crypto.heads import Head
-from unibus.model.bodies import Role
+from unibus.crypto.nkeys import DeviceId
+from unibus.model.bodies import InviteRole, Role
 from unibus.model.log_heads import LogHeads
+
+FIRST_DEVICE_NAME = "first"
+RECOVERY_NAME = "recovery code"  # no record can give a device this name
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,10 +20,10 @@ class User:
     """A current or revoked user of the bus.
 
     Attributes:
-        user: The public nkey (`U…`).
+        user: The user's id, which is the public nkey (`U…`) of their first device.
         handle: The user's short name.
         role: `admin` or `member`.
-        sealing: The public sealing key.
+        card_key: The public sealing key in the user's card. It may have been replaced; see `DirectoryState.user_key`.
         admitted: Sequence number of the directory record that added the user.
         revoked: Sequence number of the record that revoked the user, or None if active.
     """
@@ -25,14 +31,14 @@ class User:
     user: str
     handle: str
     role: Role
-    sealing: bytes = field(repr=False)
+    card_key: bytes = field(repr=False)
     admitted: int
     revoked: int | None = None
 
     @property
     def fingerprint(self) -> str:
         """Twelve groups of five digits. Compare them over another channel to verify the user's keys."""
-        return " ".join(fingerprint(self.user, self.sealing))
+        return " ".join(fingerprint(self.user, self.card_key))
 
     def active_at(self, sequence: int) -> bool:
         """Return whether the user was active right after directory record `sequence`."""
@@ -40,20 +46,76 @@ class User:
 
 
 @dataclass(frozen=True, slots=True)
+class Device:
+    """A current or revoked device of a user. Times are in Unix seconds, by the signer's clock.
+
+    Attributes:
+        id: Its public key.
+        user: The id of its user.
+        name: Unique among all devices that the user has ever had. A recovery key is called "recovery code".
+        added: Sequence number of the directory record that added it.
+        added_at: When it was added.
+        added_by: The device that added it. For a user's first device, the admin's that added or invited the user.
+        sealing: The public key that user keys are sealed to. A first device has none until it adds another.
+        revoked: Sequence number of the record that revoked it or its user, or None if it is active.
+        revoked_at: When it was revoked.
+        revoked_by: The device that revoked it.
+    """
+
+    id: DeviceId
+    user: str
+    name: str
+    added: int
+    added_at: int
+    added_by: DeviceId
+    sealing: bytes | None = field(default=None, repr=False)
+    revoked: int | None = None
+    revoked_at: int | None = None
+    revoked_by: DeviceId | None = None
+
+    @property
+    def is_recovery(self) -> bool:
+        """Whether this is the key of a recovery code."""
+        return self.name == RECOVERY_NAME
+
+
+@dataclass(frozen=True, slots=True)
+class UserKey:
+    """One generation of the key that a user's room keys are sealed to.
+
+    Attributes:
+        generation: Its number, from 1.
+        public: The public sealing key.
+        sequence: Sequence number of the directory record that published it.
+        sealed: Its seed, sealed to each device that the user had while it was current.
+        previous: The link to earlier seeds.
+    """
+
+    generation: int
+    public: bytes = field(repr=False)
+    sequence: int
+    sealed: dict[DeviceId, bytes] = field(default_factory=dict, repr=False)
+    previous: bytes = field(default=b"", repr=False)
+
+
+@dataclass(frozen=True, slots=True)
 class Invite:
     """An invite. Times are in Unix seconds, and `used_by` is the user who redeemed it.
 
-    It is withdrawn automatically when its inviter stops being an active admin, or its handle is assigned again.
+    It is withdrawn automatically when its inviter's role changes, when `device`, which signed it, is revoked, or when
+    its handle is assigned again. `request` is the card of the device that redeemed a device invite.
     """
 
     invite: str
-    role: Role
+    role: InviteRole
     expires: int
     handle: str | None
     inviter: str
+    device: DeviceId
     created_at: int
     used_by: str | None = None
     withdrawn: bool = False
+    request: DeviceCard | None = field(default=None, repr=False)
 
 
 class DirectoryState:
@@ -63,16 +125,27 @@ class DirectoryState:
         self.bus: str | None = None
         self.users: dict[str, User] = {}
         self.invites: dict[str, Invite] = {}
+        self.devices: dict[DeviceId, Device] = {}
+        self.user_keys: dict[str, list[UserKey]] = {}
+        """Each user's keys, oldest first."""
+        self.rekeyed: set[str] = set()
+        """The users who have replaced their user key."""
+        self.exposed: set[str] = set()
+        """The users whose current key is known to a device that an admin has revoked."""
+        self.revoked_devices: set[DeviceId] = set()
+        """The devices that were revoked without their user."""
         self.revoked: dict[str, int] = {}
         """Revocation time of each revoked user, in Unix seconds by the revoker's clock."""
         self.changed_roles: dict[str, Role | None] = {}
         """The current role of each user whose role has changed, or None after a revocation."""
         self.last_revocation = 0
+        """Sequence number of the last record that revoked a user or a device, or replaced a user key."""
         self.last_demotion = 0
         self.latest_admin_time = 0
         """The latest timestamp in an admin's record, in Unix seconds. Other users' clocks are not trusted."""
         self._heads = LogHeads()
         self._admin_intervals: dict[str, list[int]] = {}  # sequences at which a user gained and lost the role, in turn
+        self._user_devices: dict[str, list[DeviceId]] = {}
         self._handles: dict[str, str] = {}  # handle -> user
         self._reservations: dict[str, str] = {}  # handle -> the latest invite that names it
 
@@ -95,14 +168,37 @@ class DirectoryState:
         entry = self.users.get(user)
         return entry is not None and entry.active_at(sequence)
 
-    def revoked_at(self, user: str, sequence: int) -> bool:
-        """Return whether `user` was revoked at or before record `sequence`."""
-        entry = self.users.get(user)
-        return entry is not None and entry.revoked is not None and entry.revoked <= sequence
+    def user_of(self, device: DeviceId) -> str:
+        """Return the id of the user that a device of this directory belongs to, even if either is revoked."""
+        return self.devices[device].user
 
-    def revocation_time(self, user: str) -> int | None:
-        """Return the Unix time at which `user` was revoked, by the revoker's clock, or None."""
-        return self.revoked.get(user)
+    def active_user_of(self, device: DeviceId, sequence: int | None = None) -> str | None:
+        """Return the device's user if both were active after record `sequence`, by default the last. Otherwise None."""
+        entry, sequence = self.devices.get(device), self.head.sequence if sequence is None else sequence
+        if entry is None or sequence < entry.added or (entry.revoked is not None and entry.revoked <= sequence):
+            return None
+        return entry.user
+
+    def devices_of(self, user: str) -> list[Device]:
+        """Return all devices that `user` has had, including recovery keys, oldest first."""
+        return [self.devices[device] for device in self._user_devices.get(user, ())]
+
+    def active_devices(self, user: str) -> list[Device]:
+        """Return the user's active devices, without the recovery key."""
+        return [device for device in self.devices_of(user) if device.revoked is None and not device.is_recovery]
+
+    def recovery_key(self, user: str) -> Device | None:
+        """Return the user's current recovery key, if they have one."""
+        return next((device for device in self.devices_of(user) if device.revoked is None and device.is_recovery), None)
+
+    def user_key(self, user: str, sequence: int) -> UserKey:
+        """Return the user's key as of record `sequence`, or their first one if they were added later."""
+        keys = self.user_keys[user]
+        return keys[bisect_right(keys, sequence, lo=1, key=attrgetter("sequence")) - 1]
+
+    def rekeyed_between(self, user: str, after: int, through: int) -> bool:
+        """Return whether a record in the range (`after`, `through`] replaced the user's key."""
+        return self.user_key(user, after).generation < self.user_key(user, through).generation
 
     def is_admin(self, user: str) -> bool:
         """Return whether `user` is an active admin."""

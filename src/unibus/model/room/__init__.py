@@ -7,10 +7,11 @@ revoked from the bus, a member may take over.
 An owner who is not an admin can only invite. The invitee gets sealed keys but has no role until they accept, and the
 invitation is void once its inviter is revoked.
 
-Each record references the newest directory head its signer knew, and the signer must be active at that head. These
+Each record references the newest directory head its signer knew, and the signing device must be active there. These
 references never go backwards, so once one includes a revocation, the revoked user can sign nothing more in the room. An
 epoch's key is sealed to exactly the members who are active at that head. Every removal starts an epoch, and with
-`since-join` history so does every addition.
+`since-join` history so does every addition. An epoch uses each member's user key as of the directory head
+of its first record.
 """
 
 from collections.abc import Mapping
@@ -66,40 +67,39 @@ class VerifiedRoom(RoomState):
             raise LogForkedError("this record references a directory head that is not in the known directory")
         if directory_head.sequence < self.directory_sequence:
             raise ConstraintError("a room record cannot reference an older directory head than its predecessor")
-        if not directory.active_at(record.signer, directory_head.sequence):
+        if directory.active_user_of(record.device, directory_head.sequence) is None:
             raise UnknownUserError("the signer of this record was not on the bus")
         return directory_head
 
     def apply(self, record: Record, directory: Directory) -> None:
         """Apply a record that has passed `check`."""
-        body, sequence = record.body, record.sequence
+        body, sequence, signer = record.body, record.sequence, directory.user_of(record.device)
         recipients = self.recipients(record, directory)
         self._drop_void_invitations(record, directory)
         match body:
             case RoomCreate():
                 self.name, self.history, self.created = body.name, body.history, record.at
-                self._set_role(record.signer, "owner", record)
+                self._set_role(signer, "owner", record)
             case RoomAdd(user=user, role=role) if self.needs_consent(record, directory):
                 self._set_role(user, None, record)
-                self.invitations[user] = PendingMember(role, record.signer, sequence)
+                self.invitations[user] = PendingMember(role, signer, sequence)
             case RoomAccept():
-                self._set_role(record.signer, self.invitations[record.signer].role, record)
+                self._set_role(signer, self.invitations[signer].role, record)
             case RoomAdd(user=user, role=role) | RoomSetRole(user=user, role=role):
                 self._set_role(user, role, record)
             case RoomRemove(user=user):
                 self._set_role(user, None, record)
             case RoomLeave(successor=successor):
-                self._leave(record, successor)
+                self._leave(record, signer, successor)
             case _:
                 self._apply_setting(record)
-        signer = directory.users[record.signer].user  # share one string between records to save memory
+        self.directory_sequence = record.directory.sequence if record.directory else self.directory_sequence
         self._update_key_holders(getattr(body, "epoch", None), recipients, sequence, signer)
         self._heads.append(record.head)
-        self.directory_sequence = record.directory.sequence if record.directory else self.directory_sequence
 
-    def _leave(self, record: Record, successor: str | None) -> None:
-        self._set_role(record.signer, None, record)
-        self._departed_holders.add(record.signer)
+    def _leave(self, record: Record, signer: str, successor: str | None) -> None:
+        self._set_role(signer, None, record)
+        self._departed_holders.add(signer)
         if successor is not None:
             self._set_role(successor, "owner", record)
 
@@ -133,6 +133,7 @@ class VerifiedRoom(RoomState):
                 commitment=unb64u(epoch.commitment),
                 previous=unb64u(epoch.previous) if epoch.previous else None,
                 start_sequence=sequence,
+                directory_sequence=self.directory_sequence,
                 signer=signer,
             )
             for user in self._holders - recipients:

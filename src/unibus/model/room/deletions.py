@@ -35,9 +35,9 @@ class Deletions:
         offsets = self.offsets.get((sender, frame), set())
         return 0 if None in offsets else len(set(range(count)) - offsets)
 
-    def count_erased(self, envelope: Envelope, frames: int) -> int:
+    def count_erased(self, sender: str, envelope: Envelope, frames: int) -> int:
         """Return how many of the `frames` frames before one in its session are deleted as a whole."""
-        erased = self._counters.get((envelope.sender, envelope.session), set())
+        erased = self._counters.get((sender, envelope.session), set())
         gap = range(envelope.counter - frames, envelope.counter)
         # Either can be huge: the sender chooses the counter.
         return len(erased.intersection(gap)) if frames < len(erased) else sum(counter in gap for counter in erased)

@@ -42,8 +42,8 @@ class RuleContext:
 
     @property
     def signer(self) -> str:
-        """The record's signer."""
-        return self.record.signer
+        """The user whose device signed the record."""
+        return self.directory.user_of(self.record.device)
 
     def is_active(self, user: str) -> bool:
         """Return whether `user` was active at the referenced directory head."""
@@ -130,6 +130,10 @@ def _check_add(context: RuleContext, body: RoomAdd) -> None:
         context.require_next_epoch(body.epoch)
     elif context.state.history == "since-join":
         raise ConstraintError("adding a member to a room with since-join history must start a new epoch")
+    elif context.directory.rekeyed_between(
+        body.user, context.state.epoch.directory_sequence, context.directory_head.sequence
+    ):
+        raise ConstraintError("adding a member whose user key is newer than the epoch must start a new epoch")
 
 
 def _check_accept(context: RuleContext, _body: RoomAccept) -> None:
@@ -207,8 +211,11 @@ def _check_topic(context: RuleContext, body: RoomTopic) -> None:
     state = context.state
     if body.key_epoch != state.epoch.number:
         raise ConstraintError(f"the topic must use the key of epoch {state.epoch.number}, not {body.key_epoch}")
-    if not state.holders() <= state.key_recipients(context.directory, context.directory_head.sequence):
+    directory, sequence = context.directory, context.directory_head.sequence
+    if not state.holders() <= state.key_recipients(directory, sequence):
         raise ConstraintError("a former member has the room's key: rotate it before changing the topic")
+    if state.holder_has_rekeyed(directory, state.head.sequence, sequence):
+        raise ConstraintError("a revoked device has the room's key: rotate it before changing the topic")
 
 
 def _check_archive(context: RuleContext, _body: RoomArchive) -> None:

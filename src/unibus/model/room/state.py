@@ -20,12 +20,16 @@ WRITERS: frozenset[RoomRole] = frozenset({"owner", "member"})
 
 @dataclass(slots=True)
 class EpochState:
-    """A key epoch: its commitment, its link to the previous key, and the sequence and signer of its first record."""
+    """A key epoch: its commitment, its link to the previous key, and the sequence and signer of its first record.
+
+    `directory_sequence` is that record's directory head, which decides the user keys that the epoch uses.
+    """
 
     number: int
     commitment: bytes
     previous: bytes | None
     start_sequence: int
+    directory_sequence: int
     signer: str
 
 
@@ -147,7 +151,20 @@ class RoomState:
         """Return whether the key of epoch `number` was sealed to `user`."""
         next_epoch = self.epochs.get(number + 1)
         last = next_epoch.start_sequence - 1 if next_epoch else self.head.sequence
-        return number <= len(self.epochs) and bisect_right(self._key_intervals.get(user, ()), last) % 2 == 1
+        return number <= len(self.epochs) and self._held_key_at(user, last)
+
+    def _held_key_at(self, user: str, sequence: int) -> bool:
+        return bisect_right(self._key_intervals.get(user, ()), sequence) % 2 == 1
+
+    def holder_has_rekeyed(self, directory: DirectoryState, sequence: int, directory_sequence: int) -> bool:
+        """Return whether, at these heads, the current key was sealed to a user key that a revoked device knows."""
+        if not directory.rekeyed:
+            return False
+        since = self.epochs[self.epoch_at(sequence)].directory_sequence
+        return any(
+            self._held_key_at(user, sequence) and directory.rekeyed_between(user, since, directory_sequence)
+            for user in directory.rekeyed
+        )
 
     def sealed_by(self, user: str) -> str | None:
         """Return who sealed the current key to `user`, or None if they were added after the epoch started."""
@@ -200,23 +217,24 @@ class RoomState:
         return not self.archived and self.role(user, directory) in WRITERS
 
     def rotation_due(self, directory: DirectoryState) -> bool:
-        """Return whether a former member has the current key, which must then be rotated before sending."""
+        """Return whether a former member or revoked device has the current key, which must then be rotated."""
         return (
             bool(self._departed_holders)
             or not directory.revoked.keys().isdisjoint(self._holders)
             or any(item.inviter in directory.revoked for item in self.invitations.values())
+            or self.holder_has_rekeyed(directory, self.head.sequence, directory.head.sequence)
         )
 
     def needs_consent(self, record: Record, directory: DirectoryState) -> bool:
         """Return whether `record` only invites a user, because its signer was not an admin."""
         sequence = record.directory.sequence if record.directory else 0
-        return isinstance(record.body, RoomAdd) and not directory.admin_at(record.signer, sequence)
+        return isinstance(record.body, RoomAdd) and not directory.admin_at(directory.user_of(record.device), sequence)
 
     def recipients(self, record: Record, directory: DirectoryState) -> frozenset[str]:
         """Return exactly the users who must get a sealed key with `record`, which has passed `check`."""
         body = record.body
         if isinstance(body, RoomCreate):
-            return frozenset({record.signer})
+            return frozenset({directory.user_of(record.device)})
         if isinstance(body, RoomAdd) and body.epoch is None:
             return frozenset({body.user})
         if getattr(body, "epoch", None) is None:

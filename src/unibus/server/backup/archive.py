@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from unibus.crypto.encoding import b64u, dump_json
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import BackupInvalidError
 from unibus.model.api.damage import Damage, DamageHandler, fail_fast
 from unibus.model.backup import (
@@ -112,7 +113,7 @@ class ArchiveReader:
         if self.digest.hex() != expected:
             raise BackupInvalidError(f"its SHA-256 is {self.digest.hex()}, not {expected}")
 
-    def verify_signature(self) -> tuple[str, BackupSignature]:
+    def verify_signature(self) -> tuple[DeviceId, BackupSignature]:
         """Verify the final signature member and return the signer and payload."""
         actual_digest = b64u(self.digest)
         header = self._read_exactly(TAR_BLOCK_BYTES)

@@ -29,7 +29,7 @@ class BusContents:
     Attributes:
         directory: Holds the manifest and the snapshots of messages and records.
         blobs: Lists the blobs, each with a function that reads it.
-        backup: The signer and signature of a backup. None for a stopped node, which has lost nothing.
+        backup: The user who signed, and the signature of a backup. None for a stopped node, which has lost nothing.
     """
 
     directory: Path
@@ -65,15 +65,15 @@ def unpack(path: Path, directory: Path, sha256: str | None, progress: ProgressHa
     with path.open("rb") as file:
         archive = ArchiveReader(file, lambda done: progress("reading", done, size))
         archive.extract_all(directory)
-        backup = None
+        signed = backup = None
         if sha256 is None:
-            backup = archive.verify_signature()
+            signed = archive.verify_signature()
         else:
             archive.verify_sha256(sha256)
         header = manifest.header()
         verified = verify(manifest, directory / "store.sqlite3", header.bus, partial(progress, "verifying"))
-        if backup is not None:
-            check_signer(verified, *backup)
+        if signed is not None:
+            backup = check_signer(verified, *signed), signed[1]
         elif verified.latest_audit_time > header.at + MAX_CLOCK_SKEW:  # an export's time sets the replay cutoff
             raise BackupInvalidError("the audit log has entries later than the manifest's timestamp")
     return BusContents(directory, verified, partial(_list_blobs, path, directory / MANIFEST), backup)

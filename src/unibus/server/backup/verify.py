@@ -120,7 +120,8 @@ def _verify_blob(part: BlobPart, verified: VerifiedState) -> None:
     with _wrap_errors(f"the blob {part.id}"):
         manifest = unb64u(part.manifest)
         envelope = read_envelope(manifest)
-        if not 1 <= envelope.epoch <= verified.epochs.get(part.room, 0) or envelope.sender != part.owner:
+        signer = verified.directory.devices.get(envelope.device)
+        if not 1 <= envelope.epoch <= verified.epochs.get(part.room, 0) or signer is None or signer.user != part.owner:
             raise BackupInvalidError(f"the blob {part.id} has an invalid room, epoch or owner")
         epoch = VerifiedRoom(str(verified.directory.bus), part.room).epoch_ref(envelope.epoch)
         verify_frame(manifest, envelope, epoch, manifest_purpose(part.id))

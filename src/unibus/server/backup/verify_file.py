@@ -5,6 +5,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from unibus._util.platforms import SERVER_SUPPORTED
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import (
     BackupInvalidError,
 )
@@ -54,7 +55,7 @@ async def verify_backup(
 
 def _extract_for_checks(
     path: Path, work_dir: Path, progress: ProgressHandler, on_damage: DamageHandler
-) -> tuple[str, BackupSignature] | None:
+) -> tuple[DeviceId, BackupSignature] | None:
     """Hash every member, and extract all but the blobs into `work_dir`. Return the signature if it is valid."""
     size, signature = path.stat().st_size, None
     with path.open("rb") as file:
@@ -65,9 +66,11 @@ def _extract_for_checks(
     return signature
 
 
-def check_signer(verified: VerifiedState, signer: str, signature: BackupSignature) -> None:
-    """Raise `BackupInvalidError` unless an admin of the backup's own bus signed it."""
+def check_signer(verified: VerifiedState, signer: DeviceId, signature: BackupSignature) -> str:
+    """Return the admin of the backup's own bus whose active device signed it, or raise `BackupInvalidError`."""
     if signature.bus != verified.directory.bus:
         raise BackupInvalidError("the backup was signed for another bus")
-    if not verified.directory.is_admin(signer):
+    user = verified.directory.active_user_of(signer)
+    if user is None or not verified.directory.is_admin(user):
         raise BackupInvalidError("the backup is not signed by an admin of its bus")
+    return user

@@ -12,6 +12,7 @@ from structlog.stdlib import BoundLogger
 
 from unibus import __version__
 from unibus._util.rate_limit import address_key
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InviteUnknownError, StartupError, UnibusError, UnknownUserError, describe_errno
 from unibus.model.api.health import Health
 from unibus.server.backup.export import BackupService
@@ -109,12 +110,14 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
     limits = state.options.limits
     queries = QueryService(state.cache, state.store, state.authorizer)
 
-    def authenticator(is_known: Callable[[str], bool], unknown_signer_error: type[UnibusError]) -> Authenticator:
+    def authenticator(
+        user_of: Callable[[DeviceId], str | None], unknown_signer_error: type[UnibusError]
+    ) -> Authenticator:
         return Authenticator(
             state.claims,
             nonces,
             bus_id=queries.bus_id,
-            is_user=is_known,
+            user_of=user_of,
             clock=time.time,
             unknown_signer_error=unknown_signer_error,
             body_timeout=limits.body_timeout,
@@ -125,8 +128,8 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
             migration_cutoff=lambda: state.cache.migration_cutoff,
         )
 
-    user_auth = authenticator(state.cache.directory.is_active, UnknownUserError)
-    invite_auth = authenticator(queries.is_invite, InviteUnknownError)
+    user_auth = authenticator(state.cache.directory.active_user_of, UnknownUserError)
+    invite_auth = authenticator(queries.find_invite_key, InviteUnknownError)
     api = RecordsApi(
         user_auth,
         invite_auth,

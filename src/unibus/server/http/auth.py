@@ -4,8 +4,8 @@ The checks are ordered to cost and reveal as little as possible to unknown clien
 
 1. Syntax, bus id, timestamp and server nonce, which are cheap.
 2. The signature over the method, URL and content digest.
-3. Whether the signer is a user. Checking this earlier would reveal who is on the bus.
-4. The body, which is read only now and must match the digest.
+3. Whether the signer is an active device. Checking this earlier would reveal who is on the bus.
+4. The body, which is read only now and must match the digest. The signer must still be active after it.
 5. The *claim*, which records the request's nonce as used. It comes last so that only users can create claims and nobody
    can use up another's nonce.
 
@@ -26,6 +26,7 @@ from aiohttp import hdrs, web
 from multidict import MultiMapping, istr
 
 from unibus.crypto import httpsig
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import (
     BootstrapTokenError,
     InvalidInputError,
@@ -64,10 +65,14 @@ class ClaimStore(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """The authenticated sender of a request (a public nkey), and the signed body, empty if there was none."""
+    """The key that signed a request, the user it belongs to, and the signed body, empty if there was none.
 
+    For a request signed with an invite, `user` is the invite's key.
+    """
+
+    device: DeviceId
     user: str
-    body: bytes
+    body: bytes = b""
 
 
 class Authenticator:
@@ -77,17 +82,18 @@ class Authenticator:
         claims: The shared store of used nonces.
         nonces: This process's server nonces.
         bus_id: Returns the bus id, or None before the bus is created.
-        is_user: Returns whether a public key may make requests.
+        user_of: Returns the user that a key acts for, or None if it may not make requests.
         clock: Returns Unix seconds.
-        unknown_signer_error: Raised if `is_user` returns False.
+        unknown_signer_error: Raised if `user_of` returns None.
         body_timeout: Seconds allowed for reading a body.
-        charge: Counts a request against a user's rate limit, and raises if it is exceeded.
+        charge: Counts a request against a key's rate limit, and raises if it is exceeded. Limits are per device, so
+            that a thief cannot starve the user's other devices.
         refund: Undoes `charge` for a request that someone else may have replayed.
         signature_cutoff: Returns the Unix time up to which signatures are rejected, because a restore loses the record
             of used nonces.
         migration_cutoff: The same after a migration. It exempts requests with a server nonce, which the source node
             cannot have accepted.
-        max_in_flight_bytes: Limit on the total size of one user's incomplete bodies.
+        max_in_flight_bytes: Limit on the total size of one device's incomplete bodies.
     """
 
     def __init__(
@@ -96,7 +102,7 @@ class Authenticator:
         nonces: ServerNonces,
         *,
         bus_id: Callable[[], str | None],
-        is_user: Callable[[str], bool],
+        user_of: Callable[[DeviceId], str | None],
         clock: Callable[[], float],
         unknown_signer_error: type[UnibusError] = UnknownUserError,
         body_timeout: float = BODY_TIMEOUT,
@@ -113,7 +119,7 @@ class Authenticator:
         self._signature_cutoff = signature_cutoff
         self._migration_cutoff = migration_cutoff
         self._bus_id = bus_id
-        self._is_user = is_user
+        self._user_of = user_of
         self._clock = clock
         self._unknown_signer_error = unknown_signer_error
         self._body_timeout = body_timeout
@@ -146,7 +152,23 @@ class Authenticator:
         signed = await self._authenticate_signer(request)
         body = await self._read_signed_body(request, limit, signed) if signed.digest is not None else b""
         await self._claim(signed)
-        return Caller(signed.user, body)
+        device = DeviceId(signed.signer)
+        return Caller(device, self.require_active(device), body)
+
+    def require_active(self, device: DeviceId) -> str:
+        """Return the device's user, or raise if either has been revoked. Call this again after any long wait."""
+        user = self._user_of(device)
+        if user is None:
+            raise self._unknown_signer_error
+        return user
+
+    async def while_active(self, device: DeviceId, blocks: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+        """Pass on the blocks of a request or a response, and raise as soon as `device` is revoked."""
+        async with contextlib.aclosing(blocks):
+            async for block in blocks:
+                self.require_active(device)
+                yield block
+        self.require_active(device)
 
     async def authenticate_stream(
         self, request: web.BaseRequest, limit: int, *, digest_in_url: bool = False
@@ -162,7 +184,7 @@ class Authenticator:
                 optional.
 
         Returns:
-            The signer and the body's chunks. A digest mismatch is raised only after the last chunk, so the caller must
+            The user and the body's chunks. A digest mismatch is raised only after the last chunk, so the caller must
                 undo its work if iteration fails.
         """
         signed = await self._authenticate_signer(request, digest_in_url=digest_in_url)
@@ -170,27 +192,29 @@ class Authenticator:
             raise SignatureInvalidError("this request needs a body and its signed content-digest")
         await self._claim(signed)
         chunks = stream_body(request, limit, self._body_timeout)
-        return signed.user, chunks if signed.digest is None else _verify_stream(chunks, signed.digest)
+        device = DeviceId(signed.signer)
+        chunks = chunks if signed.digest is None else _verify_stream(chunks, signed.digest)
+        return self.require_active(device), self.while_active(device, chunks)
 
     async def _authenticate_signer(
         self, request: web.BaseRequest, *, digest_in_url: bool = False
     ) -> httpsig.RequestSignature:
         signed = self._verify_signature(request, digest_in_url=digest_in_url)
-        if not self._is_user(signed.user):
-            await self._claims.catch_up()  # another node may have just added the user
-            if not self._is_user(signed.user):
-                raise self._unknown_signer_error
+        device = DeviceId(signed.signer)
+        if self._user_of(device) is None:
+            await self._claims.catch_up()  # another node may have just added it
+        user = self.require_active(device)
         if self._charge is not None:
-            self._charge(signed.user)  # after verification, so that nobody can use up another user's rate
-        ACTOR.set(signed.user)
+            self._charge(signed.signer)  # after verification, so that nobody can use up another user's rate
+        ACTOR.set(user)
         return signed
 
     async def _read_signed_body(self, request: web.BaseRequest, limit: int, signed: httpsig.RequestSignature) -> bytes:
         try:
             # Reject a replay before reading its body, which would count against the signer's in-flight limit.
-            if signed.server_nonce and self._nonces.is_claimed(signed.server_nonce, signed.user, signed.nonce):
+            if signed.server_nonce and self._nonces.is_claimed(signed.server_nonce, signed.signer, signed.nonce):
                 raise NonceReplayedError(_REPLAYED)
-            body = await self._buffer_body(request, limit, signed.user)
+            body = await self._buffer_body(request, limit, signed.signer)
             if httpsig.content_digest(body) != signed.digest:
                 raise SignatureInvalidError(_DIGEST_MISMATCH)
         except UnibusError:
@@ -198,24 +222,24 @@ class Authenticator:
             raise
         return body
 
-    async def _buffer_body(self, request: web.BaseRequest, limit: int, user: str) -> bytes:
+    async def _buffer_body(self, request: web.BaseRequest, limit: int, signer: str) -> bytes:
         # Limit the bytes in flight: the nonce is claimed after the body, so one signature can start many uploads.
         size = min(limit, limit if request.content_length is None else request.content_length)
-        if self._in_flight_bytes[user] + size > self._max_in_flight_bytes:
+        if self._in_flight_bytes[signer] + size > self._max_in_flight_bytes:
             raise RateLimitedError("too many request bytes in flight; wait for earlier requests", retry_after=1.0)
-        self._in_flight_bytes[user] += size
+        self._in_flight_bytes[signer] += size
         try:
             return await read_body(request, limit, self._body_timeout)
         finally:
-            self._in_flight_bytes[user] -= size
-            if not self._in_flight_bytes[user]:
-                del self._in_flight_bytes[user]
+            self._in_flight_bytes[signer] -= size
+            if not self._in_flight_bytes[signer]:
+                del self._in_flight_bytes[signer]
 
     async def _claim(self, signed: httpsig.RequestSignature) -> None:
         if signed.server_nonce is not None:
-            claimed = self._nonces.claim(signed.server_nonce, signed.user, signed.nonce)
+            claimed = self._nonces.claim(signed.server_nonce, signed.signer, signed.nonce)
         else:
-            name = f"nonce/{signed.user}/{signed.nonce}"
+            name = f"nonce/{signed.signer}/{signed.nonce}"
             claimed = await self._claims.claim(name, signed.created + self._claim_ttl)
         if not claimed:
             self._refund(signed)
@@ -226,7 +250,7 @@ class Authenticator:
     def _refund(self, signed: httpsig.RequestSignature) -> None:
         # Replaying a captured request, with any body, must not use up its signer's rate.
         if self._refund_user is not None:
-            self._refund_user(signed.user)
+            self._refund_user(signed.signer)
 
     def _verify_signature(self, request: web.BaseRequest, *, digest_in_url: bool = False) -> httpsig.RequestSignature:
         headers = request.headers

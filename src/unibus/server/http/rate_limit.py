@@ -1,4 +1,4 @@
-"""Rate limits per user and per IP address.
+"""Rate limits per user and per IP address. Each of a user's devices has the user's limits to itself.
 
 Behind a trusted proxy the address is the client's (see `forwarding`). Loopback clients are limited only per user.
 """

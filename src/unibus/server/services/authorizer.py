@@ -7,6 +7,7 @@ room and a room that the caller is not in give the same error, so room IDs canno
 from collections.abc import Sequence
 
 from unibus.crypto.heads import Head
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import (
     ForbiddenError,
     InvalidInputError,
@@ -114,6 +115,15 @@ class Authorizer:
             self._cache.check_current()
             raise UnknownUserError
         return self._cache.directory.bus
+
+    def user_of(self, device: DeviceId) -> str | None:
+        entry = self._cache.directory.devices.get(device)
+        return None if entry is None else entry.user
+
+    def require_device(self, device: DeviceId) -> None:
+        self._cache.check_current()
+        if self._cache.directory.active_user_of(device) is None:
+            raise UnknownUserError
 
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
         self.require_user(user)

@@ -25,6 +25,7 @@ from unibus.errors import (
 )
 from unibus.model.api.health import BlobStatus
 from unibus.model.blobs import MAX_MANIFEST_BYTES, check_blob_id, manifest_purpose
+from unibus.model.directory import Directory
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
@@ -196,7 +197,8 @@ class BlobService:
                 await self._store.abort_upload(key)
                 await self._sync_ledger(key)
             else:
-                _check_manifest(await self._authorizer.require_member(actor, room), actor, blob_key.blob, manifest)
+                state = await self._authorizer.require_member(actor, room)
+                _check_manifest(state, self._cache.directory, actor, blob_key.blob, manifest)
                 info = await self._finish(key, blob_key, manifest)
         if info.key == blob_key:  # audit retries too: the first entry may have failed on a full disk
             await self._audit.record("blob.store", actor=actor, target=blob_key.blob, room=room, size=info.size)
@@ -357,7 +359,7 @@ class BlobService:
             self._ledger.release(key)
 
 
-def _check_manifest(room: VerifiedRoom, actor: str, blob: str, manifest: bytes) -> None:
+def _check_manifest(room: VerifiedRoom, directory: Directory, actor: str, blob: str, manifest: bytes) -> None:
     if len(manifest) > MAX_MANIFEST_BYTES:
         raise TooLargeError(f"a manifest may be at most {MAX_MANIFEST_BYTES} bytes", limit=MAX_MANIFEST_BYTES)
     try:
@@ -371,5 +373,5 @@ def _check_manifest(room: VerifiedRoom, actor: str, blob: str, manifest: bytes) 
         verify_frame(manifest, envelope, room.epoch_ref(envelope.epoch), manifest_purpose(blob))
     except FrameInvalidError as error:
         raise InvalidInputError("invalid manifest: it must be signed for this room and blob id") from error
-    if envelope.sender != actor:
+    if directory.active_user_of(envelope.device) != actor:
         raise ForbiddenError("the manifest and the request must have the same signer")

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from typing import assert_never
 
 from unibus.model.bodies import (
+    DeviceRevoke,
+    RecoveryReplace,
     RoomAdd,
     RoomArchive,
     RoomDelete,
@@ -15,6 +17,7 @@ from unibus.model.bodies import (
     RoomRemove,
     RoomRetention,
     RoomSetRole,
+    UserLock,
     UserRevoke,
 )
 from unibus.model.directory import Directory
@@ -22,13 +25,15 @@ from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.interfaces import BrokerEffects, RevokedAccess
 
-RevokingBody = UserRevoke | RoomRemove | RoomLeave | RoomSetRole | RoomArchive
+RevokingBody = (
+    UserRevoke | UserLock | DeviceRevoke | RecoveryReplace | RoomRemove | RoomLeave | RoomSetRole | RoomArchive
+)
 """The only records that can revoke access, on this node or any other."""
 
 
 @dataclass(frozen=True, slots=True)
 class Disconnect:
-    """Close all connections and deliveries of `user`."""
+    """Close all connections and deliveries of `user`. Any devices that remain active connect again."""
 
     user: str
 
@@ -73,7 +78,7 @@ Action = ApplyRetention | EraseFrame | Disconnect | RevokeRoom | Announce
 def directory_actions(record: Record, directory: Directory) -> Sequence[Action]:
     """Return the actions for a record that `directory` has just applied."""
     announce = Announce(frozenset(directory.users).difference(directory.revoked), record, {})
-    return (*map(Disconnect, _users_losing_access(record, announce.users)), announce)
+    return (*map(Disconnect, _users_losing_access(record, directory, announce.users)), announce)
 
 
 def room_actions(
@@ -81,7 +86,7 @@ def room_actions(
 ) -> Sequence[Action]:
     """Return the actions for a record that `room` has just applied."""
     members = frozenset(room.roles).difference(directory.revoked)
-    restricted = _users_losing_access(record, members)
+    restricted = _users_losing_access(record, directory, members)
     # Notify removed users too, so that their clients close the room.
     # Invitees get only the records that add or remove them, and no keys.
     added = {record.body.user} if isinstance(record.body, RoomAdd) else set()
@@ -97,14 +102,14 @@ def _storage_actions(record: Record, room: VerifiedRoom) -> Sequence[Action]:
     return ()
 
 
-def _users_losing_access(record: Record, members: frozenset[str]) -> frozenset[str]:
+def _users_losing_access(record: Record, directory: Directory, members: frozenset[str]) -> frozenset[str]:
     if not isinstance(record.body, RevokingBody):
         return frozenset()
     match record.body:
-        case UserRevoke(user=user) | RoomRemove(user=user):
+        case UserRevoke(user=user) | UserLock(user=user) | RoomRemove(user=user):
             return frozenset({user})
-        case RoomLeave():
-            return frozenset({record.signer})
+        case RoomLeave() | DeviceRevoke() | RecoveryReplace():
+            return frozenset({directory.user_of(record.device)})
         case RoomSetRole(user=user, role=role):
             return frozenset({user} if role == "reader" else ())
         case RoomArchive():

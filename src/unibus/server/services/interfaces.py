@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import UnibusError
 from unibus.model.api.replicas import ReplicaStatus
 from unibus.model.bodies import RoomDelete
@@ -58,6 +59,17 @@ class AccessPolicy(Protocol):
         Raises:
             StorageUnavailableError: The directory is not loaded yet.
             UnknownUserError: The bus has not been created yet.
+        """
+
+    def user_of(self, device: DeviceId) -> str | None:
+        """Return the user that a device belongs to, even if either is revoked, or None for an unknown key."""
+
+    def require_device(self, device: DeviceId) -> None:
+        """Check that a device may log in.
+
+        Raises:
+            UnknownUserError: It is unknown, or it or its user is revoked.
+            StorageUnavailableError: This node's state may be stale.
         """
 
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:

@@ -16,6 +16,7 @@ from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import retrieve_exception
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
+from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.roomkey import sealed_digest
 from unibus.crypto.sealing import SEALED_BYTES
 from unibus.errors import (
@@ -33,18 +34,25 @@ from unibus.errors import (
     UnknownUserError,
 )
 from unibus.model.bodies import (
+    DeviceAdd,
+    DeviceRequest,
+    DeviceRevoke,
+    RecoveryReplace,
     RoomAdd,
     RoomCreate,
     RoomDelete,
     RoomRotate,
     UserJoin,
+    UserLock,
 )
 from unibus.model.directory import Directory
 from unibus.model.directory.rules import get_usable_invite
+from unibus.model.directory.state import RECOVERY_NAME
 from unibus.model.records import DIRECTORY, Record, read_record, room_log
 from unibus.model.room import VerifiedRoom, check_recipients
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import check_invite_after_restore
+from unibus.server.services.device_limits import RecoveryPriority, check_daily_limit
 from unibus.server.services.effects import Action, directory_actions, perform, revoked_access, room_actions
 from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
@@ -89,6 +97,7 @@ class MembershipService:
         self._on_created = on_created
         self._monotonic = monotonic
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
+        self._recovery_priority = RecoveryPriority()
         self._tasks: set[asyncio.Task[Head]] = set()
 
     def check_token(self, token: str) -> None:
@@ -115,22 +124,22 @@ class MembershipService:
         """Append a directory record and return the new head. `sealed` must be empty.
 
         Raises:
-            ForbiddenError: `actor` did not sign the record.
+            ForbiddenError: No device of `actor` signed the record.
             UnibusError: `Directory.check` rejects the record.
         """
         record = self._parse_record(actor, raw, sealed, DIRECTORY)
         return await self._run_shielded(record, self._append_directory(record))
 
     async def join(self, invite: str, raw: bytes) -> Head:
-        """Append an invitee's `user.join` record and return the new head.
+        """Append an invitee's `user.join` or `device.request` record and return the new head.
 
         Raises:
             ForbiddenError: The record does not redeem `invite`.
             UnibusError: `Directory.check` rejects the record.
         """
         record = read_record(raw)
-        if not isinstance(record.body, UserJoin) or record.body.invite != invite:
-            raise ForbiddenError("an invite key can only submit the user.join record for that invite")
+        if not isinstance(record.body, UserJoin | DeviceRequest) or record.body.invite != invite:
+            raise ForbiddenError("an invite key can only submit the record that redeems that invite")
         check_invite_after_restore(self._cache, invite)
         return await self._run_shielded(record, self._append_directory(record))
 
@@ -138,7 +147,7 @@ class MembershipService:
         """Append a room record and its sealed keys atomically.
 
         Args:
-            actor: The authenticated user, who must have signed the record.
+            actor: The authenticated user, one of whose devices must have signed the record.
             room: The room ID.
             raw: The signed record.
             sealed: The sealed keys that the record commits to, by recipient.
@@ -155,7 +164,7 @@ class MembershipService:
 
     def _parse_record(self, actor: str, raw: bytes, sealed: Mapping[str, bytes], log: str) -> Record:
         record = read_record(raw)
-        if record.signer != actor:
+        if record.device not in self._cache.directory.devices or self._signer(record) != actor:
             raise ForbiddenError("the record and the request must have the same signer")
         if record.log != log:
             raise MalformedRecordError(f"this record belongs to the log {record.log}, not to {log}")
@@ -176,10 +185,10 @@ class MembershipService:
                 self._audit.record_rejection(
                     record.type,
                     error,
-                    actor=record.signer,
+                    actor=self._signer(record),
                     target=_audit_target(record),
                     # Keys are free to generate, so non-users get no audit budget of their own.
-                    unknown_client=not self._cache.directory.is_active(record.signer),
+                    unknown_client=self._cache.directory.active_user_of(record.device) is None,
                     log=record.log,
                 )
                 raise
@@ -190,9 +199,19 @@ class MembershipService:
         task.add_done_callback(retrieve_exception)
         return await asyncio.shield(task)
 
+    def _signer(self, record: Record) -> str:
+        """Return the user that a record is signed for. An invitee's own key stands in, as it is not a device yet."""
+        device = self._cache.directory.devices.get(record.device)
+        return record.device.nkey if device is None else device.user
+
     def _audit_entry(self, record: Record) -> AbstractContextManager[Append]:
         return self._audit.prepare_entry(
-            record.type, actor=record.signer, target=_audit_target(record), log=record.log, sequence=record.sequence
+            record.type,
+            actor=self._signer(record),
+            target=_audit_target(record),
+            log=record.log,
+            sequence=record.sequence,
+            **_audit_devices(record, self._cache.directory),
         )
 
     async def close(self) -> None:
@@ -211,21 +230,33 @@ class MembershipService:
             if await self._is_duplicate(record, cache.directory.head):
                 actions: Sequence[Action] = ()
             else:
-                self._check_time(record)
-                if isinstance(record.body, UserJoin):
-                    # Use this node's clock: the invitee could backdate the record by five minutes.
-                    get_usable_invite(cache.directory, record.body.invite, int(self._clock()))
-                cache.directory.check(record)
+                self._check_directory_record(record)
                 with self._audit_entry(record) as entry:
                     await cache.append(record, None, extra_appends=(entry,))
                 actions = directory_actions(record, cache.directory)
         await self._apply_effects(record, actions)
         return record.head
 
+    def _check_directory_record(self, record: Record) -> None:
+        directory = self._cache.directory
+        self._check_time(record)
+        if isinstance(record.body, UserJoin | DeviceRequest):
+            # Use this node's clock: the invitee could backdate the record by five minutes.
+            get_usable_invite(directory, record.body.invite, int(self._clock()))
+        try:
+            directory.check(record)
+        except HeadConflictError:
+            self._recovery_priority.on_conflict(directory, record, self._monotonic())
+            raise
+        self._recovery_priority.check(directory, record, self._monotonic())
+        check_daily_limit(directory, record, self._clock())
+
     async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Head:
         cache = self._cache
         # Additions to different rooms count towards the same limit on invitations.
-        inviting = cache.lock(f"invitations/{record.signer}") if isinstance(record.body, RoomAdd) else nullcontext()
+        inviting = (
+            cache.lock(f"invitations/{self._signer(record)}") if isinstance(record.body, RoomAdd) else nullcontext()
+        )
         async with inviting, cache.lock(record.log):
             state = await self._load_room_for(record, room)
             try:
@@ -249,7 +280,7 @@ class MembershipService:
         self._check_time(record)
         self._check_rules(record, state)
         check_sealed_keys(state, record, sealed, cache.directory)
-        self._limit_unprivileged(record, privileged=state.roles.get(record.signer) == "owner")
+        self._limit_unprivileged(record, privileged=state.roles.get(self._signer(record)) == "owner")
         index_entries = index_changes(record, state, cache.directory)
         with self._audit_entry(record) as entry:
             await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
@@ -279,17 +310,17 @@ class MembershipService:
         if not privileged and isinstance(record.body, RoomRotate | RoomDelete):
             if record.padded:
                 raise InvalidInputError("this record is padded: encode its JSON without whitespace")
-            delay = self._rate_limit.acquire_or_delay(f"{record.log} {record.signer}", self._monotonic())
+            delay = self._rate_limit.acquire_or_delay(f"{record.log} {self._signer(record)}", self._monotonic())
             if delay:
                 raise RateLimitedError("too many changes: retry in a second", retry_after=round(delay, 3))
 
     async def _limit_invitations(self, record: Record, state: VerifiedRoom) -> None:
         """Bound the number and size of the records that invitees download without having agreed to anything."""
         body, directory = record.body, self._cache.directory
-        if isinstance(body, RoomCreate | RoomAdd) and record.padded and not directory.is_admin(record.signer):
+        if isinstance(body, RoomCreate | RoomAdd) and record.padded and not directory.is_admin(self._signer(record)):
             raise InvalidInputError("this record is padded: encode its JSON without whitespace")
         if isinstance(body, RoomAdd) and state.needs_consent(record, directory):
-            prefix = invitation_index_key(body.user, record.signer)
+            prefix = invitation_index_key(body.user, self._signer(record))
             if len(await self._store.index_entries(prefix, prefix, MAX_INVITATIONS)) == MAX_INVITATIONS:
                 raise LimitReachedError(
                     f"{directory.handle_of(body.user)} has {MAX_INVITATIONS} unanswered invitations from you: "
@@ -303,10 +334,11 @@ class MembershipService:
             )
 
     def _check_member(self, record: Record, state: VerifiedRoom) -> None:
-        if not self._cache.directory.is_active(record.signer):
+        signer = self._cache.directory.active_user_of(record.device)
+        if signer is None:
             raise UnknownUserError
         # Check membership first, because a head conflict would reveal the room's head to a non-member.
-        if state.head.sequence and record.signer not in state.roles and record.signer not in state.invitations:
+        if state.head.sequence and signer not in state.roles and signer not in state.invitations:
             raise NotFoundError("no such room, or you are not a member")
 
     def _check_rules(self, record: Record, state: VerifiedRoom) -> None:
@@ -316,7 +348,7 @@ class MembershipService:
         except LogForkedError as error:
             # LogForkedError blames the server. Here it is the client that referenced an unknown head.
             raise _directory_conflict(directory) from error
-        # The record must reflect every revocation, or it could seal the new key to a revoked user. It must
+        # The record must reflect every revocation, or a revoked user or device could open the new key. It must
         # reflect every demotion, or a former admin could add users without their consent.
         if record.directory is None or record.directory.sequence < max(
             directory.last_revocation, directory.last_demotion
@@ -333,9 +365,20 @@ class MembershipService:
 
 def _audit_target(record: Record) -> str | None:
     target: str | None = getattr(record.body, "user", None) or getattr(record.body, "invite", None)
-    if target is None and record.card is not None and record.card.user != record.signer:
-        return record.card.user  # the user being added
+    if target is None and record.card is not None and record.card.user != record.device.nkey:
+        return record.card.user  # the user being added, or getting a device
     return target
+
+
+def _audit_devices(record: Record, directory: Directory) -> dict[str, str | None]:
+    """Name the devices that a valid record adds or revokes, and the one that signed it if its user has had several."""
+    body, signer = record.body, directory.devices.get(record.device)
+    details = {"by": signer.name if signer and signer.sealing else None}
+    if isinstance(body, DeviceAdd | RecoveryReplace):
+        details["device"] = getattr(body, "name", None) or RECOVERY_NAME
+    elif isinstance(body, DeviceRevoke | UserLock):
+        details["device"] = ",".join(directory.devices[DeviceId(key)].name for key in body.devices)
+    return details
 
 
 def _directory_conflict(directory: Directory) -> HeadConflictError:

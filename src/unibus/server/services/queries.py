@@ -4,9 +4,10 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from unibus.crypto.heads import Head
+from unibus.crypto.nkeys import DeviceId
 from unibus.model.api.schemas import MAX_LISTED_INVITATIONS
 from unibus.model.directory import Invite
-from unibus.model.directory.rules import get_usable_invite
+from unibus.model.directory.rules import check_invite_open, get_usable_invite
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services.authorizer import Authorizer, check_invite_after_restore
 from unibus.server.services.room_index import invitation_index_key, scan_index
@@ -67,16 +68,23 @@ class QueryService:
                     break
         return invitations
 
-    def is_invite(self, key: str) -> bool:
-        """Return whether `key` is an invite of this bus, usable or not."""
-        return key in self._cache.directory.invites
+    def find_invite_key(self, key: DeviceId) -> str | None:
+        """Return a request's signing key if it is an invite of this bus, usable or not."""
+        return key.nkey if key.nkey in self._cache.directory.invites else None
 
-    def get_invite(self, invite: str, now: int) -> tuple[Invite, Head]:
-        """Return an invite and the directory head that the join record must extend. Raises as `get_usable_invite`."""
+    def get_invite(self, invite: str, now: int) -> tuple[Invite, Head, bool]:
+        """Return an invite, the directory head to extend, and whether it has led to a new device.
+
+        Raises as `get_usable_invite`, except that a device that has made its request can poll until the invite expires.
+        """
         directory = self._cache.directory
+        entry = directory.invites.get(invite)
+        if entry is not None and entry.request is not None:
+            check_invite_open(directory, entry, now)
+            return entry, directory.head, entry.request.device in directory.devices
         entry = get_usable_invite(directory, invite, now)
         check_invite_after_restore(self._cache, invite)
-        return entry, directory.head
+        return entry, directory.head, False
 
     def bus_id(self) -> str | None:
         """Return the bus ID, or None if the bus has not been created.

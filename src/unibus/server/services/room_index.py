@@ -65,13 +65,14 @@ async def scan_index(store: Store, prefix: str) -> AsyncIterator[tuple[str, byte
 def index_changes(record: Record, state: VerifiedRoom, directory: Directory) -> IndexChanges:
     """Return the index entries that a room record changes, given the state before it. None deletes an entry."""
     changes: IndexChanges = {}
+    signer = directory.user_of(record.device)
     match record.body:
         case RoomCreate(name=name):
-            changes = _role_entries(state, record.signer, "owner", name)
+            changes = _role_entries(state, signer, "owner", name)
         case RoomAdd(user=user) if state.needs_consent(record, directory):
-            changes[invitation_index_key(user, record.signer, state.id)] = b"%d" % record.sequence
+            changes[invitation_index_key(user, signer, state.id)] = b"%d" % record.sequence
         case RoomAccept():
-            changes = _role_entries(state, record.signer, state.invitations[record.signer].role)
+            changes = _role_entries(state, signer, state.invitations[signer].role)
             changes[vacant_index_key(state.id)] = None
         case RoomAdd(user=user, role=role) | RoomSetRole(user=user, role=role):
             changes = _role_entries(state, user, role)
@@ -83,9 +84,9 @@ def index_changes(record: Record, state: VerifiedRoom, directory: Directory) -> 
             policy = body.model_dump_json().encode() if body.seconds or body.bytes else None
             changes[retention_index_key(state.id)] = policy
         case RoomLeave(successor=successor):
-            changes = _role_entries(state, record.signer, None)
+            changes = _role_entries(state, signer, None)
             changes |= _role_entries(state, successor, "owner") if successor else {}
-            if state.roles.keys() == {record.signer}:
+            if state.roles.keys() == {signer}:
                 changes[vacant_index_key(state.id)] = b""
     return changes
 

@@ -161,7 +161,7 @@ def test_date_line_when_day_changes(ada: CliUser, daemon: CliDaemon, room: str) 
             connection = await context_of(client).connections.acquire(target.id, write=True)
             for number, sent_at in enumerate(times):
                 content = FrameContent(int(sent_at.timestamp() * 1000), *heads, (b"a message",))
-                frame = seal_frame(client.identity.signing, key, epoch, b"a session of its"[:16], number, content)
+                frame = seal_frame(client.identity.signing, key, epoch, b"a session of its"[:16], number, content).data
                 await connection.request(room_messages(target.id, client.user), frame, COMMAND_TIMEOUT)
 
     noon = datetime(2026, 3, 1, 12, tzinfo=UTC)

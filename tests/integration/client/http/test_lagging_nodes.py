@@ -56,7 +56,7 @@ async def test_missing_key_is_fetched_from_other_node(
     servers: list[FakeControlPlane], client: Client, world: World, room_id: str
 ) -> None:
     room = await context_of(client).replica.sync_room(room_id)
-    key = f"room/{room_id}", BOB.user
+    key = f"room/{room_id}", BOB.device.nkey
     lagging = servers[0].world
     lagging.sealed[key] = lagging.sealed[key][:-1]
     del lagging.logs[f"room/{room_id}"][-2:]

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
-from tests.support.builders import identity, user
+from tests.support.builders import device, identity, user
 from tests.support.world import World
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.changes import SignedChange
@@ -34,7 +34,7 @@ async def open_keyring(name: str, server: FakeControlPlane) -> AsyncIterator[Key
     api.bus = server.world.bus
     await api.open()
     try:
-        yield Keyring(api, identity(name), LogReplica(api, TrustStore(), server.world.bus, user(name)))
+        yield Keyring(api, identity(name), LogReplica(api, TrustStore(), server.world.bus, device(name)))
     finally:
         await api.close()
 
@@ -168,7 +168,7 @@ def poison_epoch(world: World, room_id: str, *, linked: bool) -> None:
     number, secret = state.epoch.number + 1, bytes([6]) * 32
     ref = state.epoch_ref(number)
     sealed = {
-        recipient: seal_to(bytes([7]) * 32, ref, recipient, world.directory.users[recipient].sealing)
+        recipient: seal_to(bytes([7]) * 32, ref, recipient, world.directory.users[recipient].card_key)
         for recipient in state.members(world.directory)
     }
     previous_link = link(secret, ref, world.key(room_id)) if linked else bytes(48)

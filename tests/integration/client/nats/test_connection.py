@@ -9,7 +9,7 @@ import pytest
 from nats.aio.msg import Msg
 from nats.errors import ConnectionClosedError, FlushTimeoutError, MaxPayloadError
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.nats_server import NatsServer, nats_server
 from tests.support.proxies import Proxy
 from unibus.client._nats.connection import NatsClient, open_connection
@@ -93,7 +93,7 @@ async def test_publish_fails_after_disconnect(server: NatsServer, ada: ObservedC
 async def test_slow_link_applies_backpressure(server: NatsServer) -> None:
     async with Proxy(server.port, up=10_000) as proxy:
         url, rooms = f"nats://127.0.0.1:{proxy.port}", frozenset[str]()
-        login = identity("ada").nats_login("A" * 43)
+        login = identity("ada").nats_login("A" * 43, user("ada"))
         connection = await open_connection(login, url, None, rooms=rooms, writable_rooms=rooms, on_event=lambda _: None)
 
         async def publish_60_megabytes() -> None:

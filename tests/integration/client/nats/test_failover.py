@@ -61,7 +61,7 @@ class FailoverHarness:
         self.connect_callbacks = 0
         self.locate_error: Callable[[int], Exception | None] = lambda _: None
         self.manager = ConnectionManager(
-            ADA.nats_login("bus"),
+            ADA.nats_login("bus", ADA.device.nkey),
             locate=self.locate,
             check_access=self.check_access,
             may_subscribe=lambda _: True,

@@ -58,7 +58,7 @@ async def broker(server: FakeControlPlane) -> AsyncIterator[FakeNats]:
 
 def signing_input(payload: bytes) -> str:
     """Build a record's JWS signing input. A signature over it would allow impersonation."""
-    header = {"alg": "EdDSA", "kid": BOB.user, "typ": "unibus-record+jws"}
+    header = {"alg": "EdDSA", "kid": BOB.device.nkey, "typ": "unibus-record+jws"}
     parts = (json.dumps(header).encode(), payload)
     return ".".join(base64.urlsafe_b64encode(part).rstrip(b"=").decode() for part in parts)
 
@@ -86,20 +86,22 @@ async def test_connect_has_signature_but_no_seed(server: FakeControlPlane, broke
     async with asyncio.timeout(10), connect(server.url, BOB) as client:
         context_of(client).connections.start()
         payload = await broker.connects.get()
-    assert payload["nkey"] == BOB.nats_login(client.id).key.public
-    assert base64.b64decode(str(payload["sig"])) == BOB.nats_login(client.id).key.sign(b"an-honest-nonce")
+    assert payload["nkey"] == BOB.nats_login(client.id, BOB.device.nkey).key.public
+    assert base64.b64decode(str(payload["sig"])) == BOB.nats_login(client.id, BOB.device.nkey).key.sign(
+        b"an-honest-nonce"
+    )
     assert BOB.seed not in json.dumps(payload)
-    assert BOB.nats_login(client.id).seed not in json.dumps(payload)
+    assert BOB.nats_login(client.id, BOB.device.nkey).seed not in json.dumps(payload)
 
 
 def seal(
     messages: Sequence[bytes],
     purpose: Purpose = MESSAGE_PURPOSE,
     *,
-    recipient_key: bytes | None = None,
+    recipient: str | None = None,
     sent_at: int | None = None,
 ) -> SealedFrame:
-    arguments = messages, purpose, recipient_key, sent_at
+    arguments = messages, purpose, recipient, sent_at
     raise AssertionError(f"nothing may be sealed without a connection: {arguments}")
 
 
@@ -109,7 +111,7 @@ async def prepare(_force_sync: bool) -> SealFunction:
 
 async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:
     async with asyncio.timeout(10), connect(server.url, BOB) as client:
-        outbox = Outbox(context_of(client).connections, "a" * 26, BOB.user, prepare, lambda: None, timeout=0.3)
+        outbox = Outbox(context_of(client).connections, "a" * 26, BOB.device.nkey, prepare, lambda: None, timeout=0.3)
         try:
             pending = [outbox.enqueue(b"one"), outbox.enqueue(b"two")]
             for future in pending:
@@ -126,7 +128,7 @@ async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:
 
 async def test_each_message_has_its_own_timeout(server: FakeControlPlane) -> None:
     async with asyncio.timeout(20), connect(server.url, BOB) as client:
-        outbox = Outbox(context_of(client).connections, "a" * 26, BOB.user, prepare, lambda: None, timeout=2.0)
+        outbox = Outbox(context_of(client).connections, "a" * 26, BOB.device.nkey, prepare, lambda: None, timeout=2.0)
         try:
             first = asyncio.ensure_future(outbox.enqueue(b"one"))
             await asyncio.sleep(1.5)  # stagger the two timeouts
@@ -180,7 +182,7 @@ async def test_reconnect_survives_clock_skew(server: FakeControlPlane, broker: F
         await requested.wait()
         server.handlers.clear()
         server.nats_port = nats_port
-        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id).key.public
+        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id, BOB.device.nkey).key.public
 
 
 async def test_malformed_bus_description_stops_reconnecting(server: FakeControlPlane) -> None:
@@ -223,7 +225,7 @@ async def test_reconnect_survives_control_plane_errors(server: FakeControlPlane,
             await requested.get()
         assert broker.connects.empty()
         server.handlers.clear()
-        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id).key.public
+        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id, BOB.device.nkey).key.public
 
 
 async def test_disconnect_during_subscribe_reconnects(server: FakeControlPlane, room_id: str) -> None:

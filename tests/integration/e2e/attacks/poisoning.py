@@ -21,7 +21,8 @@ async def poison_key(client: Client, room: Room) -> None:
     assert isinstance(body, RoomRotate)
     ref = state.epoch_ref(body.epoch.number)
     sealed = {
-        recipient: seal_to(bytes(32), ref, recipient, directory.users[recipient].sealing) for recipient in honest.sealed
+        recipient: seal_to(bytes(32), ref, recipient, directory.users[recipient].card_key)
+        for recipient in honest.sealed
     }
     body = body.model_copy(update={"sealed": b64u(sealed_digest(sealed))})
     log, head = room_log(state.id), state.head

@@ -10,7 +10,7 @@ from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import WebSocketException
 
 from tests.integration.e2e.blobs.test_memory import peak_rss
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon
 from tests.support.node_options import StartDaemon
@@ -40,7 +40,7 @@ class Victim:
         return socket
 
     async def log_in(self, name: str) -> ClientConnection | None:
-        socket, login = await self.open_relay(), identity(name).nats_login(self.bus)
+        socket, login = await self.open_relay(), identity(name).nats_login(self.bus, user(name))
         nonce = json.loads((await socket.recv(decode=False)).removeprefix(b"INFO "))["nonce"]
         options = {"nkey": login.key.public, "sig": b64u(login.key.sign(nonce.encode())), "auth_token": login.token()}
         await socket.send(f"CONNECT {json.dumps(options | {'verbose': False})}\r\nPING\r\n")

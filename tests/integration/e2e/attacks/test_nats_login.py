@@ -55,7 +55,7 @@ async def test_a_server_cannot_obtain_a_signed_admin_record() -> None:
     for record in history:
         directory.apply(read_record(record))
     assert directory.bus is not None
-    login = ADA.nats_login(directory.bus)
+    login = ADA.nats_login(directory.bus, ADA.device.nkey)
     header, payload, _ = target_record.decode().split(".")
 
     async def forge(signer: str, seed: str) -> None:
@@ -63,9 +63,9 @@ async def test_a_server_cannot_obtain_a_signed_admin_record() -> None:
         signature = await extract_signature(signing_input, nkeys_seed_str=seed, token=login.token())
         directory.check(read_record(f"{signing_input}.{b64u(signature)}".encode()))
 
-    await forge(ADA.user, encode_seed("U", ADA.signing.seed))  # control: with the identity key the attack works
+    await forge(ADA.device.nkey, encode_seed("U", ADA.signing.seed))  # control: with the identity key the attack works
     with pytest.raises(MalformedRecordError):
-        await forge(ADA.user, login.seed)
+        await forge(ADA.device.nkey, login.seed)
     with pytest.raises(UnknownUserError):
         await forge(login.key.public, login.seed)
 

@@ -103,7 +103,7 @@ async def test_library_requests_store_no_nonces(start_daemon: StartDaemon, data_
             name.decode().split("/")[1]
             for (name,) in db.execute("SELECT name FROM claims WHERE CAST(name AS TEXT) LIKE 'nonce/%'")
         ]
-    assert signers == [identity("ada").user]  # from the manually signed request
+    assert signers == [identity("ada").device.nkey]  # from the manually signed request
 
 
 async def test_rejected_append_consumes_its_nonce(start_daemon: StartDaemon, data_dir: Path) -> None:

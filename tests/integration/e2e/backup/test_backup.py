@@ -253,9 +253,9 @@ async def test_backup_is_admin_only_and_exclusive(node: tuple[Node, BusEndpoint]
             await fetch_backup(context_of(ada), tmp_path / "first", ignore_progress)
         audit_log = await server.state.audit.read(0, 100)
     assert [(entry.outcome, entry.actor) for entry in audit_log if "backup" in entry.action] == [
-        ("rejected", identity("bob").user),
-        ("ok", identity("ada").user),
-        ("rejected", identity("ada").user),
+        ("rejected", identity("bob").device.nkey),
+        ("ok", identity("ada").device.nkey),
+        ("rejected", identity("ada").device.nkey),
     ]
     assert list_names(tmp_path) == ["data", "first"]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.archives import Forgery, Mutation, pack_member
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from tests.support.node_options import node_options
@@ -297,7 +297,7 @@ OTHER_ID = b64u(bytes(32))
         (alter_messages(messages=0), "snapshot does not match the manifest"),
         (alter_messages(first=2), "snapshot does not match the manifest"),
         (alter_messages(last=99), "snapshot does not match the manifest"),
-        (alter_blob(owner=identity("bob").user), "invalid room, epoch or owner"),
+        (alter_blob(owner=user("bob")), "invalid room, epoch or owner"),
         (alter_blob(room="a" * 26), "invalid room, epoch or owner"),
         (alter_blob(id=OTHER_ID), "was altered"),
         (alter_blob(manifest=b64u(bytes(300))), "is invalid"),

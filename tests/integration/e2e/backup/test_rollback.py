@@ -14,7 +14,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.clients import TIMEOUT, tail
 from tests.support.restore import restore_backdated
@@ -296,7 +296,7 @@ async def test_a_removal_is_shown_even_if_the_server_also_hides_the_joining(bus:
     result = await asyncio.to_thread(bus.app.run, "--identity", str(bus.directory / "ada.nk"), "rollback", "accept")
 
     _, table = result.out.split("COULD REGAIN ACCESS")
-    dan = identity("dan").user[:12] + "…"
+    dan = user("dan")[:12] + "…"
     assert {tuple(line.split(maxsplit=1)) for line in table.splitlines()[1:]} == {
         (dan, "the bus"),
         (dan, "room ops"),

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
-from tests.support.builders import identity, seal_chunks
+from tests.support.builders import seal_chunks, user
 from tests.support.node_options import StartNode
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import CHUNK_BYTES, COMMITMENT_BYTES, SEALED_CHUNK_BYTES
@@ -60,7 +60,7 @@ def swap_manifests(blob: Path, other: Path) -> None:
 
 def change_uploader(blob: Path, _other: Path) -> None:
     meta = json.loads((blob / "meta").read_bytes())
-    (blob / "meta").write_text(json.dumps(meta | {"owner": identity("rex").user}))
+    (blob / "meta").write_text(json.dumps(meta | {"owner": user("rex")}))
 
 
 def update_size(blob: Path) -> None:

@@ -67,7 +67,7 @@ async def stock_client(
 ) -> AsyncIterator[tuple[Nats, asyncio.Event]]:
     """Yield a plain nats-py client and an event that is set when it disconnects."""
     client, disconnected = Nats(), asyncio.Event()
-    login = ADA.nats_login(bus_id)
+    login = ADA.nats_login(bus_id, ADA.device.nkey)
 
     async def on_disconnect() -> None:
         disconnected.set()
@@ -77,7 +77,7 @@ async def stock_client(
         nkeys_seed_str=login.seed,
         token=login.token(),
         tls=context,
-        inbox_prefix=inbox_prefix(ADA.user).encode(),
+        inbox_prefix=inbox_prefix(ADA.device.nkey).encode(),
         allow_reconnect=False,
         disconnected_cb=on_disconnect,
     )

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import nats
 import pytest
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.daemon import Daemon, spawn
 from tests.support.directories import map_tree
@@ -205,7 +205,7 @@ async def test_core_dumps_are_disabled(start_daemon: StartDaemon) -> None:
 
 async def test_shutdown_notifies_clients_and_completes_if_they_stay(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon: Daemon = await start_daemon(launcher=spawn)
-    login = identity("ada").nats_login(await BusEndpoint(daemon.url, data_dir).bootstrap())
+    login = identity("ada").nats_login(await BusEndpoint(daemon.url, data_dir).bootstrap(), user("ada"))
     notified = asyncio.Event()
 
     async def on_lame_duck() -> None:

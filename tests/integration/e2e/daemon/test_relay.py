@@ -15,7 +15,7 @@ import pytest
 import pytest_asyncio
 from yarl import URL
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, nats_url, tail
 from tests.support.daemon import Daemon, fork
 from tests.support.internals import context_of
@@ -84,7 +84,7 @@ async def rejected_login(bus: BusEndpoint, claimed: str) -> AuditEntry:
 
 @pytest.mark.parametrize(("peer", "origin"), [(PROXY, "192.0.2.1"), ("127.0.0.3", "127.0.0.3")])
 async def test_login_has_the_clients_address_even_if_it_disconnects(bus: BusEndpoint, peer: str, origin: str) -> None:
-    nkey = identity(peer).user
+    nkey = user(peer)
     async with forwarded(peer, "127.0.0.1, 192.0.2.1") as http, http.ws_connect(f"{bus.url}/v1/nats") as ws:
         await ws.receive()
         await ws.send_str(f"CONNECT {json.dumps({'nkey': nkey})}\r\n")
@@ -133,7 +133,7 @@ async def test_flood_before_login_is_disconnected(bus: BusEndpoint, messages: li
 
 async def test_ping_flood_after_login_is_disconnected(bus: BusEndpoint) -> None:
     async with bus.connect_as("ada") as ada:
-        login = identity("ada").nats_login(ada.id)
+        login = identity("ada").nats_login(ada.id, user("ada"))
     async with aiohttp.ClientSession() as http, http.ws_connect(f"{bus.url}/v1/nats", autoping=False) as ws:
         nonce = json.loads((await ws.receive_bytes()).removeprefix(b"INFO "))["nonce"]
         options = {"nkey": login.key.public, "sig": b64u(login.key.sign(nonce.encode())), "auth_token": login.token()}
@@ -149,7 +149,7 @@ async def test_ping_flood_after_login_is_disconnected(bus: BusEndpoint) -> None:
 async def test_stock_clients_do_not_use_up_http_connections(bus: BusEndpoint) -> None:
     async with AsyncExitStack() as stack:
         ada = await stack.enter_async_context(bus.connect_as("ada"))
-        login = identity("ada").nats_login(ada.id)
+        login = identity("ada").nats_login(ada.id, user("ada"))
         for _ in range(HTTP_CONNECTIONS + 1):
             client = await nats.connect(
                 f"ws{bus.url[4:]}/v1/nats", nkeys_seed_str=login.seed, token=login.token(), connect_timeout=10

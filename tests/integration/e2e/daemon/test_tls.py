@@ -16,7 +16,7 @@ import nats.errors
 import pytest
 from nats.aio.client import Client as Nats
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.clients import TIMEOUT, tail
 from tests.support.daemon import Daemon, run_until_exit, spawn
 from tests.support.directories import read_tree
@@ -90,7 +90,7 @@ async def nats_connection(
 ) -> Nats:
     """Connect to NATS directly as ada."""
     client = nats_compat.HardenedClient()
-    login = identity("ada").nats_login(bus_id)
+    login = identity("ada").nats_login(bus_id, user("ada"))
 
     try:
         await client.connect(
@@ -99,7 +99,7 @@ async def nats_connection(
             token=login.token(),
             tls=tls,
             tls_handshake_first=handshake_first,
-            inbox_prefix=inbox_prefix(identity("ada").user).encode(),
+            inbox_prefix=inbox_prefix(user("ada")).encode(),
             allow_reconnect=False,
             max_reconnect_attempts=1,
             connect_timeout=5,

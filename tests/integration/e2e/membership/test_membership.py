@@ -268,7 +268,7 @@ async def test_rejected_nats_connection_is_audited_and_counted(node: tuple[Node,
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.send("counted")
-        login = identity("eve").nats_login(ada.id)
+        login = identity("eve").nats_login(ada.id, user("eve"))
         unknown_client = nats.aio.client.Client()
         with pytest.raises(nats.errors.Error):
             await unknown_client.connect(

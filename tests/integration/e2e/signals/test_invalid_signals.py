@@ -69,8 +69,8 @@ class Scenario:
         ref = state.epoch_ref(state.epoch.number)
         session = session or secrets.token_bytes(16)
         if purpose.context in self.ada.directory.users:
-            key = derive_pairwise_key(key, identity(by), self.ada.directory.users[purpose.context].sealing)
-        return seal_frame(identity(by).signing, key, ref, session, 0, content, purpose)
+            key = derive_pairwise_key(key, identity(by).sealing, self.ada.directory.users[purpose.context].card_key)
+        return seal_frame(identity(by).signing, key, ref, session, 0, content, purpose).data
 
     async def publish(self, frame: bytes, *, by: str = "cyd", to: str = ALL) -> None:
         """Publish `frame` as a signal of `by`."""
@@ -205,7 +205,9 @@ async def test_old_epoch_and_unknown_head_are_rejected(scenario: Scenario) -> No
     await scenario.plans.rotate()
 
     def frame(content: FrameContent) -> bytes:
-        sealed = seal_frame(identity("cyd").signing, key, old, secrets.token_bytes(16), 0, content, signal_purpose(ALL))
+        sealed = seal_frame(
+            identity("cyd").signing, key, old, secrets.token_bytes(16), 0, content, signal_purpose(ALL)
+        ).data
         assert read_envelope(sealed).epoch == 1
         return sealed
 
@@ -230,10 +232,10 @@ async def test_only_the_recipient_can_read_and_reply_to_a_request(scenario: Scen
         key = await context_of(scenario.ada).keyring.get_key(scenario.plans.state, 1)
         sealed, envelope = request.data, read_envelope(request.data)
         ref, purpose = scenario.plans.state.epoch_ref(1), signal_purpose(user("bob"))
-        for other in (key, derive_pairwise_key(key, identity("cyd"), identity("ada").sealing.public)):
+        for other in (key, derive_pairwise_key(key, identity("cyd").sealing, identity("ada").sealing.public)):
             with pytest.raises(FrameInvalidError, match="cannot decrypt"):  # so no other member can read it
                 open_frame(sealed, envelope, other, ref, purpose)
-        shared_key = derive_pairwise_key(key, identity("bob"), identity("ada").sealing.public)
+        shared_key = derive_pairwise_key(key, identity("bob").sealing, identity("ada").sealing.public)
         kind, request_id, text = open_frame(sealed, envelope, shared_key, ref, purpose).messages
         assert (kind, text) == (REQUEST, b"the code?")
         for_ada = signal_purpose(user("ada"))

@@ -9,7 +9,7 @@ import nats.errors
 import pytest
 
 from tests.support.broker.harness import Member, MemberConnection, login_of, try_login
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
@@ -59,10 +59,10 @@ async def test_rejected_delivery_records_user_and_room(node: Node) -> None:
     await eve.client.close()
     entries = await rejections(node, "bus.deliver")
     assert {(entry.actor, entry.target, entry.details["code"]) for entry in entries} == {
-        (identity("eve").user, ROOM, "not-found")
+        (user("eve"), ROOM, "not-found")
     }
     assert len(entries) == ACTOR_BURST
-    await node.state.audit.record("x", actor=identity("eve").user)
+    await node.state.audit.record("x", actor=user("eve"))
     assert (await node.state.audit.read(0, 1000))[-1].suppressed == 6
 
 
@@ -72,17 +72,17 @@ async def test_malformed_request_is_recorded_without_room(node: Node) -> None:
     await eve.request_delivery(b"no request")
     await eve.client.close()
     (entry,) = await rejections(node, "bus.deliver")
-    assert (entry.actor, entry.target, entry.details["code"]) == (identity("eve").user, None, "invalid-input")
+    assert (entry.actor, entry.target, entry.details["code"]) == (user("eve"), None, "invalid-input")
 
 
 @pytest.mark.parametrize("node", ["off"], indirect=True)
 async def test_off_mode_records_no_actor(node: Node) -> None:
     eve = MemberConnection(member_of(node, "eve"))
     await eve.open(node.broker.client_port, None)
-    await eve.client.request(f"ctl.{identity('ada').user}.deliver", b"no request", timeout=5)
+    await eve.client.request(f"ctl.{user('ada')}.deliver", b"no request", timeout=5)
     await eve.client.close()
     (entry,) = await rejections(node, "bus.deliver")
-    assert (entry.actor, entry.details["claimed"]) == ("-", identity("ada").user)
+    assert (entry.actor, entry.details["claimed"]) == ("-", user("ada"))
 
 
 async def test_authenticated_identity_is_the_actor(node: Node) -> None:
@@ -98,7 +98,7 @@ async def test_forged_identity_is_not_the_actor(node: Node) -> None:
     forged = login_of(mallory, auth_token=member_of(node, "eve").token())
     assert (await try_login(node.broker.client_port, forged)).startswith("-ERR")
     (entry,) = await rejections(node, "bus.connect")
-    assert (entry.actor, entry.details["claimed"]) == ("-", identity("eve").user)
+    assert (entry.actor, entry.details["claimed"]) == ("-", user("eve"))
 
 
 async def test_flooding_is_recorded_and_counted(node: Node) -> None:
@@ -111,5 +111,5 @@ async def test_flooding_is_recorded_and_counted(node: Node) -> None:
         await eve.closed.wait()
     await assert_login_fails(node, eve.member)
     (entry,) = await rejections(node, "bus.send")
-    assert (entry.actor, entry.details["code"]) == (identity("eve").user, "rate-limited")
+    assert (entry.actor, entry.details["code"]) == (user("eve"), "rate-limited")
     assert node.metrics.registry.get_sample_value("unibus_broker_forced_disconnects_total") == 1

@@ -6,7 +6,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.support.builders import identity
+from tests.support.builders import user
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from tests.support.node_options import node_options
@@ -32,7 +32,7 @@ async def test_metrics_follow_the_node(tmp_path: Path) -> None:
             room = await ada.create_room("ops")
             connection = await context_of(ada).connections.acquire(room.id)
             for frame in (b"frame", b"frame", bytes(2**20)):  # stored, deduplicated, too large
-                await connection.request(room_messages(room.id, identity("ada").user), frame, timeout=30)
+                await connection.request(room_messages(room.id, user("ada")), frame, timeout=30)
             metrics = await scrape(node)
             assert (metrics["ingested_frames_total"], metrics["ingested_bytes_total"]) == (1, 5)
             assert metrics['rejected_frames_total{reason="too-large"}'] == 1

@@ -94,7 +94,7 @@ async def harness() -> AsyncIterator[AuthHarness]:
         claims,
         nonces,
         bus_id=lambda: BUS,
-        is_user=lambda user: user in (ALICE.public, BOB.public),
+        user_of=lambda key: key.nkey if key.nkey in (ALICE.public, BOB.public) else None,
         clock=lambda: times["now"],
         body_timeout=1,
         charge=charged.append,
@@ -281,7 +281,7 @@ async def test_in_flight_bytes_are_limited_per_user() -> None:
         FakeClaims(),
         create_nonces(),
         bus_id=lambda: BUS,
-        is_user=lambda _: True,
+        user_of=str,
         clock=lambda: NOW,
         charge=lambda _: started.set(),
         max_in_flight_bytes=8,
@@ -328,9 +328,7 @@ async def test_a_nonce_belongs_to_its_user(harness: AuthHarness) -> None:
 
 async def test_signatures_are_rejected_before_bus_creation() -> None:
     claims = FakeClaims()
-    authenticator = Authenticator(
-        claims, create_nonces(), bus_id=lambda: None, is_user=lambda _: True, clock=lambda: NOW
-    )
+    authenticator = Authenticator(claims, create_nonces(), bus_id=lambda: None, user_of=str, clock=lambda: NOW)
 
     async def handler(request: web.Request) -> web.StreamResponse:
         await authenticator.authenticate(request)

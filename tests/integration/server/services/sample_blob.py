@@ -18,4 +18,4 @@ def manifest(
     number = epoch or room.state.epoch.number
     content = FrameContent(1, room.state.head, room.builder.directory.head, (b"{}",))
     key, ref = room.key(number), room.state.epoch_ref(number)
-    return seal_frame(identity(by).signing, key, ref, bytes(16), 0, content, purpose or manifest_purpose(blob))
+    return seal_frame(identity(by).signing, key, ref, bytes(16), 0, content, purpose or manifest_purpose(blob)).data

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.server.services.harness import TOKEN, ServiceHarness, open_services
-from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
+from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, device, identity, user
 from unibus.crypto.invites import InviteToken
 from unibus.errors import (
     BootstrapTokenError,
@@ -253,11 +253,11 @@ async def test_invite_expiry_uses_node_clock(node: ServiceHarness, dir_builder: 
         return write_record(identity(by).signing, dir_builder.bus, DIRECTORY, dir_builder.directory.head, body, at=at)
 
     expired_invite = sign(
-        "ada", InviteCreate(invite=invite.user, role="member", expires=SIGNED_AT - 100), SIGNED_AT - 200
+        "ada", InviteCreate(invite=invite.device.nkey, role="member", expires=SIGNED_AT - 100), SIGNED_AT - 200
     )
     await node.membership.append_directory(user("ada"), expired_invite)
     dir_builder.apply(expired_invite)
-    proof = InviteToken(dir_builder.bus, invite.signing, "").prove(user("zoe"))
-    body = UserJoin(invite=invite.user, handle="zoe", card=identity("zoe").card(), proof=proof)
+    proof = InviteToken(dir_builder.bus, invite.signing, "").prove(device("zoe"))
+    body = UserJoin(invite=invite.device.nkey, handle="zoe", card=identity("zoe").card(), proof=proof)
     with pytest.raises(InviteExpiredError):
-        await node.membership.join(invite.user, sign("zoe", body, SIGNED_AT - 150))
+        await node.membership.join(invite.device.nkey, sign("zoe", body, SIGNED_AT - 150))

@@ -53,13 +53,17 @@ async def test_served_sealed_key_decrypts(
     node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
 ) -> None:
     ref, cyd = room.state.epoch_ref(1), identity("cyd")
-    sealed = {cyd.user: seal_to(room.key(1), ref, cyd.user, dir_builder.directory.users[cyd.user].sealing)}
-    body = RoomAdd(user=cyd.user, role="member", sealed=b64u(sealed_digest(sealed)))
+    sealed = {
+        cyd.device.nkey: seal_to(
+            room.key(1), ref, cyd.device.nkey, dir_builder.directory.users[cyd.device.nkey].card_key
+        )
+    }
+    body = RoomAdd(user=cyd.device.nkey, role="member", sealed=b64u(sealed_digest(sealed)))
     log, head, directory = room_log(room.id), room.state.head, dir_builder.directory.head
     raw = write_record(identity("ada").signing, dir_builder.bus, log, head, body, at=SIGNED_AT, directory=directory)
     await node.membership.append_room(user("ada"), room.id, raw, sealed)
-    (entry,) = await node.queries.get_sealed_keys(cyd.user, room.id, 0, 10)
-    assert open_sealed(cyd, entry.value, ref, room.state.epoch.commitment) == room.key(1)
+    (entry,) = await node.queries.get_sealed_keys(cyd.device.nkey, room.id, 0, 10)
+    assert open_sealed(cyd.sealing, cyd.device.nkey, entry.value, ref, room.state.epoch.commitment) == room.key(1)
 
 
 Forge = Callable[[RoomBuilder], SignedChange]

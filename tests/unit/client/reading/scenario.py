@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.builders import user
+from tests.support.builders import device
 from tests.support.world import World
 from unibus.client._reading.validator import FrameValidator
 from unibus.crypto.frames import Envelope, FrameContent
@@ -27,7 +27,7 @@ class RoomScenario:
         """Build an honest frame at the current heads."""
         state = self.world.rooms[self.room]
         self.counter += 1
-        envelope = Envelope(state.epoch.number, user(by), SESSION, self.counter)
+        envelope = Envelope(state.epoch.number, device(by), SESSION, self.counter)
         return envelope, FrameContent(0, state.head, self.world.directory.head, (b"hello",))
 
     def accept(self, frame: tuple[Envelope, FrameContent], sequence: int = 0) -> None:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.builders import user
+from tests.support.builders import device, user
 from tests.unit.client.reading.scenario import RoomScenario
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.frame_order import (
@@ -23,7 +23,7 @@ from unibus.model.bodies import RoomRetention
 
 
 def frame(counter: int, session: int = 0) -> Envelope:
-    return Envelope(1, user("ada"), session.to_bytes(16, "big"), counter)
+    return Envelope(1, device("ada"), session.to_bytes(16, "big"), counter)
 
 
 def find_anomalies(

@@ -5,7 +5,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from tests.support.builders import SIGNED_AT, user
+from tests.support.builders import SIGNED_AT, device, user
 from tests.support.work import count_lines
 from tests.unit.client.reading.scenario import SESSION, RoomScenario
 from unibus.client._reading.validator import (
@@ -20,6 +20,7 @@ from unibus.client._state.frame_order import MAX_CLOCK_SKEW, SESSION_START, Gap,
 from unibus.client._state.replay_state import MAX_HEAD_ENTRIES, ReplayState, load_replay_state
 from unibus.crypto.frames import Envelope
 from unibus.crypto.heads import Head
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import FrameInvalidError, FrameReplayedError, LogForkedError, LogRolledBackError, OldEpochError
 from unibus.model.bodies import RoomArchive, RoomSetRole
 
@@ -67,7 +68,7 @@ def test_forked_head_is_rejected(scenario: RoomScenario, sequence: int) -> None:
     scenario.assert_rejected((envelope, content._replace(directory_head=other)), LogForkedError, "different directory")
 
 
-@pytest.mark.parametrize("handle", ["rae", "dan", "stranger"])
+@pytest.mark.parametrize("handle", ["rae", "dan"])
 def test_non_writer_is_rejected(scenario: RoomScenario, handle: str) -> None:
     scenario.assert_rejected(scenario.frame(handle), FrameInvalidError, "could not write in this room")
 
@@ -321,7 +322,7 @@ def test_rejected_frame_is_not_persisted(scenario: RoomScenario) -> None:
 
 
 def envelope(counter: int, session: bytes = SESSION) -> Envelope:
-    return Envelope(1, user("bob"), session, counter)
+    return Envelope(1, device("bob"), session, counter)
 
 
 def test_reordering_is_limited_to_window() -> None:
@@ -352,7 +353,7 @@ def test_counters_are_per_sender_and_session() -> None:
     window = ReplayWindow()
     window.record(envelope(0))
     window.record(envelope(0, bytes([1]) * 16))
-    window.record(envelope(0)._replace(sender=user("ada")))
+    window.record(envelope(0)._replace(device=device("ada")))
     with pytest.raises(FrameReplayedError):
         window.record(envelope(0))
 
@@ -363,7 +364,7 @@ def test_session_flood_does_not_evict_other_senders() -> None:
     window.record(bob_envelope)
     order.record(bob_envelope, 0, SESSION_START)
     for number in range(MAX_SESSIONS + 50):
-        flood = Envelope(1, user("mallory"), number.to_bytes(16, "big"), 0)
+        flood = Envelope(1, device("mallory"), number.to_bytes(16, "big"), 0)
         window.record(flood)
         order.record(flood, 0, SESSION_START)
     with pytest.raises(FrameReplayedError):
@@ -375,10 +376,10 @@ def test_session_flood_does_not_evict_other_senders() -> None:
 def test_newest_session_is_not_evicted_on_tie() -> None:
     window = ReplayWindow()
     for number in range(MAX_SESSIONS + 1):
-        window.record(Envelope(1, f"U{number}", SESSION, 0))
-    window.record(Envelope(1, "U0", SESSION, 1))
+        window.record(Envelope(1, DeviceId(f"U{number}"), SESSION, 0))
+    window.record(Envelope(1, DeviceId("U0"), SESSION, 1))
     with pytest.raises(FrameReplayedError):
-        window.record(Envelope(1, "U0", SESSION, 1))
+        window.record(Envelope(1, DeviceId("U0"), SESSION, 1))
 
 
 def test_validation_cost_does_not_grow_with_room(scenario: RoomScenario) -> None:

@@ -65,7 +65,7 @@ async def test_message_size_limit_matches_frame_size() -> None:
     assert batch is not None
     content = FrameContent(0, EMPTY_HEAD, EMPTY_HEAD, tuple(batch.messages))
     epoch = EpochRef("A" * 43, "a" * 26, 1)
-    assert len(seal_frame(identity("ada").signing, bytes(32), epoch, bytes(16), 0, content)) <= MAX_FRAME_BYTES
+    assert len(seal_frame(identity("ada").signing, bytes(32), epoch, bytes(16), 0, content).data) <= MAX_FRAME_BYTES
 
 
 async def test_take_respects_max_bytes() -> None:

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.support.builders import user
+from tests.support.builders import device
 from tests.support.work import count_lines
 from unibus.client._state.replay_state import (
     COUNTER_WINDOW,
@@ -34,7 +34,7 @@ class StoredFrame:
 
     @property
     def envelope(self) -> Envelope:
-        return Envelope(1, user(self.sender), self.session.to_bytes(16, "big"), self.counter)
+        return Envelope(1, device(self.sender), self.session.to_bytes(16, "big"), self.counter)
 
     @property
     def content(self) -> FrameContent:
@@ -176,12 +176,15 @@ def test_evicted_frame_cannot_move_within_history() -> None:
 
 def test_session_flood_does_not_evict_other_senders() -> None:
     """Dan floods the state with sessions, and one of bob's machines has a fast clock."""
-    state, ahead, right, stored = ReplayState(), *(Envelope(1, user("bob"), bytes([item]) * 16, 0) for item in range(3))
+    state, ahead, right, stored = (
+        ReplayState(),
+        *(Envelope(1, device("bob"), bytes([item]) * 16, 0) for item in range(3)),
+    )
     for sequence, (envelope, sent_at) in enumerate([(ahead, 9_000), (right, 1_000), (stored, 1_000)], 1):
         state.record(envelope, FrameContent(sent_at, EMPTY_HEAD, EMPTY_HEAD, (b"",)), sequence)
     read(state, [StoredFrame("dan", 1_000 + item.session, 0, 3 + item.sequence) for item in many_sessions()])
     state = round_trip(state)
-    state.check(Envelope(1, user("bob"), right.session, 1), 2_000, 10_000, None)
+    state.check(Envelope(1, device("bob"), right.session, 1), 2_000, 10_000, None)
     with pytest.raises(FrameReplayedError, match="at another position"):
         state.check(stored, 20_000, 10_000, None)
 
@@ -195,9 +198,9 @@ def test_timestamp_floor_is_per_sender() -> None:
             *(StoredFrame(item.sender, item.session, 0, item.sequence + 1) for item in many_sessions()),
         ],
     )
-    evicted = Envelope(1, user("mallory"), bytes(16), 0)
+    evicted = Envelope(1, device("mallory"), bytes(16), 0)
     for number in range(2 * MAX_SESSIONS):
-        envelope = Envelope(1, user("mallory"), (2**64 + number).to_bytes(16, "big"), 0)
+        envelope = Envelope(1, device("mallory"), (2**64 + number).to_bytes(16, "big"), 0)
         state.record(envelope, FrameContent(2**60, EMPTY_HEAD, EMPTY_HEAD, (b"",)), 10_000 + number)
     ada = StoredFrame("ada", 77, 0, 20_000)
     state.check(ada.envelope, 2_000, ada.sequence, None)
@@ -212,7 +215,7 @@ def test_state_size_is_bounded() -> None:
     assert len(json.dumps(state.dump())) < 100 * MAX_SESSIONS
     for number in range(2 * MAX_HEAD_ENTRIES):
         head = Head(number, bytes(32))
-        state.record(Envelope(1, user("bob"), bytes(16), 999), FrameContent(0, head, head, (b"",)), 20_000 + number)
+        state.record(Envelope(1, device("bob"), bytes(16), 999), FrameContent(0, head, head, (b"",)), 20_000 + number)
     read(
         state,
         [
@@ -239,7 +242,7 @@ def test_heads_are_independent_of_read_order() -> None:
     state = ReplayState()
     for sequence, room, directory in [(50, 5, 7), (20, 3, 2), (30, 2, 7), (60, 4, 8), (10, 1, 1)]:
         content = FrameContent(0, Head(room, bytes(32)), Head(directory, bytes(32)), (b"",))
-        state.record(Envelope(1, user("ada"), bytes(16), sequence), content, sequence)
+        state.record(Envelope(1, device("ada"), bytes(16), sequence), content, sequence)
         state = round_trip(state)
     expected = {10: (0, 0), 11: (1, 1), 20: (1, 1), 21: (3, 2), 31: (3, 7), 50: (3, 7), 51: (5, 7), 61: (5, 8)}
     assert {sequence: state.heads(sequence) for sequence in expected} == expected

@@ -30,22 +30,25 @@ class _Authenticator:
         self._logins = TokenBuckets(LOGIN_RATE, LOGIN_BURST, _MAX_RATE_KEYS)
         self._reauths = TokenBuckets(REAUTH_RATE, REAUTH_BURST, _MAX_RATE_KEYS)
 
-    def authenticate(self, attempt: LoginAttempt, bus: str, now: float) -> str:
-        user = self._reauthenticate(attempt, bus, now) if attempt.is_reauth else self._verify(attempt, bus, now)
+    def authenticate(self, attempt: LoginAttempt, user: str, bus: str, now: float) -> None:
+        """Verify that the attempt comes from the device that it names, which belongs to `user`."""
+        if attempt.is_reauth:
+            self._reauthenticate(attempt, user, bus, now)
+        else:
+            self._verify(attempt, bus, now)
         ACTOR.set(user)
         if self._traffic.is_banned(user, now):
             raise RateLimitedError("this user is temporarily banned for exceeding a limit: try again later")
-        return user
 
-    def _verify(self, attempt: LoginAttempt, bus: str, now: float) -> str:
+    def _verify(self, attempt: LoginAttempt, bus: str, now: float) -> None:
         address = address_key(attempt.host)
         if address is not None and self._logins.acquire_or_delay(address, now) > 0:
             raise RateLimitedError(
                 f"more than {LOGIN_RATE} logins per second from this address: try again in a few seconds"
             )
-        return authenticate(attempt, bus)
+        authenticate(attempt, bus)
 
-    def _reauthenticate(self, attempt: LoginAttempt, bus: str, now: float) -> str:
+    def _reauthenticate(self, attempt: LoginAttempt, user: str, bus: str, now: float) -> None:
         """Reauthenticate an open connection.
 
         A failure means that the client sent another CONNECT. nats-server then closes the connection without reporting
@@ -54,9 +57,9 @@ class _Authenticator:
         try:
             if self._reauths.acquire_or_delay(str(attempt.cid), now) > 0:
                 raise RateLimitedError("repeated CONNECT on one connection: open a new connection instead")
-            return authenticate(attempt, bus)
+            authenticate(attempt, bus)
         except UnibusError:
-            self._traffic.ban(attempt.unverified_user, now)
+            self._traffic.ban(user, now)
             raise
 
 
@@ -116,7 +119,10 @@ class LoginAuthorizer:
         return ALLOW_ALL
 
     async def _authorize(self, attempt: LoginAttempt) -> Grants:
-        user = self._authenticator.authenticate(attempt, self._policy.bus_id(), self._monotonic())
+        user = self._claimed_user(attempt)
+        self._authenticator.authenticate(attempt, user, self._policy.bus_id(), self._monotonic())
+        # A later revocation of the device finds the connection in the registry, as nothing awaits until it is there.
+        self._policy.require_device(attempt.unverified_device)
         rooms = requested_rooms(attempt)
         if not self._registry.claim_relay(attempt.cid, user):
             raise LimitReachedError(
@@ -139,7 +145,11 @@ class LoginAuthorizer:
         self._log.accepted(attempt)
         return grants
 
+    def _claimed_user(self, attempt: LoginAttempt) -> str:
+        """Return the user of the device that the attempt names. An unknown key stands for itself."""
+        return self._policy.user_of(attempt.unverified_device) or attempt.unverified_device.nkey
+
     def _register(self, attempt: LoginAttempt) -> RegisteredConnection:
-        connection = self._registry.register(attempt.cid, attempt.unverified_user, self._monotonic())
+        connection = self._registry.register(attempt.cid, self._claimed_user(attempt), self._monotonic())
         connection.nkey, connection.certificate = attempt.nkey, attempt.certificate
         return connection

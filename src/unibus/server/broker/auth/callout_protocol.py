@@ -15,8 +15,8 @@ from nacl.exceptions import CryptoError
 from nacl.public import Box, PrivateKey, PublicKey
 from pydantic import BaseModel, ValidationError
 
-from unibus.crypto.nats_login import ROOMS_PREFIX, claimed_user, verify_certificate
-from unibus.crypto.nkeys import decode_public, verify
+from unibus.crypto.nats_login import ROOMS_PREFIX, claimed_device, verify_certificate
+from unibus.crypto.nkeys import DeviceId, decode_public, verify
 from unibus.errors import InvalidInputError, SignatureInvalidError, SignatureMissingError
 from unibus.model.names import check_room_id
 from unibus.server.broker.auth import nats_jwt
@@ -87,9 +87,9 @@ class LoginAttempt:
     is_reauth: bool = False
 
     @property
-    def unverified_user(self) -> str:
-        """The unverified user that the certificate names, or the login key if there is no certificate."""
-        return claimed_user(self.certificate) or self.nkey
+    def unverified_device(self) -> DeviceId:
+        """The unverified device that the certificate names, or the login key if there is no certificate."""
+        return DeviceId(claimed_device(self.certificate) or self.nkey)
 
 
 def decode_request(body: bytes, server_xkey: str, keys: BrokerKeys, server_id: str, now: int) -> LoginAttempt:
@@ -136,8 +136,8 @@ def decode_request(body: bytes, server_xkey: str, keys: BrokerKeys, server_id: s
     )
 
 
-def authenticate(attempt: LoginAttempt, bus: str) -> str:
-    """Verify the attempt's credentials for `bus` and return the user.
+def authenticate(attempt: LoginAttempt, bus: str) -> DeviceId:
+    """Verify the attempt's credentials for `bus` and return the device.
 
     Raises:
         SignatureMissingError: The credentials are incomplete.

@@ -26,12 +26,12 @@ class LoginLog:
 
     def accepted(self, attempt: LoginAttempt) -> None:
         """Report a successful login."""
-        self._on_decision(attempt.unverified_user, attempt.host, None)
+        self._on_decision(attempt.unverified_device.nkey, attempt.host, None)
 
     def rejected(self, attempt: LoginAttempt, error: UnibusError) -> None:
         """Report a rejected login. The client is told no reason, so the log has it."""
         self.write("info", "login rejected", **_fields(attempt, error))
-        self._on_decision(attempt.unverified_user, attempt.host, error)
+        self._on_decision(attempt.unverified_device.nkey, attempt.host, error)
 
     def write(self, level: Literal["info", "warning"], event: str, **fields: str) -> None:
         """Log an event, unless the limit for its `host` field or the overall limit is reached."""
@@ -41,5 +41,5 @@ class LoginLog:
 
 
 def _fields(attempt: LoginAttempt, error: UnibusError) -> dict[str, str]:
-    user = attempt.unverified_user[:_MAX_NAME_LENGTH]
+    user = attempt.unverified_device.nkey[:_MAX_NAME_LENGTH]
     return {"user": user, "host": attempt.host, "code": error.code, "reason": error.message[:_MAX_REASON_LENGTH]}

@@ -25,8 +25,8 @@ def is_named_frame(bus: str, room: str, deletion: RoomDelete, subject: str, fram
     except FrameInvalidError:
         return False
     # With a wrong session or counter, readers would report the erased frame as lost.
-    named = deletion.frame, deletion.sender, deletion.session, deletion.counter
-    return (frame_id, envelope.sender, b64u(envelope.session), envelope.counter) == named
+    named = deletion.frame, deletion.session, deletion.counter
+    return (frame_id, b64u(envelope.session), envelope.counter) == named
 
 
 async def erase_frame(

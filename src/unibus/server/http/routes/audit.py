@@ -63,5 +63,6 @@ class AuditApi:
         wait = query_int(request.query, "wait", 0, MAX_WAIT_SECONDS)
         if wait:
             await self._audit.wait(after, wait)
-            self._authorizer.require_admin(caller.user)  # the role may have been revoked during the wait
+            # The device or the role may have been revoked during the wait.
+            self._authorizer.require_admin(self._authenticator.require_active(caller.device))
         return json_response(AuditPage(node=self._node, entries=await self._audit.read(after, limit)))

@@ -70,7 +70,7 @@ class BackupApi:
             backup = self._backups.prepare(caller.user, stream.update, allow_message_loss=allow_loss)
             prepared = await stream.run(stack.enter_async_context(backup))
             await stream.start_result(prepared.size)
-            async with aclosing(prepared.blocks) as blocks:
+            async with aclosing(self._authenticator.while_active(caller.device, prepared.blocks)) as blocks:
                 async for block in blocks:
                     await send_block(stream.response, block)
         return stream.response

@@ -217,7 +217,7 @@ class BlobApi:
     async def complete_upload(self, request: web.Request) -> web.Response:
         """Verify an upload's digest and store it with its encrypted manifest."""
         caller = await self._authenticator.authenticate(request, _MAX_BODY_BYTES)
-        self._limit_appends(caller.user, 1)
+        self._limit_appends(caller.device.nkey, 1)
         body = parse_model(BlobComplete, caller.body)
         blob = await self._blobs.complete(caller.user, *room_and_blob(request), unb64u(body.manifest), body.id)
         return json_response(_blob_view(blob), 201)
@@ -231,7 +231,7 @@ class BlobApi:
     async def delete_blob(self, request: web.Request) -> web.Response:
         """Delete a blob. Requires its uploader or a room owner."""
         caller = await self._authenticator.authenticate(request)
-        self._limit_appends(caller.user, 1)
+        self._limit_appends(caller.device.nkey, 1)
         await self._blobs.delete(caller.user, *room_and_blob(request))
         return web.Response(status=204)
 
@@ -253,7 +253,8 @@ class BlobApi:
                 response = web.StreamResponse(status=206 if partial else 200, headers=headers)
                 response.content_type = "application/octet-stream"
                 response.content_length = stop - start
-                return await _send(request, response, self._blobs.read(caller.user, blob, start, stop))
+                blocks = self._blobs.read(caller.user, blob, start, stop)
+                return await _send(request, response, self._authenticator.while_active(caller.device, blocks))
 
 
 def room_and_blob(request: web.Request) -> tuple[str, str]:

@@ -20,6 +20,7 @@ from unibus.errors import (
     MalformedRecordError,
     NameInvalidError,
     NotFoundError,
+    RecoveryCodeRequiredError,
     StorageUnavailableError,
     UnknownUserError,
     WrongBusError,
@@ -179,7 +180,13 @@ class RecordsApi:
                 Auth.USER,
                 [head],
                 request_body=AppendRequest,
-                errors=(*_APPEND_ERRORS, InviteUnknownError, *_INVITE_ERRORS),
+                errors=(
+                    *_APPEND_ERRORS,
+                    RecoveryCodeRequiredError,
+                    LimitReachedError,
+                    InviteUnknownError,
+                    *_INVITE_ERRORS,
+                ),
             ),
             Operation(
                 "GET",
@@ -259,13 +266,14 @@ class RecordsApi:
     async def get_invite(self, request: web.Request) -> web.Response:
         """Get the details of the invite that signed the request."""
         caller = await self._invite_authenticator.authenticate(request)
-        invite, head = self._queries.get_invite(caller.user, int(self._clock()))
-        return json_response(JoinView(head=_head_view(head), handle=invite.handle))
+        invite, head, linked = self._queries.get_invite(caller.user, int(self._clock()))
+        device = invite.request.device.nkey if invite.request else None
+        return json_response(JoinView(head=_head_view(head), handle=invite.handle, requested_by=device, linked=linked))
 
     async def join(self, request: web.Request) -> web.Response:
-        """Join the bus with an invite."""
+        """Redeem an invite, to join the bus or to ask to be linked as a device."""
         caller = await self._invite_authenticator.authenticate(request, self._limits.record_body)
-        self._limit_appends(caller.user, 1)
+        self._limit_appends(caller.device.nkey, 1)
         body = parse_model(JoinRequest, caller.body)
         return json_response(_head_view(await self._membership.join(caller.user, body.record.encode())), 201)
 
@@ -275,12 +283,12 @@ class RecordsApi:
         return _records_response(await self._queries.get_directory_page(caller.user, *_page_params(request)))
 
     async def append_directory(self, request: web.Request) -> web.Response:
-        """Append a directory record, to add, revoke or invite a user.
+        """Append a directory record, to change users, their devices or invites.
 
         Idempotent: resending a stored record returns the original response.
         """
         caller = await self._authenticator.authenticate(request, self._limits.record_body)
-        self._limit_appends(caller.user, 1)
+        self._limit_appends(caller.device.nkey, 1)
         body = parse_model(AppendRequest, caller.body)
         return json_response(
             _head_view(await self._membership.append_directory(caller.user, *_decode_append(body))), 201
@@ -318,7 +326,7 @@ class RecordsApi:
         """
         caller = await self._authenticator.authenticate(request, MAX_REQUEST_BYTES)
         # Sealed keys are stored permanently too, so a large body counts as several records.
-        self._limit_appends(caller.user, max(1, len(caller.body) // self._limits.record_body))
+        self._limit_appends(caller.device.nkey, max(1, len(caller.body) // self._limits.record_body))
         room, body = check_room_id(request.match_info["room"]), parse_model(AppendRequest, caller.body)
         head = await self._membership.append_room(caller.user, room, *_decode_append(body))
         return json_response(_head_view(head), 201)

@@ -1,0 +1,44 @@
+"""Creates invites and waits for them to be redeemed, for new users and for new devices."""
+
+import asyncio
+import logging
+import secrets
+import time
+from pathlib import Path
+
+from unibus.client._context import ClientContext
+from unibus.client._http.nodes import format_url, parse_urls, shareable_nodes
+from unibus.client._http.tls import read_certificates
+from unibus.crypto.invites import MAX_INVITE_CAS, InviteToken
+from unibus.crypto.nkeys import SigningKey
+from unibus.model.directory import Invite
+from unibus.model.directory.rules import get_usable_invite
+
+POLL_INTERVAL = 0.5  # seconds
+
+log = logging.getLogger("unibus.client")
+
+
+def new_token(context: ClientContext, url: str | None, ca_file: Path | str | None) -> InviteToken:
+    """Generate a token for the given or the known nodes, with the certificates in `ca_file` if they use https."""
+    api = context.api
+    nodes = shareable_nodes(api.nodes.configured, api.public_url) if url is None else parse_urls(url)
+    ca = read_certificates(ca_file) if ca_file and nodes[0].scheme == "https" else ()
+    if len(ca) > MAX_INVITE_CAS:
+        log.warning("the invite includes no CA: %s has more than %d certificates", ca_file, MAX_INVITE_CAS)
+        ca = ()
+    key = SigningKey.from_seed(secrets.token_bytes(32))
+    fallback = api.nodes.fallback if url is None and nodes == api.nodes.configured else ()
+    return InviteToken(context.bus_id, key, ",".join(map(format_url, nodes)), ca, fallback)
+
+
+async def wait_until_used(context: ClientContext, token: InviteToken) -> Invite:
+    """Return an invite from the verified directory once it is redeemed. Raises as `get_usable_invite`."""
+    while True:
+        now = int(time.time())
+        directory = await context.replica.sync_directory()
+        entry = directory.invites.get(token.key.public)
+        if entry is not None and entry.used_by is not None:
+            return entry
+        get_usable_invite(directory, token.key.public, now)
+        await asyncio.sleep(POLL_INTERVAL)

@@ -1,0 +1,297 @@
+"""The public `Devices` class: links and revokes a user's devices, and sets their recovery code."""
+
+import re
+import secrets
+import time
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from unibus.client._context import ClientContext
+from unibus.client._invites import new_token, wait_until_used
+from unibus.client._logs.naming import find_user
+from unibus.client._logs.user_keys import UserKeys
+from unibus.client._revocation import Revocation, update_rooms
+from unibus.crypto.devices import SEED_BYTES, DeviceCard, create_device_card
+from unibus.crypto.identity import Identity
+from unibus.crypto.invites import InviteToken
+from unibus.crypto.recovery import recovery_identity
+from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError, RecoveryCodeRequiredError
+from unibus.model.bodies import DeviceAdd, InviteCreate, RecoveryReplace, UserLock
+from unibus.model.directory import Device
+from unibus.model.directory.device_rules import check_can_add, require_new_key, require_new_name
+from unibus.model.directory.rules import DEVICE_INVITE_TTL, check_invite_open
+from unibus.model.directory.state import FIRST_DEVICE_NAME, DirectoryState
+from unibus.model.names import check_device_name
+
+
+class Devices:
+    """The devices of the client's user. Get it from `Client.devices`. Every method is safe to repeat after a failure.
+
+    Any device can read all of its user's rooms and history, so give a bot or a CI job its own user instead.
+    """
+
+    def __init__(self, context: ClientContext, ca: Path | str | None) -> None:
+        self._context = context
+        self._ca = ca
+
+    @property
+    def current(self) -> Device:
+        """The device that this client acts as."""
+        return self._context.directory.devices[self._context.identity.device]
+
+    async def list(self, handle: str | None = None) -> list[Device]:
+        """Fetch a user's devices. They are public, and no role is needed.
+
+        Args:
+            handle: The user. Defaults to this client's.
+
+        Returns:
+            All devices and recovery keys that the user has had, including revoked ones, oldest first.
+
+        Raises:
+            NotFoundError: There is no such active user.
+        """
+        directory = await self._context.replica.sync_directory()
+        return directory.devices_of(self._context.user if handle is None else find_user(directory, handle).user)
+
+    async def add(self, name: str, identity: Identity) -> Device:
+        """Add a device whose identity is on this machine, such as a bot's next key. For another machine, see `invite`.
+
+        Args:
+            name: The device's name, with the same rules as a handle. Other users can see it.
+            identity: An identity that has never been on the bus.
+
+        Returns:
+            The new device.
+
+        Raises:
+            InvalidInputError: The name is invalid.
+            ConstraintError: The name or the identity was used before, or the user has too many devices.
+            LimitReachedError: The user has added too many devices today.
+        """
+        return await self._add(
+            create_device_card(identity, self._context.bus_id, self._context.user), check_device_name(name)
+        )
+
+    async def invite(self, name: str, *, url: str | None = None, include_ca: bool = True) -> InviteToken:
+        """Start linking another machine, which passes the token to `join_profile`. Then call `approve`.
+
+        Args:
+            name: The name that the device will get. It is only checked here.
+            url: As for `Client.invite`.
+            include_ca: As for `Client.invite`.
+
+        Returns:
+            A token that is valid for ten minutes. It grants nothing without `approve`.
+
+        Raises:
+            UnibusError: As for `add`.
+        """
+        token = replace(new_token(self._context, url, self._ca if include_ca else None), user=self._context.user)
+
+        def body() -> InviteCreate:
+            check_can_add(self._context.directory, self._context.user, check_device_name(name))
+            return InviteCreate(invite=token.key.public, role="device", expires=expires)
+
+        expires = int(time.time()) + DEVICE_INVITE_TTL
+        await self._context.writer.append_directory(body)
+        return token
+
+    async def wait_for_request(self, invite: InviteToken) -> None:
+        """Wait until a machine has used the token, and so shows its digits. Raises as `Client.wait_for_join`."""
+        await wait_until_used(self._context, invite)
+
+    async def approve(self, invite: InviteToken, name: str, digits: str) -> Device:
+        """Add the machine that used the token, waiting for it if necessary.
+
+        Args:
+            invite: The token from `invite`.
+            name: The device's name.
+            digits: The twenty digits, which a person must read from the new machine. Spaces are ignored.
+
+        Returns:
+            The new device.
+
+        Raises:
+            InvalidInputError: The digits are mistyped, or someone else has used the token.
+            InviteExpiredError: The invite has expired.
+            InviteRevokedError: It was withdrawn.
+            UnibusError: As for `add`.
+        """
+        entry = await wait_until_used(self._context, invite)
+        if entry.request is None or re.sub(r"[\s-]", "", digits) != entry.request.digits.replace(" ", ""):
+            raise InvalidInputError(
+                "these are not the digits of the machine that used the token: type them again, "
+                "and if they still differ, someone else has the token, so start again with a new one"
+            )
+        if entry.request.device not in self._context.directory.devices:
+            check_invite_open(self._context.directory, entry, int(time.time()))
+        return await self._add(entry.request, check_device_name(name))
+
+    async def _add(self, card: DeviceCard, name: str | None) -> Device:
+        context = self._context
+
+        def register() -> DeviceAdd | None:
+            if self.current.sealing is not None:
+                return None
+            own_card = create_device_card(context.identity, context.bus_id, context.user)
+            return context.keyring.user_keys.add_device(context.directory, own_card, FIRST_DEVICE_NAME)
+
+        def add() -> DeviceAdd | None:
+            directory = context.directory
+            if directory.active_user_of(card.device) == context.user and name in {
+                None,
+                directory.devices[card.device].name,
+            }:
+                return None
+            require_new_key(directory, card.device)
+            return context.keyring.user_keys.add_device(directory, card, name)
+
+        if self.current.sealing is None:
+            await context.writer.append_directory(register)
+        await context.writer.append_directory(add)
+        return context.directory.devices[card.device]
+
+    def plan_revocation(self, names: Iterable[str], *, keep: Iterable[str] = ()) -> Sequence[Device]:
+        """Return the active devices that `revoke` would revoke, as of the last sync. Raises as `revoke`."""
+        directory, user = self._context.directory, self._context.user
+        named, kept = _find_devices(directory, user, names), _find_devices(directory, user, keep)
+        if self.current in named:
+            raise ConstraintError(
+                f"{self.current.name} is this device, which would know the new key: "
+                "run this on another of your devices, or add one first with unibus device add"
+            )
+        if both := [device.name for device in named if device in kept]:
+            raise InvalidInputError(f"cannot both revoke and keep {', '.join(both)}")
+        # If this device revoked it, the user has decided about the devices that it added.
+        suspect = {device.id for device in named if device.revoked_by != self.current.id}
+        for device in directory.devices_of(user):  # oldest first, so one pass follows whole chains
+            if device.added_by in suspect and not (device in kept or device == self.current or device.is_recovery):
+                suspect.add(device.id)
+        return [device for device in directory.active_devices(user) if device.id in suspect]
+
+    async def revoke(self, names: Iterable[str], *, keep: Iterable[str] = ()) -> Revocation:
+        """Revoke devices permanently and replace the user key, in one step. Then rotate the keys of the user's rooms.
+
+        The devices that they added are revoked too, as is any that appears during the call, because a thief could have
+        added a spare. Rooms that this identity cannot write to rotate before their next message.
+
+        Args:
+            names: The lost devices.
+            keep: Devices to keep although a lost one added them. This device and the recovery code are always kept.
+
+        Returns:
+            What was revoked, and what to review. A failure in a room is reported here, and not raised.
+
+        Raises:
+            NotFoundError: The user has no device with one of the names.
+            ConstraintError: One of `names` is this device.
+            InvalidInputError: A device is in both lists.
+        """
+        context, names = self._context, tuple(names)
+        directory = await context.replica.sync_directory()
+        plan, start = self.plan_revocation(names, keep=keep), directory.head.sequence
+        await context.writer.replace_user_key(
+            {item.id for item in directory.active_devices(context.user) if item not in plan}
+        )
+        devices = context.directory.devices_of(context.user)
+        revoked = [device for device in devices if device.name in names or (device.revoked or 0) > start]
+        return await update_rooms(context, context.directory.users[context.user], revoked)
+
+    async def recover(self, name: str, identity: Identity) -> Revocation:
+        """As the recovery key, revoke all devices and then add one. `recover_profile` does this from a recovery code.
+
+        In this order, a thief can neither revoke the new device nor use up the user's limit of devices.
+
+        Args:
+            name: The new device's name.
+            identity: Its identity.
+
+        Returns:
+            As for `revoke`.
+
+        Raises:
+            ForbiddenError: This client does not act as a recovery key.
+            UnibusError: As for `add`.
+        """
+        context = self._context
+        if not self.current.is_recovery:
+            raise ForbiddenError("only a recovery code can revoke all devices: run unibus recover")
+        require_new_name(context.directory, context.user, check_device_name(name))
+        require_new_key(context.directory, identity.device)
+        await context.writer.replace_user_key(keep=())
+        await self.add(name, identity)
+        revoked = [item for item in context.directory.devices_of(context.user) if item.revoked and not item.is_recovery]
+        return await update_rooms(context, context.directory.users[context.user], revoked)
+
+    async def set_recovery_code(self, code: str, *, current: str | None = None) -> None:
+        """Create or replace the user's recovery code. Make sure that the user has written it down first.
+
+        From then on, appointing, demoting or revoking an admin, and revoking oneself, need the code. Whoever has it can
+        take over the user with `recover_profile`. A lost code cannot be replaced.
+
+        Args:
+            code: The new code, from `new_recovery_code`.
+            current: The code to replace, if the user has one.
+
+        Raises:
+            RecoveryCodeRequiredError: The user has a code, and `current` is missing.
+            InvalidInputError: A code is mistyped, or `current` is not the current one.
+        """
+        context = self._context
+        card = create_device_card(recovery_identity(code, context.bus_id), context.bus_id, context.user)
+        existing = (await context.replica.sync_directory()).recovery_key(context.user)
+        if existing is not None and existing.id == card.device:
+            return
+        if current is None:
+            if existing is not None:
+                raise RecoveryCodeRequiredError("you already have a recovery code, and replacing it needs that code")
+            await self._add(card, None)
+            return
+        keys = UserKeys(context.writer.recovery_identity(current))
+
+        def body() -> RecoveryReplace:
+            return keys.replace_recovery_key(context.directory, card, secrets.token_bytes(SEED_BYTES))
+
+        await context.writer.append_directory(body, current)
+
+    async def lock(self, handle: str, *, keep: Iterable[str] = ()) -> Sequence[Device]:
+        """Revoke another user's devices permanently. Requires the admin role.
+
+        The user returns with their recovery code or a kept device. Until then only the server keeps a thief out,
+        because only the user can replace their user key.
+
+        Args:
+            handle: The user.
+            keep: The names of devices that the user still has.
+
+        Returns:
+            The devices that this call revoked.
+
+        Raises:
+            NotFoundError: There is no such active user, or they have no device with one of the names.
+            ForbiddenError: This identity is not an admin.
+            ConstraintError: The user would be left with neither a device nor a recovery code, or is this client's.
+        """
+        context, keep = self._context, tuple(keep)
+        locked: list[Device] = []
+
+        def body() -> UserLock | None:
+            user = find_user(context.directory, handle).user
+            kept = _find_devices(context.directory, user, keep)
+            locked[:] = [device for device in context.directory.active_devices(user) if device not in kept]
+            return UserLock(user=user, devices=[device.id.nkey for device in locked]) if locked else None
+
+        await context.writer.append_directory(body)
+        return [context.directory.devices[device.id] for device in locked]
+
+
+def _find_devices(directory: DirectoryState, user: str, names: Iterable[str]) -> Sequence[Device]:
+    devices = {device.name: device for device in directory.devices_of(user) if not device.is_recovery}
+    try:
+        return [devices[name] for name in names]
+    except KeyError as error:
+        raise NotFoundError(
+            f"{directory.handle_of(user)} has no device called {error}: see unibus device list"
+        ) from None

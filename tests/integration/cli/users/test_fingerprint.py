@@ -1,0 +1,23 @@
+"""Tests for `unibus identity fingerprint`."""
+
+from tests.integration.cli.conftest import UserFactory
+from tests.support.cli import CliUser
+from unibus.crypto.fingerprint import fingerprint
+from unibus.crypto.identity import Identity
+
+
+def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -> None:
+    grace = add_user("grace-f")
+    screen = grace.run_ok("identity", "fingerprint")
+    assert ada.run_ok("identity", "fingerprint", "grace-f") == screen
+    assert ada.run_ok("identity", "fingerprint") != screen
+    identity = Identity.from_seed(grace.identity.read_text().strip())
+    groups = fingerprint(identity.device.nkey, identity.sealing.public)
+    assert screen.splitlines() == [" ".join(groups[start : start + 4]) for start in (0, 4, 8)]
+    assert grace.run_json("identity", "fingerprint") == [
+        {"user": identity.device.nkey, "fingerprint": " ".join(groups)}
+    ]
+
+
+def test_fingerprint_of_unknown_user(ada: CliUser) -> None:
+    assert ada.run_error("identity", "fingerprint", "nobody") == "there is no user 'nobody': see unibus user list"

@@ -1,0 +1,82 @@
+"""A user links a second machine, loses the first, and finally loses everything."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+import unibus
+from tests.support.builders import identity
+from tests.support.clients import BusEndpoint, tail
+from unibus.errors import InvalidInputError, RecoveryCodeRequiredError, UnknownUserError
+
+
+async def texts(client: unibus.Client, room: str) -> list[str]:
+    return [message.text for message in await (await client.room(room)).history()]
+
+
+async def test_linked_device_reads_history_and_outlives_the_first(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    phone = identity("phone of a test")
+    async with endpoint.connect_as("ada") as laptop, endpoint.connect_as("bob") as bob:
+        room = await laptop.create_room("plans", "since-join")
+        await room.add("bob")
+        await room.send("before")
+        fingerprint = bob.find_user("ada").fingerprint
+
+        token = unibus.read_token((await laptop.devices.invite("phone")).text)
+        digits: asyncio.Queue[str] = asyncio.Queue()
+        joining = asyncio.create_task(unibus.join_bus(token, phone, None, on_digits=digits.put_nowait))
+        shown = await digits.get()
+        with pytest.raises(InvalidInputError, match="not the digits"):
+            await laptop.devices.approve(token, "phone", "0" * 20)
+        await laptop.devices.approve(token, "phone", shown)
+        assert await joining == "ada"
+
+        async with unibus.connect(endpoint.url, phone) as ada, tail(room) as stolen:
+            assert (ada.user, await texts(ada, "plans")) == (laptop.user, ["before"])
+            await stolen.wait_for(1)
+            revocation = await ada.devices.revoke(["first"])
+            assert (revocation.devices, revocation.complete) == (("first",), True)
+            assert isinstance(await stolen.wait_error(), UnknownUserError)
+
+            await (await bob.room("plans")).send("from bob")
+            await (await ada.room("plans")).send("from the phone")
+            assert await texts(ada, "plans") == await texts(bob, "plans") == ["before", "from bob", "from the phone"]
+            assert bob.find_user("ada").fingerprint == fingerprint
+
+
+async def test_only_admin_recovers_from_a_thief(endpoint: BusEndpoint, tmp_path: Path) -> None:
+    await endpoint.bootstrap("bob")
+    old_code, code = unibus.new_recovery_code(), unibus.new_recovery_code()
+    async with endpoint.connect_as("ada") as ada:
+        await (await ada.create_room("plans")).send("before")
+        await ada.devices.set_recovery_code(old_code)
+        await ada.devices.set_recovery_code(code, current=old_code)
+        await ada.devices.add("spare", identity("spare of a thief"))
+    async with unibus.connect(endpoint.url, identity("spare of a thief")) as thief:
+        await thief.devices.revoke(["first"])
+        with pytest.raises(RecoveryCodeRequiredError):
+            await thief.set_role("bob", "admin")
+
+    path = tmp_path / "new.nk"
+    with pytest.raises(UnknownUserError, match="does not accept this recovery code"):
+        await unibus.recover_profile(old_code, url=endpoint.url, identity=path)
+    for name in ("recovered", "recovered-2"):
+        result = await unibus.recover_profile(code.lower(), url=endpoint.url, identity=path)
+        async with unibus.connect(profile=result.profile) as ada:
+            assert [device.name for device in ada.directory.active_devices(ada.user)] == [name]
+            assert await texts(ada, "plans") == ["before"]
+    async with unibus.connect(endpoint.url, path) as ada:
+        await ada.set_role("bob", "admin", recovery_code=code)
+
+
+async def test_kept_device_replaces_the_key_after_a_lock(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with endpoint.connect_as("bob") as bob:
+        await bob.devices.add("desktop", identity("desktop of a test"))
+    async with endpoint.connect_as("ada") as ada:
+        assert [device.name for device in await ada.devices.lock("bob", keep=["desktop"])] == ["first"]
+        assert ada.directory.exposed == {bob.user}
+    async with unibus.connect(endpoint.url, identity("desktop of a test")) as desktop:
+        assert (desktop.directory.exposed, desktop.directory.rekeyed) == (set(), {bob.user})

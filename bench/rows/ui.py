@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import sys
 import time
 from collections.abc import AsyncGenerator
@@ -43,7 +44,8 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         )
         options = f"--url={large.url}", f"--identity={large.identity}", "--json", "--no-browser"
         program = Path(sys.executable).with_name("unibus")
-        process = await asyncio.create_subprocess_exec(program, "ui", *options, stdout=asyncio.subprocess.PIPE)
+        env = os.environ | {"XDG_CONFIG_HOME": str(testbed.directory)}
+        process = await asyncio.create_subprocess_exec(program, "ui", *options, env=env, stdout=asyncio.subprocess.PIPE)
         assert process.stdout is not None
         sender = asyncio.create_task(_send_steadily(room))
         try:

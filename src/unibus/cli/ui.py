@@ -1,5 +1,6 @@
 """`unibus ui`: serve the web interface on loopback and open it."""
 
+import sys
 import tempfile
 import threading
 import webbrowser
@@ -9,40 +10,100 @@ from pathlib import Path
 import click
 
 from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples
+from unibus.cli.output import examples, print_note
+from unibus.errors import StartupError
+
+_IN_FOREGROUND = "unibus is running at this private link (Ctrl-C stops it):"
+_IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops it):"
 
 
-@click.command("ui", epilog=examples("unibus ui", "unibus ui --demo", "unibus ui --no-browser --port 8472"))
-@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port on 127.0.0.1.  [default: a free one]")
+@click.command("ui", epilog=examples("unibus ui", "unibus ui --background", "unibus ui --stop", "unibus ui --demo"))
+@click.option(
+    "--port", type=click.IntRange(0, 65535), help="Port on 127.0.0.1, or 0 for a new one.  [default: the last one]"
+)
 @click.option("--no-browser", is_flag=True, help="Only print the link.")
+@click.option("--background", is_flag=True, help="Keep running after this command and its terminal have ended.")
+@click.option("--stop", is_flag=True, help="Stop the running interface.")
 @click.option("--demo", is_flag=True, help="Use a temporary bus with sample rooms and a bot.")
 @pass_cli
-def command(cli: CliContext, port: int, no_browser: bool, demo: bool) -> None:
+def command(cli: CliContext, port: int | None, no_browser: bool, background: bool, stop: bool, demo: bool) -> None:
     """Chat and manage the bus in your browser.
 
-    The page is served from this machine, and your keys never leave this process. Without a profile, it asks for an
-    invite. Anyone on this machine who has the link can act as you until you press Ctrl-C.
+    The page is served from this machine, and your keys never leave this process. If the interface is already running
+    for this profile, this opens it. Without a profile, it asks for an invite. Anyone on this machine who has the link
+    can act as you.
     """
+    if background + stop + demo > 1:
+        raise click.UsageError("use only one of --background, --stop and --demo")
+    if stop:
+        run(_stop(cli))
+    elif demo:
+        run(_serve_demo(cli, port, browser=not no_browser))
+    else:
+        run(_open(cli, port, browser=not no_browser, background=background))
+
+
+async def _open(cli: CliContext, port: int | None, *, browser: bool, background: bool) -> None:
+    import asyncio
+
+    from unibus.apps._web import wait_for_stop
+    from unibus.apps.ui.account import Account
+    from unibus.apps.ui.instance import Instance
+
+    account = Account.load(cli.profile_name, cli.overrides)
+    instance = Instance.of(cli.profile_name, cli.overrides)
+    last_port, link, stopped = instance.port, await instance.find(), asyncio.Event()
+    if link and port not in {None, last_port}:
+        raise StartupError(f"unibus ui is already running on port {last_port}: run unibus ui --stop first")
+    foreground = not link and not background
+    async with AsyncExitStack() as stack:
+        if foreground:
+            link = await stack.enter_async_context(instance.serve(account, port, stopped.set))
+        link = link or await instance.start_detached(_server_command(cli, port))
+        if port is None and last_port not in {None, instance.port}:
+            print_note(f"another program has taken port {last_port}: close the tabs that use it, without reloading")
+        _announce(cli, link, instance.directory if browser else None, foreground=foreground)
+        if foreground:
+            await wait_for_stop(stopped)
+
+
+async def _stop(cli: CliContext) -> None:
+    from unibus.apps.ui.instance import Instance
+
+    stopped = await Instance.of(cli.profile_name, cli.overrides).stop()
+    cli.print_result({"stopped": stopped}, "unibus ui has stopped" if stopped else "unibus ui is not running")
+
+
+async def _serve_demo(cli: CliContext, port: int | None, *, browser: bool) -> None:
     from unibus.apps._web import wait_for_stop
     from unibus.apps.ui.account import Account
     from unibus.apps.ui.demo import sample_bus
-    from unibus.apps.ui.server import serve_ui, write_redirect
+    from unibus.apps.ui.server import serve_ui
     from unibus.cli.demo import run_daemon
 
-    async def serve() -> None:
-        async with AsyncExitStack() as stack:
-            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="unibus-ui-")))
-            if demo:
-                url = await stack.enter_async_context(run_daemon(directory / "data"))
-                token = (directory / "data" / "bootstrap-token").read_text()
-                account = Account(await stack.enter_async_context(sample_bus(url, token, directory)))
-            else:
-                account = Account.load(cli.profile_name, cli.overrides)
-            link = await stack.enter_async_context(serve_ui(account, port))
-            cli.print_result({"url": link}, "unibus is running at this private link (Ctrl-C stops it):", f"  {link}")
-            if not no_browser:
-                # In a thread, because some browsers block until they exit.
-                threading.Thread(target=webbrowser.open, args=[write_redirect(link, directory)], daemon=True).start()
-            await wait_for_stop()
+    async with AsyncExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="unibus-ui-")))
+        url = await stack.enter_async_context(run_daemon(directory / "data"))
+        token = (directory / "data" / "bootstrap-token").read_text()
+        account = Account(await stack.enter_async_context(sample_bus(url, token, directory)))
+        link = await stack.enter_async_context(serve_ui(account, port or 0))
+        _announce(cli, link, directory if browser else None, foreground=True)
+        await wait_for_stop()
 
-    run(serve())
+
+def _server_command(cli: CliContext, port: int | None) -> list[str]:
+    options = {"profile": cli.profile_name, **cli.overrides, "port": port}
+    flags = [f"--{name.replace('_', '-')}={value}" for name, value in options.items() if value is not None]
+    program = "from unibus.cli.start import command; command()"
+    return [sys.executable, "-P", "-c", program, "ui", "--no-browser", *flags]
+
+
+def _announce(cli: CliContext, link: str, redirect_directory: Path | None, *, foreground: bool) -> None:
+    """Print the link, and open it if there is a private directory for the redirect."""
+    from unibus.apps.ui.server import write_redirect
+
+    cli.print_result({"url": link}, _IN_FOREGROUND if foreground else _IN_BACKGROUND, f"  {link}")
+    if redirect_directory is not None:
+        # In a thread, because some browsers block until they exit.
+        page = write_redirect(link, redirect_directory)
+        threading.Thread(target=webbrowser.open, args=[page], daemon=foreground).start()

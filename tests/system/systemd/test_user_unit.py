@@ -127,8 +127,9 @@ def test_rejects_unknown_arguments(arguments: list[str]) -> None:
     assert output.startswith("usage: deploy/install.sh")
 
 
-def test_gateway_unit_is_valid_and_hardened(analyze: list[str], tmp_path: Path) -> None:
-    unit = shutil.copy(DEPLOY / "unibus-gateway.service", tmp_path)
+@pytest.mark.parametrize("name", ["unibus-gateway.service", "unibus-ui.service"])
+def test_app_unit_is_valid_and_hardened(analyze: list[str], tmp_path: Path, name: str) -> None:
+    unit = shutil.copy(DEPLOY / name, tmp_path)
     assert run(*analyze, "verify", unit) == (0, "")
     status, output = run(*analyze, "security", "--offline=true", f"--threshold={MAX_EXPOSURE}", unit)
     assert status == 0, output

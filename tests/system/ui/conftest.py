@@ -43,9 +43,9 @@ async def open_page(browser: Browser, tmp_path: Path, monkeypatch: pytest.Monkey
         context.on("console", lambda message: console.append(message.text))
         context.on("request", lambda request: requests.append(request.url))
 
-        async def open_as(account: Account) -> Page:
+        async def open_as(target: Account | str) -> Page:
             page = await context.new_page()
-            link = await stack.enter_async_context(serve_ui(account))
+            link = target if isinstance(target, str) else await stack.enter_async_context(serve_ui(target))
             await page.goto(write_redirect(link, Path(mkdtemp(dir=tmp_path))), wait_until="commit")
             await expect(page.get_by_role("main")).to_be_visible()
             assert "token" not in await page.evaluate("location.href")

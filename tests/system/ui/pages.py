@@ -9,7 +9,8 @@ from playwright.async_api import Locator, Page, expect
 
 from unibus.apps.ui.account import Account
 
-OpenPage = Callable[[Account], Awaitable[Page]]
+OpenPage = Callable[[Account | str], Awaitable[Page]]
+"""Opens a tab, for an account that it serves or for the link of a running interface."""
 
 
 def composer(page: Page) -> Locator:

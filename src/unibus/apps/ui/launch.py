@@ -5,10 +5,19 @@ import hmac
 import secrets
 from dataclasses import dataclass, field
 
+from pydantic import BaseModel
+
 
 def new_secret() -> str:
     """Return 256 random bits as text."""
     return secrets.token_urlsafe(32)
+
+
+class Proof(BaseModel):
+    """The answer to a challenge."""
+
+    id: str
+    proof: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,9 +37,13 @@ class Launch:
         """The bearer token. It is worthless by the time another program can take the port and ask for it."""
         return self._sign(f"token {self.id}")
 
-    def prove(self, origin: str, nonce: str) -> str:
+    def link(self, origin: str) -> str:
+        """Return the secret link that opens the page."""
+        return f"{origin}/#token={self.token}"
+
+    def prove(self, origin: str, nonce: str) -> Proof:
         """Answer a page's challenge. With the origin in it, a program on another port cannot relay the answer."""
-        return self._sign(f"proof {origin} {self.id} {nonce}")
+        return Proof(id=self.id, proof=self._sign(f"proof {origin} {self.id} {nonce}"))
 
     def _sign(self, text: str) -> str:
         return hmac.new(self.resume_key.encode(), text.encode(errors="replace"), hashlib.sha256).hexdigest()

@@ -8,7 +8,7 @@ import asyncio
 import base64
 import hashlib
 import secrets
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -21,19 +21,32 @@ from unibus.apps._web import error_middleware, serve
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.launch import Launch, new_secret
 from unibus.apps.ui.routes import routes
-from unibus.apps.ui.routes.table import LAUNCH, SESSION
+from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, SESSION
 from unibus.apps.ui.session import Session
 from unibus.errors import VerificationError
 
 HOST = "127.0.0.1"  # not localhost, which may resolve to another user's listener on ::1
 STATIC = Path(__file__).parent / "static"
-_INDEX = (STATIC / "index.html").read_text("utf-8")
+
+
+def _data_url(svg: Path) -> str:
+    return f"data:image/svg+xml;base64,{base64.b64encode(svg.read_bytes()).decode()}"
+
+
+# Images are inlined. One that an open page fetched later could come from another program on this port, which could
+# redirect the request to a script's URL and so plant its own code in the browser's cache.
+_LOGO = _data_url(STATIC / "logo.svg")
+_ICONS = sorted(STATIC.glob("vendor/lucide/*.svg"))
+_IMAGES_CSS = f".logo {{ background-image: url({_LOGO}) }}\n" + "".join(
+    f'[data-icon="{path.stem}"] {{ mask-image: url({_data_url(path)}) }}\n' for path in _ICONS
+)
+_INDEX = (STATIC / "index.html").read_text("utf-8").replace("/static/logo.svg", _LOGO)
 _IMPORT_MAP = _INDEX.partition('<script type="importmap">')[2].partition("</script>")[0]
 _IMPORT_MAP_HASH = base64.b64encode(hashlib.sha256(_IMPORT_MAP.encode()).digest()).decode()
 _HEADERS = {
     "Content-Security-Policy": (
         f"default-src 'none'; script-src 'self' 'sha256-{_IMPORT_MAP_HASH}'; style-src 'self'; font-src 'self'; "
-        "img-src 'self' blob: data:; connect-src 'self'; worker-src 'none'; base-uri 'none'; form-action 'none'; "
+        "img-src blob: data:; connect-src 'self'; worker-src 'none'; base-uri 'none'; form-action 'none'; "
         "frame-ancestors 'none'"
     ),
     "Cross-Origin-Opener-Policy": "same-origin",
@@ -45,16 +58,20 @@ _HEADERS = {
 
 
 @asynccontextmanager
-async def serve_ui(account: Account, port: int = 0, resume_key: str | None = None) -> AsyncIterator[str]:
+async def serve_ui(
+    account: Account, port: int = 0, resume_key: str | None = None, on_stop: Callable[[], None] = lambda: None
+) -> AsyncIterator[str]:
     """Serve the interface for the duration of the block, and yield its secret link.
 
-    Pages that are still open from a launch with the same port and `resume_key` continue with this one.
+    Pages that are still open from a launch with the same port and `resume_key` continue with this one. `on_stop` is
+    called when `unibus ui --stop` asks the caller to leave the block.
     """
     launch = Launch(resume_key or new_secret())
     app = web.Application(middlewares=[error_middleware, _guard(launch.token), _report_verification_errors])
     session = app[SESSION] = Session(account)
-    app[LAUNCH] = launch
+    app[LAUNCH], app[ON_STOP] = launch, on_stop
     app.router.add_get("/", _get_index, name="index")
+    app.router.add_get("/images.css", _get_images, name="images")
     app.router.add_static("/static", STATIC, name="static")
     app.router.add_get("/api/launch", _prove_launch, name="launch")
     app.add_routes(routes)
@@ -62,7 +79,7 @@ async def serve_ui(account: Account, port: int = 0, resume_key: str | None = Non
     task = asyncio.create_task(session.run(), name="ui session")
     try:
         async with serve(app, HOST, port) as url:
-            yield f"{url}/#token={launch.token}"
+            yield launch.link(f"http://{HOST}:{url.port}")
     finally:
         await cancel_tasks(task)
 
@@ -70,12 +87,12 @@ async def serve_ui(account: Account, port: int = 0, resume_key: str | None = Non
 def write_redirect(link: str, directory: Path) -> str:
     """Write a private page that redirects to `link`, and return its URL, which is safe on a command line."""
     path = directory / "open.html"
-    files.write_new(path, f'<!doctype html><meta http-equiv="refresh" content="0;url={link}">'.encode())
+    files.replace(path, f'<!doctype html><meta http-equiv="refresh" content="0;url={link}">'.encode())
     return path.as_uri()
 
 
 def _is_public(request: web.Request) -> bool:
-    return request.match_info.route.name in {"index", "static", "launch"}
+    return request.match_info.route.name in {"index", "images", "static", "launch"}
 
 
 def _guard(token: str) -> Middleware:
@@ -108,10 +125,14 @@ async def _get_index(_request: web.Request) -> web.Response:
     return web.Response(text=_INDEX, content_type="text/html")
 
 
+async def _get_images(_request: web.Request) -> web.Response:
+    return web.Response(text=_IMAGES_CSS, content_type="text/css")
+
+
 async def _prove_launch(request: web.Request) -> web.Response:
     launch = request.app[LAUNCH]
     proof = launch.prove(f"http://{request.host}", request.query.get("nonce", ""))  # the guard has checked the host
-    return web.json_response({"id": launch.id, "proof": proof})
+    return web.json_response(proof.model_dump())
 
 
 async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:

@@ -1,4 +1,4 @@
-"""The event stream, the first run, preferences and warnings."""
+"""The launch, the event stream, the first run, preferences and warnings."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -7,7 +7,7 @@ from aiohttp import web
 
 from unibus.apps._web import ServerSentEvent, stream_events
 from unibus.apps.ui.preferences import Theme
-from unibus.apps.ui.routes.table import LAUNCH, Call, Params, RouteTable
+from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, Call, Params, RouteTable
 
 routes = RouteTable()
 
@@ -15,6 +15,11 @@ routes = RouteTable()
 @routes.get("/api/resume-key")
 async def _get_resume_key(call: Call) -> str:
     return call.request.app[LAUNCH].resume_key
+
+
+@routes.post("/api/stop")
+async def _stop(call: Call) -> None:
+    call.request.app[ON_STOP]()
 
 
 @routes.get("/api/events")

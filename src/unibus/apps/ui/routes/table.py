@@ -15,6 +15,7 @@ from unibus.apps.ui.session import Session
 from unibus.errors import NotFoundError
 
 LAUNCH = web.AppKey("launch", Launch)
+ON_STOP: web.AppKey[Callable[[], None]] = web.AppKey("on_stop")
 SESSION = web.AppKey("session", Session)
 PositionText = Annotated[Position, PlainValidator(parse_position)]
 _Function = TypeVar("_Function", bound=Callable[..., Awaitable[object]])

@@ -19,9 +19,14 @@ export function setToken(value) {
 
 export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
+/** A redirect is never followed: with one, another program on this port could plant a script in the browser's cache. */
+export function fetchApi(path, bearer, options) {
+  const headers = bearer ? { Authorization: `Bearer ${bearer}` } : {};
+  return fetch(`/api/${path}`, { headers, redirect: "manual", cache: "no-store", ...options });
+}
+
 export async function request(path, options) {
-  const headers = { Authorization: `Bearer ${token}` };
-  const response = token && (await fetch(`/api/${path}`, { headers, ...options }).catch(() => null));
+  const response = token && (await fetchApi(path, token, options).catch(() => null));
   if (!response || response.status === 401) throw new RequestError("unibus ui is not running", true);
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({ message: response.statusText }));

@@ -6,8 +6,7 @@ import { capitalize } from "./format.js";
 
 export const html = htm.bind(h);
 
-export const Icon = ({ icon }) =>
-  html`<span class="icon" aria-hidden="true" style=${{ maskImage: `url(/static/vendor/lucide/${icon}.svg)` }} />`;
+export const Icon = ({ icon }) => html`<span class="icon" aria-hidden="true" data-icon=${icon} />`;
 
 export const IconButton = ({ icon, label, kind = "", ...props }) => html`
   <button type="button" class="icon-button ${kind}" aria-label=${label} title=${label} ...${props}>

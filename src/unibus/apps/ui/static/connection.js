@@ -1,6 +1,6 @@
 // Authenticates with the local server, follows its state, and finds it again after a restart. See launch.py.
 import { useEffect, useState } from "preact/hooks";
-import { setToken, sleep } from "./api.js";
+import { fetchApi, setToken, sleep } from "./api.js";
 import { followShared } from "./tabs.js";
 
 const RETRY_MS = 1000;
@@ -8,8 +8,6 @@ const REOPEN_MS = 100;
 const encoder = new TextEncoder();
 
 class ImpostorError extends Error {}
-
-const fetchWith = (token, path) => fetch(`/api/${path}`, { headers: { Authorization: `Bearer ${token}` } });
 
 /** Move the link's token to localStorage, which, unlike a cookie, is private to this port. */
 function takeLinkToken() {
@@ -23,7 +21,7 @@ function takeLinkToken() {
 
 /** Exchange the stored token for the resume key. The key outlives the launch, so it must never be stored. */
 async function fetchResumeKey() {
-  const response = await fetchWith(localStorage.getItem("token"), "resume-key");
+  const response = await fetchApi("resume-key", localStorage.getItem("token"));
   if (!response.ok) return null;
   const secret = encoder.encode(await response.json());
   return crypto.subtle.importKey("raw", secret, { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
@@ -37,7 +35,7 @@ async function sign(key, text) {
 /** Have whatever listens on the port prove that it knows the resume key, and return the id of its launch. */
 async function verifyServer(key) {
   const nonce = crypto.randomUUID();
-  const response = await fetch(`/api/launch?nonce=${nonce}`);
+  const response = await fetchApi(`launch?nonce=${nonce}`);
   const { id, proof } = await response.json().catch(() => ({}));
   if (proof !== (await sign(key, `proof ${location.origin} ${id} ${nonce}`))) throw new ImpostorError();
   return id;
@@ -63,7 +61,7 @@ async function followLaunch(key, launch, setState) {
 
   async function* open() {
     // A tab can become the leader long after it last checked.
-    if ((await verifyServer(key)) === launch) yield* readEvents(await fetchWith(token, "events"));
+    if ((await verifyServer(key)) === launch) yield* readEvents(await fetchApi("events", token));
   }
   function onState(state, leader) {
     setToken(token);
@@ -79,19 +77,17 @@ async function followLaunch(key, launch, setState) {
 
 async function followServer(setState) {
   const showPhase = (phase) => setState({ phase, warnings: [] });
-  let key;
+  // Asked only once, of the server that has just sent this page. Later, another program could answer.
+  const key = await fetchResumeKey().catch(() => null);
+  if (!key) {
+    showPhase("locked");
+    addEventListener("storage", () => location.reload()); // another tab has received a token
+    return;
+  }
   for (;;) {
     try {
-      key ??= await fetchResumeKey();
-      if (key) {
-        await followLaunch(key, await verifyServer(key), setState);
-        await sleep(REOPEN_MS);
-      } else {
-        showPhase("locked");
-        await new Promise((resolve) => addEventListener("storage", resolve, { once: true }));
-        location.reload(); // another tab has a new token
-        return;
-      }
+      await followLaunch(key, await verifyServer(key), setState);
+      await sleep(REOPEN_MS);
     } catch (error) {
       if (error instanceof ImpostorError) showPhase("impostor");
       else setState((state) => ({ ...state, stopped: true }));

@@ -40,7 +40,7 @@ const Link = ({ to, route, icon, title, unread }) => html`
 export function Sidebar({ state, route, online }) {
   return html`
     <nav class="sidebar" aria-label="Main">
-      <div class="brand"><img src="/static/logo.svg" alt="" />unibus</div>
+      <div class="brand"><span class="logo" />unibus</div>
       <button class="quiet switcher" onClick=${() => openSwitcher(state.rooms)}>
         <${Icon} icon="search" /><span class="grow">Go to a room</span><kbd>Ctrl K</kbd>
       </button>

@@ -55,7 +55,7 @@ const SCREENS = { setup: Setup, connecting: Connecting, locked: Locked, impostor
 
 export const Welcome = ({ state }) => html`
   <main class="welcome">
-    <h1 class="brand"><img src="/static/logo.svg" alt="" />unibus</h1>
+    <h1 class="brand"><span class="logo" />unibus</h1>
     <p>Encrypted rooms for people, machines and bots.</p>
     <div class="card"><${SCREENS[state.phase]} error=${state.error} /></div>
     <small>Your keys stay on this computer. The server never sees them.</small>

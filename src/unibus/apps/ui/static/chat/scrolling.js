@@ -18,11 +18,14 @@ function visibleMessages(scroller) {
   });
 }
 
-function useStickToBottom(scroller, following) {
+function useStickToBottom(scroller, following, previousTop) {
   useLayoutEffect(() => {
     if (!following) return;
     const element = scroller.current;
-    const observer = new ResizeObserver(() => element.scrollTo(0, element.scrollHeight));
+    const observer = new ResizeObserver(() => {
+      element.scrollTo(0, element.scrollHeight);
+      previousTop.current = element.scrollTop; // this may move up, but not because the user scrolled
+    });
     observer.observe(element);
     observer.observe(element.firstChild);
     return () => observer.disconnect();
@@ -90,7 +93,7 @@ export function useScrolling(scroller, store, watching) {
     checkView();
   }
 
-  useStickToBottom(scroller, store.following);
+  useStickToBottom(scroller, store.following, previousTop);
   useScrollAnchor(scroller, store.following);
   useScrollToTarget(scroller, store.target);
   useEffect(checkView);

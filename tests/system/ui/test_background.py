@@ -1,0 +1,57 @@
+"""`unibus ui` as a process that outlives its command."""
+
+import json
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from yarl import URL
+
+Run = Callable[..., subprocess.CompletedProcess[str]]
+
+
+@pytest.fixture
+def ui(tmp_path: Path) -> Iterator[Run]:
+    def run(*flags: str) -> subprocess.CompletedProcess[str]:
+        command = [str(Path(sys.executable).with_name("unibus")), "ui", "--profile=work", "--json", *flags]
+        env = os.environ | {"BROWSER": "echo", "XDG_CONFIG_HOME": str(tmp_path)}
+        return subprocess.run(command, env=env, capture_output=True, text=True, timeout=60, check=False)
+
+    yield run
+    run("--stop")
+
+
+def link_of(result: subprocess.CompletedProcess[str]) -> URL:
+    assert result.returncode == 0, result.stderr
+    return URL(json.loads(result.stdout.splitlines()[0])["url"])
+
+
+def test_one_instance_keeps_its_port_until_it_is_taken(ui: Run, tmp_path: Path) -> None:
+    first = link_of(ui("--background"))
+    again = ui()
+    assert link_of(again) == first
+    assert str(first) in Path(again.stdout.splitlines()[1].removeprefix("file://")).read_text()
+    assert [path for path in tmp_path.rglob("*") if path.is_dir() and path.stat().st_mode & 0o077] == []
+    assert f"already running on port {first.port}" in ui("--port=0").stderr
+    assert json.loads(ui("--stop").stdout) == {"stopped": True}
+
+    second = link_of(ui("--background"))
+    assert second.port == first.port
+    assert second.fragment != first.fragment
+    ui("--stop")
+
+    (address,) = tmp_path.rglob("address.json")
+    old_key = json.loads(address.read_text())["resume_key"]
+    with socket.create_server(("127.0.0.1", first.port or 0)):
+        moved = ui("--background")
+        assert link_of(moved).port != first.port
+        assert f"another program has taken port {first.port}" in moved.stderr
+        assert old_key not in address.read_text()
+        ui("--stop")
+        refused = ui("--background", f"--port={first.port}")
+        assert refused.returncode != 0
+        assert "cannot listen" in refused.stderr

@@ -1,0 +1,115 @@
+"""Where a room opens, what is marked as read, and jumps into old history."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from playwright.async_api import Locator, Page, expect
+
+from tests.support.ui import RestartableNode, account_of
+from tests.system.ui.pages import OpenPage, bodies, check_screen, press, see, visit
+from unibus import Client, Room
+
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
+
+
+def message(page: Page, text: str) -> Locator:
+    return bodies(page).get_by_text(text, exact=True)
+
+
+async def create_room(bob: Client, name: str) -> Room:
+    room = await bob.create_room(name)
+    await room.add("ada")
+    return room
+
+
+async def fill(room: Room, prefix: str, count: int) -> None:
+    await asyncio.gather(*[room.send_nowait(f"{prefix}{number}") for number in range(count)])
+
+
+async def set_focus(page: Page, event: str) -> None:
+    """Playwright keeps every page focused."""
+    await page.evaluate("(name) => dispatchEvent(new Event(name))", event)
+
+
+async def test_only_what_was_seen_is_read(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bus.bootstrap("bob")
+    async with node.bus.connect_as("ada") as ada:
+        await ada.set_role("bob", "admin")
+    async with node.bus.connect_as("bob") as bob:
+        await create_room(bob, "general")
+        room = await create_room(bob, "ops")
+        await fill(room, "old", 3)
+        page = await open_page(account_of("ada", node.bus.url, tmp_path))
+        await expect(page).to_have_title("(3) unibus")
+        await visit(page, "ops")
+        await expect(page).to_have_title("unibus")
+        await visit(page, "general")
+        await fill(room, "m", 302)
+        await see(page, "99+")
+
+        await visit(page, "ops")
+        await expect(message(page, "m0")).to_be_in_viewport()
+        await expect(page.locator(".divider.new + .message")).to_contain_text("m0")
+        await check_screen(page, "first-unread", "Jump to latest")
+        async with page.expect_response("**/read"):
+            await page.get_by_role("log").evaluate("(log) => log.scrollBy(0, 300)")
+
+        # Without a room in the address, the page returns to the last one, and to the first message that was not seen.
+        unseen = page.locator(".divider.new + .message .prose")
+        await page.goto(page.url.partition("#")[0])
+        await expect(page.locator(".bar h1")).to_have_text("ops")
+        await expect(unseen).to_be_in_viewport()
+        assert 10 < int((await unseen.inner_text()).removeprefix("m")) < 60
+        await see(page, "99+")
+
+        await press(page, "Jump to latest")
+        await expect(message(page, "m301")).to_be_in_viewport()
+        await expect(page).to_have_title("unibus")
+
+        await set_focus(page, "blur")
+        await fill(room, "away", 60)
+        await expect(message(page, "away59")).to_be_in_viewport()
+        await set_focus(page, "focus")
+        await check_screen(page, "unread-above", "First unread")
+        await expect(page).to_have_title("(60) unibus")
+        await press(page, "First unread")
+        await expect(message(page, "away0")).to_be_in_viewport()
+
+
+async def test_quotes_and_results_jump_to_old_messages(
+    node: RestartableNode, open_page: OpenPage, tmp_path: Path
+) -> None:
+    await node.bus.bootstrap()
+    async with node.bus.connect_as("ada") as ada:
+        room = await ada.create_room("ops")
+        await fill(room, "a", 100)
+        question = await room.send("the question")
+        await fill(room, "b", 400)
+        other = await room.send("another topic")
+        await fill(room, "c", 400)
+        await room.send("with a hint", reply_to=question)
+        await room.send("without a hint", reply_to=other.id)
+    page = await open_page(account_of("ada", node.bus.url, tmp_path))
+
+    for quote, neighbours in {"the question": ("a99", "b0"), "Find the original": ("b399", "c0")}.items():
+        await page.get_by_role("button", name=quote).click()
+        for text in neighbours:
+            await expect(message(page, text)).to_be_in_viewport()
+        await press(page, "Jump to latest")
+        await expect(message(page, "without a hint")).to_be_in_viewport()
+
+    await press(page, "Search")
+    await page.get_by_label("Search for").press_sequentially("b123\n")
+    await press(page, "Show in room")
+    await expect(page.locator(".revealed .prose")).to_have_text("b123")
+    await expect(message(page, "b124")).to_be_in_viewport()
+    await check_screen(page, "search-result-in-room", "1 result")
+
+    # Scrolling on leaves no gap, and drops what is far behind.
+    for last in range(173, 400, 50):
+        await message(page, f"b{last}").scroll_into_view_if_needed()
+        await expect(message(page, f"b{last}")).to_be_in_viewport()
+    await expect(bodies(page)).to_have_text(
+        [*(f"b{number}" for number in range(174, 400)), "another topic", *(f"c{number}" for number in range(23))]
+    )

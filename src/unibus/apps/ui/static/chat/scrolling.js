@@ -1,5 +1,5 @@
 // The timeline's scroll position: where it starts, how it stays put, and what it lets the user see.
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 
 // In pixels.
 const BOTTOM_TOLERANCE = 8;
@@ -96,6 +96,10 @@ export function useScrolling(scroller, store, watching) {
   useStickToBottom(scroller, store.following, previousTop);
   useScrollAnchor(scroller, store.following);
   useScrollToTarget(scroller, store.target);
-  useEffect(checkView);
+  // useEffect could run just before the next render, when the store is already ahead of the elements.
+  useLayoutEffect(() => {
+    const frame = requestAnimationFrame(checkView);
+    return () => cancelAnimationFrame(frame);
+  });
   return { onScroll, unreadAbove };
 }

@@ -28,6 +28,9 @@ class Plan:
     ui_messages: int = 1_000_000
     clients: int = 5000  # that log in and reconnect
     restarts: int = 3  # reconnection rounds
+    jobs: int = 2000  # empty ones, per round
+    slow_jobs: int = 80
+    finished_jobs: int = 100_000
 
 
 QUICK = Plan(
@@ -54,4 +57,7 @@ QUICK = Plan(
     ui_messages=5000,
     clients=100,
     restarts=1,
+    jobs=400,
+    slow_jobs=16,
+    finished_jobs=5000,
 )

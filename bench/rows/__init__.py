@@ -16,5 +16,6 @@ ROWS = {
     13: ["revocation"],
     14: ["startup"],
     15: ["control", "connections"],
+    16: ["queue"],
 }
-SLOW_ROWS = {4, 5, 6, 9, 12}  # --quick runs these only if --rows names them
+SLOW_ROWS = {4, 5, 6, 9, 12, 16}  # --quick runs these only if --rows names them

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from unibus.client.identities.bootstrap import create_bus
     from unibus.client.identities.identity_file import load_identity, new_identity
     from unibus.client.join import join_bus
-    from unibus.client.messages import START, Message, Position, Receipt, RejectedFrame, parse_position
+    from unibus.client.messages import START, Message, Position, Receipt, RejectedFrame, StartPosition, parse_position
     from unibus.client.outages import is_outage, retry_outages
     from unibus.client.profiles import (
         Profile,
@@ -38,8 +38,9 @@ if TYPE_CHECKING:
         save_profile,
         use_profile,
     )
+    from unibus.client.queue import Job, Queue
     from unibus.client.rollback import RolledBackLog, UndoneChange, accept_rollback
-    from unibus.client.room import Room, StartPosition
+    from unibus.client.room import Room
     from unibus.crypto.fingerprint import fingerprint
     from unibus.crypto.identity import Identity
     from unibus.crypto.invites import InviteToken, read_token
@@ -73,11 +74,13 @@ __all__ = [
     "Invitation",
     "Invite",
     "InviteToken",
+    "Job",
     "Message",
     "NodeHealth",
     "Position",
     "Profile",
     "PublishFuture",
+    "Queue",
     "Receipt",
     "RejectedFrame",
     "Request",
@@ -157,7 +160,9 @@ _EXPORT_MODULES = {
     "EphemeralMessage": "unibus.client._signals.rules",
     "RoomRole": "unibus.model.bodies",
     "RoomState": "unibus.model.room.state",
-    "StartPosition": "unibus.client.room",
+    "StartPosition": "unibus.client.messages",
+    "Job": "unibus.client.queue",
+    "Queue": "unibus.client.queue",
     "UnibusError": "unibus.errors",
     "User": "unibus.model.directory.state",
     "check_handle": "unibus.model.names",

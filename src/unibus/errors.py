@@ -463,6 +463,20 @@ class UnreachableError(UnibusError):
     code, status, title = "unreachable", 503, "Server Unreachable"
 
 
+class JobError(UnibusError):
+    """Raised by a queue's handler to fail a job with this message, and without a traceback in the log.
+
+    Attributes:
+        retry: Whether the job may use its remaining attempts.
+    """
+
+    code, status, title = "job-failed", 500, "Job Failed"
+
+    def __init__(self, message: str = "", /, *, retry: bool = True, **extra: object) -> None:
+        super().__init__(message, **extra)
+        self.retry = retry
+
+
 class StartupError(UnibusError):
     """The daemon cannot start. The message says what to change."""
 

@@ -8,8 +8,10 @@ import asyncio
 import atexit
 import os
 import threading
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from contextvars import copy_context
 from functools import wraps
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -18,8 +20,9 @@ import unibus
 from unibus._util.tasks import cancel_tasks
 from unibus.errors import InvalidInputError
 
-__all__ = ["Client", "Room", "connect"]
+__all__ = ["Client", "Queue", "Room", "connect"]
 
+_STOP_POLL_INTERVAL = 0.05  # seconds
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -182,6 +185,10 @@ class Room:
     blobs = _blocking(unibus.Room.blobs)
     delete_blob = _blocking(unibus.Room.delete_blob)
 
+    def queue(self, name: str, *, workers: Sequence[str] = ()) -> "Queue":
+        """Open a queue group; see `unibus.Room.queue`."""
+        return Queue(self.client, self.aio.queue(name, workers=workers))
+
     def messages(
         self, since: unibus.StartPosition = "now", *, timeout: float | None = None, **options: Any
     ) -> Generator[unibus.Message, None, None]:
@@ -215,3 +222,63 @@ class Room:
         finally:
             with suppress(InvalidInputError):  # the client is closed, or its own thread is collecting this generator
                 self.client.run(close())
+
+
+class Queue:
+    """A queue group with blocking methods.
+
+    Attributes:
+        aio: The asyncio queue.
+    """
+
+    def __init__(self, client: Client, queue: unibus.Queue) -> None:
+        self._client = client
+        self.aio = queue
+
+    def work(
+        self,
+        handler: Callable[[unibus.Message], Any],
+        *,
+        concurrency: int = 1,
+        stop: threading.Event | None = None,
+        **options: Any,
+    ) -> None:
+        """Run jobs until Ctrl-C or `stop`.
+
+        Args:
+            handler: Called in a thread with each job's message, and returns the reply or None. A thread cannot be
+                cancelled, so after a timeout or a lost lease it runs to its end, and its result is dropped.
+            concurrency: The number of threads.
+            stop: Once it is set, take no more jobs, and return when the running ones have ended.
+            **options: See `unibus.Queue.work`.
+        """
+
+        async def work(threads: ThreadPoolExecutor) -> None:
+            async def call(message: unibus.Message) -> Any:
+                return await asyncio.wrap_future(threads.submit(copy_context().run, handler, message))
+
+            stopping = asyncio.Event()
+            task = asyncio.create_task(self.aio.work(call, concurrency=concurrency, stop=stopping, **options))
+            try:
+                while stop is not None and not stop.is_set() and not task.done():
+                    await asyncio.wait([task], timeout=_STOP_POLL_INTERVAL)
+                if stop is not None:
+                    stopping.set()
+                await task
+            finally:
+                await cancel_tasks(task)
+
+        with ThreadPoolExecutor(max(1, concurrency), "unibus job") as threads:
+            self._client.run(work(threads))
+
+    def jobs(self) -> list[unibus.Job]:
+        """List the jobs that are not done, in the room's order."""
+
+        async def collect() -> list[unibus.Job]:
+            return [job async for job in self.aio.jobs()]
+
+        return self._client.run(collect())
+
+    def retry(self, *jobs: unibus.Job) -> None:
+        """Give failed jobs a new set of attempts."""
+        self._client.run(self.aio.retry(*jobs))

@@ -11,10 +11,9 @@ from yarl import URL
 from tests.support.builders import identity
 from tests.support.directories import read_tree
 from tests.support.internals import context_of
-from unibus import Client, Message, Room, connect
+from unibus import Client, Message, Room, StartPosition, connect
 from unibus.client.identities.bootstrap import create_bus
 from unibus.client.messages import Position, RejectedFrame
-from unibus.client.room import StartPosition
 
 TIMEOUT = 30.0  # seconds
 

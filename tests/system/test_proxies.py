@@ -208,6 +208,17 @@ def run_room_commands(ada: CliUser, cyd: CliUser) -> None:
     ada.run_ok("room", "purge", room)
 
 
+def run_queue_commands(ada: CliUser) -> None:
+    with ada.start("work", "ops", "--queue", "idle", "--since", "now", "--", "true") as worker:
+        assert worker.stderr is not None
+        try:
+            assert any(b"working on queue" in line for line in worker.stderr)
+        finally:
+            interrupt(worker)
+    assert "0 failed" in ada.run_ok("queue", "show", "ops", "--queue", "idle")
+    assert "0 jobs" in ada.run_ok("queue", "retry", "ops", "--queue", "idle", "--all")
+
+
 def run_apps(ada: CliUser) -> None:
     ada.run_json("gateway", "init", "--room", "ops")
     ada.run_ok("gateway", "push", "add", "phone", "--read", "ops", "--at", "https://alerts.example")
@@ -264,6 +275,7 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     ada.run_ok("blob", "rm", "ops", "file")
     for arguments in (("scale", "--replicas", "3"), ("remove", "n3")):
         assert "not part of a cluster" in ada.run_error("cluster", *arguments)
+    run_queue_commands(ada)
     run_apps(ada)
     assert "bob" in asyncio.run(list_rooms_over_mcp(ada))
     assert "ends at the proxy; cleartext from there, on loopback" in ada.run_ok("health")

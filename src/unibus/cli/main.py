@@ -42,6 +42,8 @@ _SECTIONS = {
         "delete": ("unibus.cli.rooms.delete", "Delete a message for everyone."),
         "ask": ("unibus.cli.rooms.ask", "Send a request to a room member and print the reply."),
         "signal": ("unibus.cli.rooms.signal", "Send a message that is not stored."),
+        "work": ("unibus.cli.rooms.work", "Run a command for each job of a queue."),
+        "queue": ("unibus.cli.rooms.queue", "List and retry the jobs of a queue."),
         "blob": ("unibus.cli.rooms.blob", "Upload and download encrypted files."),
     },
     "Rooms and users": {

@@ -19,20 +19,16 @@ class RoomSession:
         self.log = context.room_log(room_id)
         self.readers: set[RoomReader] = set()
         self.sealer = FrameSealer(context, self.log)
-        self.outbox = Outbox(
-            context.connections,
-            room_id,
-            context.user,
-            self.sealer.prepare,
-            self.sealer.reset_session,
-            timeout=send_timeout,
-        )
+        self.outbox = _open_outbox(context, room_id, self.sealer, send_timeout)
+        # Queue events get frames of their own, so they neither wait behind messages nor get deleted with them.
+        self._queue_sealer = FrameSealer(context, self.log)
+        self.queue_outbox = _open_outbox(context, room_id, self._queue_sealer, send_timeout)
         self.signals = RoomSignals(context, self.log)
 
     @property
     def in_use(self) -> bool:
         """Whether anything is being sent or read."""
-        return bool(self.readers) or self.outbox.busy or self.signals.in_use
+        return bool(self.readers) or self.outbox.busy or self.queue_outbox.busy or self.signals.in_use
 
     @contextmanager
     def reading(self, reader: RoomReader) -> Iterator[RoomReader]:
@@ -49,12 +45,14 @@ class RoomSession:
     def mark_stale(self) -> None:
         """Require a log sync before the next send."""
         self.sealer.mark_stale()
+        self._queue_sealer.mark_stale()
         self.signals.sealer.mark_stale()
 
     def fail(self, error: UnibusError) -> None:
         """Fail all current sends and reads with `error`. The room can be used again if access is restored."""
         self.mark_stale()
         self.outbox.fail(error)
+        self.queue_outbox.fail(error)
         self.signals.fail(error)
         for reader in self.readers:
             reader.fail(error)
@@ -64,6 +62,12 @@ class RoomSession:
         for reader in self.readers:
             reader.fail(BrokerUnavailableError(CLOSED_MESSAGE))
         await self.outbox.close()
+        await self.queue_outbox.close()
         await self.signals.close()
         self.sealer.reset_session()  # releases the room key
+        self._queue_sealer.reset_session()
         self.signals.sealer.reset_session()
+
+
+def _open_outbox(context: ClientContext, room_id: str, sealer: FrameSealer, timeout: float) -> Outbox:
+    return Outbox(context.connections, room_id, context.user, sealer.prepare, sealer.reset_session, timeout=timeout)

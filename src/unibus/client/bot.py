@@ -22,6 +22,7 @@ from unibus.client.client import Client, connect
 from unibus.client.messages import Message, bookmark_after
 from unibus.client.outages import is_outage, retry_outages
 from unibus.client.profiles import Profile, resolve_profile
+from unibus.client.queue import check_queue_name
 from unibus.client.room import Room
 from unibus.errors import (
     BrokerUnavailableError,
@@ -79,6 +80,11 @@ class Bot:
         max_bot_depth: With `include_bots`, the length at which a chain of bot replies is cut off.
         include_own: Also handle this identity's own messages. Those that a bot sent need `include_bots` too.
         include_removed: Also handle messages whose sender is no longer in the room.
+        queue: The name of a queue group, whose replicas share the messages and requests; see `Queue`. A handler that
+            fails is then retried, and messages may be handled out of order.
+        workers: With `queue`, the handles of all users who run replicas. Defaults to the bot's own.
+        concurrency: With `queue`, how many messages of a room this replica handles at once.
+        attempts: With `queue`, how often a message is tried before it is marked as failed.
     """
 
     def __init__(
@@ -94,11 +100,20 @@ class Bot:
         max_bot_depth: int = MAX_BOT_DEPTH,
         include_own: bool = False,
         include_removed: bool = False,
+        queue: str | None = None,
+        workers: Sequence[str] = (),
+        concurrency: int = 1,
+        attempts: int = 5,
     ) -> None:
         if not HANDLE.fullmatch(name):
             raise InvalidInputError(f"invalid bot name {name!r}: use up to 32 characters of a-z 0-9 . _ -")
         if max_command_age is not None and not max_command_age >= 0:
             raise InvalidInputError(f"invalid max_command_age {max_command_age!r}: use a number of seconds, or None")
+        if queue is None and (workers or concurrency != 1):
+            raise InvalidInputError("workers and concurrency need a queue: pass queue= too")
+        self._queue = None if queue is None else check_queue_name(queue)
+        self._queue_workers = [workers] if isinstance(workers, str) else workers
+        self._concurrency, self._attempts = concurrency, attempts
         self._name = name
         self._allow = AllowList(allow)
         self._max_command_age = max_command_age
@@ -281,19 +296,41 @@ class Bot:
 
     async def _read_messages(self, room: Room) -> None:
         joined = datetime.fromtimestamp(min(room.state.added_at[self.client.user], time.time()), UTC)
+        if self._queue is not None:
+            await self._work(room, self._queue, joined)
+            return
         async with aclosing(room.messages(max(joined, self._first_run), durable=self._name)) as messages:
             async for message in messages:
-                if self._workers.stopping:
+                if self._workers.stop.is_set():
                     return
                 if self._include_own or message.sender != self.client.user:
+                    reason = _explain_earlier(message, self._first_run, joined)
                     with self._workers.busy(), handling(message):
-                        await self._dispatch(room, message, joined)
+                        await self._dispatch(room, message, self._call, reason)
 
-    async def _dispatch(self, room: Room, message: Message, joined: datetime) -> None:
+    async def _work(self, room: Room, queue: str, joined: datetime) -> None:
+        async def run_job(message: Message) -> None:
+            if self._include_own or message.sender != self.client.user:
+                # A new replica must not skip the backlog, so its own first run does not count here.
+                reason = None if len(self._queue_workers) > 1 else _explain_earlier(message, joined, joined)
+                await self._dispatch(room, message, lambda _label, handler, *arguments: handler(*arguments), reason)
+
+        with self._workers.busy():
+            await room.queue(queue, workers=self._queue_workers).work(
+                run_job,
+                concurrency=self._concurrency,
+                attempts=self._attempts,
+                timeout=self._handler_timeout,
+                since=max(joined, self._first_run),
+                include_replies=True,
+                include_removed=True,  # `_dispatch` checks the sender
+                stop=self._workers.stop,
+            )
+
+    async def _dispatch(self, room: Room, message: Message, call: _Handler, reason: str | None) -> None:
+        """Pass a message's handlers to `call`, unless there is a `reason` to skip it."""
         label = f"message {message.position} from {message.handle} in {room.name}"
         word, *rest = message.text.split(maxsplit=1) or [""]
-        stored_at = bookmark_after(message).checkpoint.stored_at / 1e6
-        reason = explain_earlier(message.sent_at, stored_at, self._first_run, joined)
         reason = reason or explain_bot_mark(message.bot_depth, self._max_bot_depth, include_bots=self._include_bots)
         if command := self._find_command(word):
             handler, allow = command
@@ -301,7 +338,7 @@ class Bot:
             if reason := reason or explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age):
                 log.warning("skipped %s, %s: %s", word, label, reason)
             else:
-                await self._call(label, handler, message, "".join(rest))
+                await call(label, handler, message, "".join(rest))
         elif message.bot and not self._include_bots:  # too common for a warning
             log.debug("skipped %s: %s", label, reason)
         elif self._message_handlers:
@@ -309,7 +346,7 @@ class Bot:
                 log.warning("skipped %s: %s", label, reason)
             else:
                 for handler in self._message_handlers:
-                    await self._call(label, handler, message)
+                    await call(label, handler, message)
 
     def _find_command(self, word: str) -> tuple[_Handler, AllowList] | None:
         is_help = self._commands and word == f"{self._prefix}help"
@@ -336,9 +373,10 @@ class Bot:
         return None
 
     async def _read_requests(self, room: Room) -> None:
-        async with aclosing(room.requests()) as requests:
+        source = room if self._queue is None else room.queue(self._queue, workers=self._queue_workers)
+        async with aclosing(source.requests()) as requests:
             async for request in requests:
-                if self._workers.stopping:
+                if self._workers.stop.is_set():
                     return
                 label = f"a request from {request.handle} in {room.name}"
                 with self._workers.busy():
@@ -371,7 +409,7 @@ class _Workers:
     """The room readers of one connection: restarts them after failures, and lets handlers finish at shutdown."""
 
     def __init__(self) -> None:
-        self.stopping = False
+        self.stop = asyncio.Event()
         self._running: set[tuple[_RoomTask, Room]] = set()
         self._failing: set[tuple[_RoomTask, Room]] = set()
         self._wanted: set[tuple[_RoomTask, Room]] = set()  # to run (again) once the current attempt ends
@@ -384,7 +422,7 @@ class _Workers:
         try:
             raise await self._errors.get()
         finally:
-            self.stopping = True
+            self.stop.set()
             try:
                 if self._busy:
                     await asyncio.wait(self._busy, timeout=SHUTDOWN_TIMEOUT)
@@ -393,7 +431,7 @@ class _Workers:
 
     def ensure(self, work: _RoomTask, room: Room) -> None:
         self._wanted.add((work, room))
-        if (work, room) not in self._running and not self.stopping:
+        if (work, room) not in self._running and not self.stop.is_set():
             self._running.add((work, room))
             self._tasks.spawn(self._supervise(work, room), f"bot {room.id}")
 
@@ -409,7 +447,7 @@ class _Workers:
 
     async def _supervise(self, work: _RoomTask, room: Room) -> None:
         key, delays = (work, room), backoff_delays(0.5, 10.0)
-        while key in self._wanted and not self.stopping:
+        while key in self._wanted and not self.stop.is_set():
             self._wanted.remove(key)
             recovery = asyncio.get_running_loop().call_later(RECOVERY_SECONDS, self._failing.discard, key)
             try:
@@ -443,6 +481,10 @@ class _Workers:
 def _is_temporary(error: UnibusError) -> bool:
     """Return whether a connected bot should retry. Some proxies respond with 404 while the node is stopped."""
     return is_outage(error) or is_wrong_url(error)
+
+
+def _explain_earlier(message: Message, first_run: datetime, joined: datetime) -> str | None:
+    return explain_earlier(message.sent_at, bookmark_after(message).checkpoint.stored_at / 1e6, first_run, joined)
 
 
 def _check_async(handler: _Handler) -> _Handler:

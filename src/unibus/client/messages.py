@@ -332,6 +332,24 @@ def bookmark_after(message: Message) -> Bookmark:
     return Bookmark(message.position, frame_of(message).checkpoint)
 
 
+def queue_of(message: Message) -> str | None:
+    """Return the name of the queue whose event `message` is, or None for an ordinary message."""
+    return message._block.queue if message._block else None  # noqa: SLF001 - same module
+
+
+StartPosition = Position | Message | datetime | str
+"""Where reading begins: "start", "now", a position, a message or a time."""
+
+
+def parse_start(since: StartPosition) -> Bookmark | datetime | None:
+    """Return where a reader begins. None stands for "now"."""
+    if since == "now":
+        return None
+    if isinstance(since, Message):
+        return bookmark_after(since)
+    return since if isinstance(since, datetime) else Bookmark(START if since == "start" else to_position(since))
+
+
 def iter_frame_messages(
     room: str,
     sender: str,
@@ -342,10 +360,13 @@ def iter_frame_messages(
     first_offset: int,
     source: MessageRoom | None = None,
     deleted: Mapping[tuple[str, str], Set[int | None]] = MappingProxyType({}),
+    *,
+    queue_events: bool = False,
 ) -> Iterable[Message]:
     """Return a frame's messages, lazily if possible, because thousands of live objects slow down garbage collection.
 
     `deleted` is `Deletions.offsets`. It is checked as each message is yielded, since a slow reader may be far behind.
+    The events of queue groups are left out, unless `queue_events` is set.
 
     Raises:
         FrameInvalidError: A message has malformed headers.
@@ -355,7 +376,8 @@ def iter_frame_messages(
         messages = [
             Message(room, sender, handle, payload, sent_at, Position(sequence, offset), block, frame, source)
             for offset, (block, payload) in enumerate(map(split_headers, data))
-        ][first_offset:]
+            if offset >= first_offset and (queue_events or block is None or block.queue is None)
+        ]
         return (item for item in messages if key not in deleted or deleted[key].isdisjoint((None, item.position[1])))
     return (
         Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset), None, frame, source)

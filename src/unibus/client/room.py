@@ -1,6 +1,6 @@
 """The public `Room` class: messages, signals, members and files."""
 
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext, suppress
 from datetime import datetime
 from functools import partial
@@ -26,7 +26,6 @@ from unibus.client._signals.requests import Request
 from unibus.client._signals.rules import EphemeralMessage
 from unibus.client._state.cursors import DurableCursor
 from unibus.client.messages import (
-    START,
     Bookmark,
     Message,
     Payload,
@@ -34,20 +33,20 @@ from unibus.client.messages import (
     Receipt,
     RejectedFrame,
     SendOptions,
+    StartPosition,
     bookmark_after,
     encode_message,
     frame_of,
     log_rejection,
+    parse_start,
     to_bytes,
     to_position,
 )
+from unibus.client.queue import Queue
 from unibus.errors import InvalidInputError, NotFoundError, VerificationError, is_rollback
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.room.rules import check_may_delete
 from unibus.model.room.state import RoomState
-
-StartPosition = Position | Message | datetime | str
-"""Where reading begins: "start", "now", a position, a message or a time."""
 
 
 class Room:
@@ -200,7 +199,7 @@ class Room:
         """
         if limit is not None and limit < 1:
             raise InvalidInputError(f"limit must be at least 1, got {limit}")
-        start, state_path = _parse_start(since), self._context.flusher.trust_store.path
+        start, state_path = parse_start(since), self._context.flusher.trust_store.path
         cursor = None if durable is None else DurableCursor(state_path, self.id, durable)
         async with cursor or nullcontext():
             if cursor is not None:
@@ -308,6 +307,21 @@ class Room:
     ) -> AbstractContextManager[RoomReader]:
         reader = RoomReader(self._context, self.id, on_rejected, start, follow=follow, source=self)
         return self._session.reading(reader)
+
+    def queue(self, name: str, *, workers: Sequence[str] = ()) -> Queue:
+        """Open a queue group, whose workers share this room's messages.
+
+        Args:
+            name: The queue's name. Queues with different names each get every message.
+            workers: The handles of all users who run its workers, by default this one. Only their claims count.
+
+        Returns:
+            The queue. Its first worker creates it.
+
+        Raises:
+            InvalidInputError: The name is invalid, or a worker is not a user.
+        """
+        return Queue(self._context, self._session, self, name, workers)
 
     async def signal(self, data: str | bytes) -> None:
         """Send an ephemeral message, such as a typing indicator, to the members who are listening.
@@ -642,11 +656,3 @@ class Room:
             ForbiddenError: This identity may not delete it.
         """
         await self._blobs.delete(blob)
-
-
-def _parse_start(since: StartPosition) -> Bookmark | datetime | None:
-    if since == "now":
-        return None
-    if isinstance(since, Message):
-        return bookmark_after(since)
-    return since if isinstance(since, datetime) else Bookmark(START if since == "start" else to_position(since))

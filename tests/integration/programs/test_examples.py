@@ -22,6 +22,7 @@ OUTPUT = {
     "readings.py": "all stored\n",
     "people.py": "dan is a reader\n",
     "files.py": "report.txt 11 alice\nall is well\n",
+    "pipeline.py": "3 words in: to be continued\n2 words in: good morning\n",
     "ask.py": "the thermometer is off\n" * 2,
 }
 

@@ -24,6 +24,7 @@ CLIENT_ONLY_CODES = {
     "backup-invalid",
     "check-incomplete",
     "cursor-in-use",
+    "job-failed",
     "key-store",
     "startup-failed",
     "unreachable",

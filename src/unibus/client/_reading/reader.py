@@ -95,6 +95,7 @@ class RoomReader:
         since: Read after this position or bookmark, from this time or distance, or only new messages if None.
         follow: Keep waiting for messages after those that are already stored.
         source: The room through which the messages are replied to and deleted.
+        queue_events: Also return the claims and other events of queue groups.
         clock: Returns Unix seconds.
     """
 
@@ -107,6 +108,7 @@ class RoomReader:
         *,
         follow: bool,
         source: MessageRoom | None = None,
+        queue_events: bool = False,
         clock: Callable[[], float] = time.time,
     ) -> None:
         self.started_after: int | None = None  # set when the first delivery opens
@@ -116,6 +118,7 @@ class RoomReader:
         if isinstance(since, Bookmark):
             since, self._checkpoint = since
         self._source = source
+        self._iter_messages = partial(iter_frame_messages, queue_events=queue_events)
         self._clock = clock
         self._context = context
         self._connections = context.connections
@@ -399,7 +402,7 @@ class RoomReader:
             self._checkpoint = self._checkpoint.advance(frame.sequence, frame.stored_at, content.sent_at)
             info = FrameInfo(content.frame_id, envelope, self._checkpoint, len(content.messages))
             deleted = self._replica.rooms[self._room].deletions.offsets
-            messages = iter_frame_messages(
+            messages = self._iter_messages(
                 self._room, sender, handle, sent_at, info, content.messages, first_offset, self._source, deleted
             )
         except VerificationError as error:

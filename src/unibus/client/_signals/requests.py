@@ -4,6 +4,7 @@ A reply is accepted only from the request's recipient, and only with the random 
 """
 
 import asyncio
+import hashlib
 import secrets
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager
@@ -68,6 +69,11 @@ class Request:
             ForbiddenError: This identity no longer has write access.
         """
         await self._send(self.sender, DirectSignal(DECLINED, self._id, check_size(to_bytes(reason))))
+
+
+def request_key(request: Request) -> str:
+    """Return a name for a request that other members may see. Its id must stay secret, as it authorizes a reply."""
+    return b64u(hashlib.sha256(request.sender.encode() + request._id).digest()[:16])  # noqa: SLF001 - same module
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -11,9 +11,8 @@ import pytest
 from tests.support.clients import TIMEOUT, BusEndpoint, Tail, tail
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer
-from unibus import Client, Room
+from unibus import Client, Room, StartPosition
 from unibus.client.messages import Position
-from unibus.client.room import StartPosition
 from unibus.errors import FrameReplayedError
 from unibus.server.daemon.node import Node
 

@@ -1,0 +1,200 @@
+"""`unibus work`: run a command for each job of a queue."""
+
+import asyncio
+import os
+import shutil
+import signal
+import sys
+from asyncio.subprocess import PIPE, Process
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from typing import TYPE_CHECKING
+
+import click
+
+import unibus
+from unibus._util.tasks import cancel_tasks
+from unibus.cli.context import CliContext, pass_cli, run
+from unibus.cli.output import examples, print_note, sanitize
+from unibus.cli.rooms.queue import queue_options
+from unibus.cli.rooms.tail import parse_since
+from unibus.errors import InvalidInputError, JobError, describe_os_error
+
+if TYPE_CHECKING:
+    from unibus import Message
+
+MAX_OUTPUT_BYTES = 1_000_000
+SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
+_READ_BYTES = 64 * 1024
+
+
+@click.command(
+    "work",
+    epilog=examples(
+        "unibus work jobs --queue upper -- tr a-z A-Z",
+        "unibus work builds --queue ci --concurrency 4 --allow alice -- ./build.sh",
+    ),
+)
+@click.argument("room")
+@click.argument("arguments", nargs=-1, required=True, metavar="-- COMMAND...")
+@queue_options
+@click.option("--concurrency", type=click.IntRange(1, 1000), default=1, show_default=True, help="Jobs to run at once.")
+@click.option("--attempts", type=click.IntRange(min=1), default=5, show_default=True, help="Attempts per job.")
+@click.option(
+    "--backoff",
+    type=click.FloatRange(0, 86_400),
+    default=1.0,
+    show_default=True,
+    help="Seconds before the second attempt. The delay then doubles.",
+)
+@click.option(
+    "--lease",
+    type=click.FloatRange(1, 86_400),
+    default=30.0,
+    show_default=True,
+    help="Seconds until another worker takes over if this one dies.",
+)
+@click.option("--timeout", type=click.FloatRange(min=0, min_open=True), help="Seconds until COMMAND is killed.")
+@click.option("--since", default="start", show_default=True, help="Where a new queue begins, as for `unibus tail`.")
+@click.option(
+    "--allow", multiple=True, metavar="HANDLE", help="Run only the jobs of this user, or of role:owner. Repeatable."
+)
+@pass_cli
+def command(
+    cli: CliContext,
+    room: str,
+    arguments: tuple[str, ...],
+    *,
+    queue: str,
+    workers: tuple[str, ...],
+    concurrency: int,
+    attempts: int,
+    backoff: float,
+    lease: float,
+    timeout: float | None,
+    since: str,
+    allow: tuple[str, ...],
+) -> None:
+    """Run COMMAND for each message of ROOM that is not a reply, sharing them with the queue's other workers.
+
+    COMMAND gets the message on standard input, and UNIBUS_JOB_ID and UNIBUS_JOB_SENDER in its environment. Its output,
+    if any, is sent as the reply. If its exit status is not 0, the job is retried. A job can run more than once.
+
+    The worker waits while the bus is unreachable. After Ctrl-C or SIGTERM, running jobs get 8 s to finish.
+    """
+    if shutil.which(arguments[0]) is None:
+        raise InvalidInputError(f"cannot run {arguments[0]!r}: there is no such executable")
+    stop, start = asyncio.Event(), parse_since(since, datetime.now(UTC))
+    if start == "now":  # not whenever the bus becomes reachable
+        start = datetime.now(UTC)
+    is_ready = False
+
+    def on_ready() -> None:
+        nonlocal is_ready
+        is_ready = True
+        print_note(f"working on queue {queue} in {room}")
+
+    async def work() -> None:
+        async with cli.connect(bot=True) as client:
+            await (
+                (await client.room(room))
+                .queue(queue, workers=workers)
+                .work(
+                    partial(run_job, arguments),
+                    concurrency=concurrency,
+                    attempts=attempts,
+                    backoff=backoff,
+                    lease=lease,
+                    timeout=timeout,
+                    since=start,
+                    allow=allow or None,
+                    stop=stop,
+                    on_ready=on_ready,
+                )
+            )
+
+    async def work_until_signal() -> None:
+        loop, task = asyncio.get_running_loop(), asyncio.create_task(unibus.retry_outages(work))
+
+        def shut_down() -> None:
+            loop.call_later(SHUTDOWN_TIMEOUT if is_ready and not stop.is_set() else 0, task.cancel)
+            stop.set()
+
+        with suppress(NotImplementedError):  # on Windows, Ctrl-C cancels the task
+            for signum in (signal.SIGINT, signal.SIGTERM):
+                loop.add_signal_handler(signum, shut_down)
+        with suppress(asyncio.CancelledError):
+            await task
+
+    run(work_until_signal())
+
+
+async def run_job(arguments: tuple[str, ...], message: "Message") -> bytes | None:
+    """Run the command with a message as its input, and return its output.
+
+    Raises:
+        JobError: It could not be started, failed, or printed too much.
+    """
+    environment = {**os.environ, "UNIBUS_JOB_ID": message.id, "UNIBUS_JOB_SENDER": message.handle}
+    try:
+        # In its own session, it does not get the terminal's Ctrl-C, and can be killed together with its children.
+        process = await asyncio.create_subprocess_exec(
+            *arguments, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment, start_new_session=True
+        )
+    except OSError as error:
+        raise JobError(f"cannot run {arguments[0]}: {describe_os_error(error)}") from error
+    writer = asyncio.create_task(_write_input(process, message.data))
+    errors = asyncio.create_task(_relay_errors(process, message))
+    try:
+        output = await _read_output(process)
+        last_error, status = await errors, await process.wait()
+    except BaseException:
+        _kill(process)
+        await cancel_tasks(writer, errors)
+        await process.communicate()
+        raise
+    await cancel_tasks(writer)
+    if status:
+        cause = f"exit status {status}" if status > 0 else f"killed by signal {-status}"
+        raise JobError(f"{cause}: {last_error}" if last_error else cause)
+    with suppress(UnicodeDecodeError):  # binary output stays as it is
+        output = output.decode().removesuffix("\n").encode()
+    return output or None
+
+
+async def _write_input(process: Process, data: bytes) -> None:
+    if process.stdin is not None:
+        with suppress(ConnectionError):  # the command need not read it
+            process.stdin.write(data)
+            process.stdin.close()
+            await process.stdin.wait_closed()
+
+
+async def _read_output(process: Process) -> bytes:
+    output = bytearray()
+    while process.stdout is not None and (chunk := await process.stdout.read(_READ_BYTES)):
+        output += chunk
+        if len(output) > MAX_OUTPUT_BYTES:
+            raise JobError(
+                f"the output exceeds {MAX_OUTPUT_BYTES:,} bytes; upload it with unibus blob put", retry=False
+            )
+    return bytes(output)
+
+
+async def _relay_errors(process: Process, message: "Message") -> str:
+    """Print the command's standard error, and return its last line."""
+    last = ""
+    while process.stderr is not None and not process.stderr.at_eof():
+        with suppress(ValueError):  # a line of more than 64 KiB is dropped
+            if line := (await process.stderr.readline()).decode(errors="replace").rstrip():
+                print_note(f"job {message.position}: {sanitize(last := line)}")
+    return last
+
+
+def _kill(process: Process) -> None:
+    with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter if the group has exited
+        if sys.platform == "win32":
+            process.kill()
+        else:
+            os.killpg(process.pid, signal.SIGKILL)

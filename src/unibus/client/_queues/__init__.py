@@ -1,0 +1,1 @@
+"""Queue groups: workers share the messages of a room by storing claims in it."""

@@ -1,0 +1,47 @@
+"""The next unclaimed jobs of a queue, in bounded memory. No I/O."""
+
+from collections import deque
+from collections.abc import Iterator
+
+from unibus.client._queues.events import JobRef
+from unibus.client.messages import Message
+
+MAX_BYTES = 32 * 2**20
+_MESSAGE_OVERHEAD = 1024  # estimated bytes in addition to the payload and the headers
+
+
+class Backlog:
+    """Holds every unclaimed job up to the position `through`. Later ones must be read again once there is space."""
+
+    def __init__(self, through: tuple[int, int]) -> None:
+        self.through = through
+        self._jobs: deque[tuple[JobRef, Message, int]] = deque()
+        self._bytes = 0
+
+    def __iter__(self) -> Iterator[JobRef]:
+        return (ref for ref, _, _ in self._jobs)
+
+    @property
+    def is_full(self) -> bool:
+        return self._bytes >= MAX_BYTES
+
+    @property
+    def is_low(self) -> bool:
+        return self._bytes < MAX_BYTES // 2
+
+    def add(self, message: Message) -> None:
+        """Add the job that follows `through`. A job that was added or claimed before is ignored."""
+        place = (message.position.sequence, message.position.offset)
+        if place > self.through:
+            size = len(message.data) + sum(len(name + value) for name, value in message.headers.items())
+            self._jobs.append(((message.id, place), message, size + _MESSAGE_OVERHEAD))
+            self._bytes += size + _MESSAGE_OVERHEAD
+            self.through = place
+
+    def take_through(self, place: tuple[int, int]) -> dict[str, Message]:
+        """Remove the jobs up to a position, and return them by id."""
+        self.through, taken = max(self.through, place), {}
+        while self._jobs and self._jobs[0][0][1] <= place:
+            (job_id, _), taken[job_id], size = self._jobs.popleft()
+            self._bytes -= size
+        return taken

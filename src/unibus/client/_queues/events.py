@@ -1,0 +1,133 @@
+"""The events that workers store in a room; see "Queue groups" in docs/reference/protocol.md."""
+
+from dataclasses import dataclass
+from typing import Annotated, Literal
+
+from pydantic import Field, RootModel, ValidationError
+from pydantic_core import to_json
+
+from unibus.client.messages import Message
+from unibus.model.bodies import StrictModel
+from unibus.model.headers import MESSAGE_ID, add_headers
+from unibus.model.numbering import MAX_NUMBER
+
+MAX_WAIT = 86_400.0  # seconds of a lease or a retry delay
+MAX_ERROR_BYTES = 200
+
+_Id = Annotated[str, Field(pattern=MESSAGE_ID)]
+_Number = Annotated[int, Field(ge=0, le=MAX_NUMBER)]
+_Seconds = Annotated[float, Field(ge=0, le=MAX_WAIT)]
+Place = tuple[_Number, Annotated[int, Field(ge=-1, le=MAX_NUMBER)]]
+"""A `Position` as a plain tuple, which is faster to validate."""
+JobRef = tuple[_Id, Place]
+
+
+class Failure(StrictModel):
+    """A failed attempt. `delay` is the seconds until the next one, or None if it was the last."""
+
+    id: _Id
+    sender: str
+    attempts: _Number
+    error: str
+    delay: _Seconds | None = None
+
+
+class Update(StrictModel):
+    """A worker's results, renewals and claims, which apply in the order of the fields.
+
+    The worker gets the first `count` jobs of `reclaim` and `claim` that are still free. It names more than it wants,
+    so workers that claim at the same moment all get work. `leave` gives back every job that it holds.
+    """
+
+    type: Literal["update"] = "update"
+    worker: str
+    lease: _Seconds
+    done: tuple[JobRef, ...] = ()
+    failed: tuple[Failure, ...] = ()
+    renew: tuple[_Id, ...] = ()
+    count: _Number = 0
+    reclaim: tuple[tuple[_Id, _Number], ...] = ()
+    claim: tuple[JobRef, ...] = ()
+    leave: bool = False
+
+
+class Retry(StrictModel):
+    """Makes failed jobs wait again."""
+
+    type: Literal["retry"] = "retry"
+    jobs: tuple[_Id, ...]
+
+
+@dataclass(slots=True)
+class ClaimedJob:
+    """A job that has been claimed and is not done.
+
+    Attributes:
+        id: The message's id.
+        place: The message's position.
+        attempts: How many attempts have begun.
+        revision: Counts the changes, so that a claim loses if it was made without knowing the latest one.
+        worker: Who holds the lease, if anyone does.
+        wait: The length of the lease or of the retry delay.
+        sender: The message's sender, once an attempt has failed.
+        error: Why the last attempt failed.
+    """
+
+    id: _Id
+    place: Place
+    attempts: _Number = 0
+    revision: _Number = 0
+    worker: str = ""
+    wait: _Seconds = 0.0
+    sender: str = ""
+    error: str = ""
+
+
+class Snapshot(StrictModel):
+    """A checkpoint: the `QueueState` after the message at `through`."""
+
+    type: Literal["checkpoint"] = "checkpoint"
+    through: Place = (0, -1)
+    start: Place = (0, -1)
+    start_time: _Number = 0
+    cursor: Place = (0, -1)
+    last_job: Place = (0, -1)
+    active: tuple[ClaimedJob, ...] = ()
+    failed: tuple[ClaimedJob, ...] = ()
+
+
+class RequestClaim(StrictModel):
+    """Claims a request, which is not stored itself."""
+
+    type: Literal["request"] = "request"
+    worker: str
+    request: str
+
+
+QueueEvent = Update | Retry | Snapshot | RequestClaim
+
+
+class _AnyEvent(RootModel[Annotated[QueueEvent, Field(discriminator="type")]]):
+    pass
+
+
+def encode_event(queue: str, event: QueueEvent) -> bytes:
+    """Return the message that carries `event`."""
+    body = event.model_dump(exclude_defaults=True) | {"type": event.type}
+    return add_headers({"queue": queue}, to_json(body))
+
+
+def parse_event(message: Message) -> QueueEvent | None:
+    """Return the event in a message that has the `queue` header, or None if it is malformed."""
+    try:
+        return _AnyEvent.model_validate_json(message.data).root
+    except ValidationError:
+        return None
+
+
+def shorten_error(text: str) -> str:
+    """Return one printable line that takes at most `MAX_ERROR_BYTES` in JSON, so that a checkpoint fits in a frame."""
+    line = "".join(char if char.isprintable() else " " for char in text[:MAX_ERROR_BYTES])
+    while len(to_json(line)) > MAX_ERROR_BYTES:
+        line = line[:-1]
+    return line.strip()

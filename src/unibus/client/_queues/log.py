@@ -1,0 +1,166 @@
+"""Reads and writes one queue's events in its room, and decides whose events count."""
+
+import logging
+import time
+from collections.abc import AsyncGenerator, Callable, Iterable, Set
+from contextlib import aclosing
+from datetime import datetime
+
+from unibus.client._context import ClientContext
+from unibus.client._queues.events import QueueEvent, Retry, Snapshot, Update, encode_event, parse_event
+from unibus.client._queues.state import QueueState
+from unibus.client._reading.reader import RewindRange, RoomReader
+from unibus.client._room_session import RoomSession
+from unibus.client.messages import (
+    START,
+    Bookmark,
+    Message,
+    MessageRoom,
+    Position,
+    Receipt,
+    RejectedFrame,
+    log_rejection,
+    queue_of,
+)
+from unibus.model.numbering import MAX_NUMBER
+
+CHECKPOINT_FRAMES = 64
+"""The least number of frames between two checkpoints."""
+_FRAME_BYTES = 16 * 1024  # a generous estimate
+_GROWTH = 4
+
+log = logging.getLogger("unibus.client")
+
+
+class QueueLog:
+    """A queue's view of its room. `workers` are the handles whose events are trusted.
+
+    Attributes:
+        strangers: The other members who were seen working on a queue of this name.
+    """
+
+    def __init__(
+        self, context: ClientContext, session: RoomSession, room: MessageRoom, name: str, workers: Set[str]
+    ) -> None:
+        self.context = context
+        self.session = session
+        self.name = name
+        self.workers = workers
+        self.strangers: set[str] = set()
+        self._room = room
+
+    async def send(self, event: QueueEvent) -> Receipt:
+        future = self.session.queue_outbox.enqueue(encode_event(self.name, event))
+        try:
+            return await future
+        finally:
+            future.withdraw()
+
+    async def read(
+        self,
+        start: Bookmark | datetime | RewindRange | None,
+        *,
+        follow: bool = False,
+        on_rejected: Callable[[RejectedFrame], None] = log_rejection,
+    ) -> AsyncGenerator[tuple[RoomReader, Iterable[Message]], None]:
+        """Yield each frame's messages and events, after an empty batch when reading has begun."""
+        reader = RoomReader(
+            self.context, self.session.log.id, on_rejected, start, follow=follow, source=self._room, queue_events=True
+        )
+        with self.session.reading(reader):
+            async with aclosing(reader.messages()) as frames:
+                async for messages in frames:
+                    yield reader, messages
+
+    def is_job(self, message: Message) -> bool:
+        """Return whether a message is neither an event nor a worker's reply."""
+        return queue_of(message) is None and (message.reply_to is None or message.handle not in self.workers)
+
+    def event_in(self, message: Message) -> QueueEvent | None:
+        """Return a message's event, if it is for this queue and its sender may send it."""
+        event = parse_event(message) if queue_of(message) == self.name else None
+        if event is None or isinstance(event, Retry) or message.handle in self.workers:
+            return event
+        if message.handle not in self.strangers:
+            self.strangers.add(message.handle)
+            log.warning("ignoring the claims of %s, who is not a listed worker of queue %s", message.handle, self.name)
+        return None
+
+    def apply(self, state: QueueState, message: Message) -> None:
+        """Advance `state` past a message."""
+        state.frames_since_checkpoint += message.position.sequence != state.through[0]
+        state.through = (message.position.sequence, message.position.offset)
+        if self.is_job(message):
+            state.last_job = state.through
+            return
+        event = self.event_in(message)
+        if isinstance(event, Update):
+            state.apply(event, time.monotonic())
+        elif isinstance(event, Snapshot):
+            state.frames_since_checkpoint = 0
+        elif isinstance(event, Retry):
+            state.retry(event.jobs, time.monotonic(), only_from=self.retry_restriction(message.sender))
+
+    def retry_restriction(self, user: str) -> str | None:
+        """Return None if `user` may retry any job, as workers and owners may, or else whose jobs."""
+        directory = self.context.directory
+        is_owner = self.session.log.state.role(user, directory) == "owner"
+        return None if is_owner or directory.handle_of(user) in self.workers else user
+
+    async def open(self, since: Bookmark | datetime | None) -> QueueState:
+        """Return the current state, creating the queue if necessary. Workers that do so at once still agree."""
+        # The start is fixed before the search, so it precedes the claims of any worker whose checkpoint is missed.
+        start = START if since == Bookmark(START) else await self._locate(since)
+        if (snapshot := await self._find_checkpoint()) is None:
+            start_time = max(0, int(since.timestamp())) if isinstance(since, datetime) else 0
+            place = (start.sequence, start.offset)
+            await self.send(snapshot := Snapshot(through=place, start=place, start_time=start_time))
+        return await self._replay(snapshot)
+
+    async def load(self) -> QueueState | None:
+        """Return the current state, or None if the queue has never had a worker."""
+        snapshot = await self._find_checkpoint()
+        return None if snapshot is None else await self._replay(snapshot)
+
+    async def _locate(self, since: Bookmark | datetime | None) -> Position:
+        async with aclosing(self.read(since)) as frames:
+            reader, _ = await anext(frames)
+            return reader.start.position if reader.start else START
+
+    async def _replay(self, snapshot: Snapshot) -> QueueState:
+        state = QueueState(snapshot, time.monotonic())
+        async with aclosing(self.read(Bookmark(Position(*state.through)))) as frames:
+            async for _, messages in frames:
+                for message in messages:
+                    self.apply(state, message)
+        return state
+
+    async def _find_checkpoint(self) -> Snapshot | None:
+        """Search backwards in growing steps. If retention has left only updates, they apply to an empty state."""
+        end, count, fallback = None, CHECKPOINT_FRAMES, None
+        while end != 0:
+            latest, window = None, RewindRange(end, count, min(count * _FRAME_BYTES, MAX_NUMBER), end)
+            async with aclosing(self.read(window, on_rejected=lambda _: None)) as frames:
+                async for reader, messages in frames:
+                    end = reader.started_after
+                    for event in map(self.event_in, messages):
+                        if isinstance(event, Snapshot):
+                            latest = event
+                        elif isinstance(event, Update):
+                            fallback = Snapshot()
+            if latest is not None:
+                return latest
+            count = min(count * _GROWTH, MAX_NUMBER)
+        return fallback
+
+    async def read_jobs(self, after: tuple[int, int]) -> AsyncGenerator[Message, None]:
+        """Yield the jobs that are stored after a position."""
+        async with aclosing(self.read(Bookmark(Position(*after)))) as frames:
+            async for _, messages in frames:
+                for message in filter(self.is_job, messages):
+                    yield message
+
+    async def fetch_frame(self, sequence: int) -> dict[str, Message]:
+        """Return the messages of one frame that are not deleted or expired, by id."""
+        async with aclosing(self.read(RewindRange(sequence, 1, 1, sequence))) as frames:
+            return {message.id: message async for _, messages in frames for message in messages}

@@ -1,0 +1,139 @@
+"""Decides who holds each job of a queue. No I/O or clocks.
+
+Every worker applies the same events in the room's order, so all agree. The outcome depends neither on the jobs'
+messages, which can be deleted, nor on time: `now` only tells this worker when a claim is worth sending.
+
+Jobs are granted in the room's order. One cursor therefore stands for all finished jobs and all waiting ones.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
+from itertools import chain, islice
+
+from unibus.client._queues.events import ClaimedJob, Failure, JobRef, Snapshot, Update
+
+MAX_ACTIVE = 1000
+"""Jobs that are running or waiting for a retry. At this number, new jobs wait."""
+MAX_FAILED = 1000
+MAX_RETRY_DELAY = 300.0  # seconds
+_SPARE_CANDIDATES = 8
+
+
+class QueueState:
+    """A queue after some prefix of its room. `now` is in seconds of the caller's monotonic clock.
+
+    Attributes:
+        through: The last message applied.
+        start: Messages up to here are older than the queue.
+        start_time: When the queue starts, in Unix seconds, or 0 if it was not given as a time.
+        cursor: The last job that was granted.
+        last_job: The last job seen.
+        active: The jobs that are running or waiting for another attempt, by id.
+        failed: The jobs that have no attempt left, oldest first.
+    """
+
+    def __init__(self, snapshot: Snapshot, now: float) -> None:
+        self.through, self.start, self.start_time = snapshot.through, snapshot.start, snapshot.start_time
+        self.cursor, self.last_job = snapshot.cursor, snapshot.last_job
+        self.active = {job.id: replace(job) for job in snapshot.active}
+        self.failed = {job.id: replace(job) for job in snapshot.failed}
+        self.frames_since_checkpoint = 0
+        self._due_at = {job.id: now + job.wait for job in snapshot.active}
+
+    def snapshot(self) -> Snapshot:
+        return Snapshot(
+            through=self.through,
+            start=self.start,
+            start_time=self.start_time,
+            cursor=self.cursor,
+            last_job=self.last_job,
+            active=tuple(map(replace, self.active.values())),
+            failed=tuple(map(replace, self.failed.values())),
+        )
+
+    @property
+    def waiting_after(self) -> tuple[int, int]:
+        """The position after which no job has been claimed."""
+        return max(self.start, self.cursor)
+
+    def held_by(self, worker: str) -> dict[str, ClaimedJob]:
+        return {job.id: job for job in self.active.values() if job.worker == worker}
+
+    def next_due(self, worker: str) -> float | None:
+        """Return when the next lease of another worker, or the next retry delay, ends."""
+        return min((self._due_at[job.id] for job in self.active.values() if job.worker != worker), default=None)
+
+    def choose_candidates(
+        self, worker: str, count: int, waiting: Iterable[JobRef], now: float
+    ) -> tuple[tuple[tuple[str, int], ...], tuple[JobRef, ...]]:
+        """Return `Update.reclaim` and `Update.claim` for `count` jobs. `waiting` are those after `waiting_after`."""
+        others = [job for job in self.active.values() if job.worker != worker]
+        # Before this claim is stored, every other worker may finish its jobs and take as many again.
+        limit = count + _SPARE_CANDIDATES + 2 * sum(1 for job in others if job.worker) if count else 0
+        due = ((job.id, job.revision) for job in others if self._due_at[job.id] <= now)
+        return tuple(islice(due, limit)), tuple(islice(waiting, limit if len(self.active) < MAX_ACTIVE else 0))
+
+    def apply(self, update: Update, now: float) -> None:
+        """Apply an update from a trusted worker."""
+        for job_id, place in update.done:  # also after a lost lease: the work has been done
+            self._remove(job_id)
+            self.cursor = max(self.cursor, place)  # in case retention has deleted the claim
+        for failure in update.failed:
+            if (job := self.active.get(failure.id)) and job.worker == update.worker:
+                self._fail(job, failure, now)
+        for job_id in update.renew:
+            if (job := self.active.get(job_id)) and job.worker == update.worker:
+                self._assign(job, update.worker, update.lease, now)
+        free = chain(self._find_unchanged(update.reclaim), self._take_new(update.claim))
+        for job in islice(free, update.count):
+            job.attempts += 1
+            self._assign(job, update.worker, update.lease, now)
+        if update.leave:
+            for job in self.held_by(update.worker).values():
+                job.attempts -= 1
+                self._assign(job, "", 0.0, now)
+
+    def retry(self, job_ids: Iterable[str], now: float, *, only_from: str | None = None) -> None:
+        """Give failed jobs a new set of attempts. With `only_from`, leave the jobs of other senders alone."""
+        for job_id in job_ids:
+            if (job := self.failed.get(job_id)) and only_from in {None, job.sender}:
+                job.attempts = 0
+                self.active[job_id], self._due_at[job_id] = self.failed.pop(job_id), now
+
+    def _find_unchanged(self, claims: Iterable[tuple[str, int]]) -> Iterable[ClaimedJob]:
+        for job_id, revision in claims:
+            if (job := self.active.get(job_id) or self.failed.get(job_id)) and job.revision == revision:
+                self.retry([job_id], 0.0)  # the claimant accepted a retry from someone who is no longer an owner
+                yield job
+
+    def _take_new(self, claims: Iterable[JobRef]) -> Iterable[ClaimedJob]:
+        for job_id, place in claims:
+            if place > self.cursor and len(self.active) < MAX_ACTIVE:
+                self.cursor = place
+                yield ClaimedJob(job_id, place)
+
+    def _assign(self, job: ClaimedJob, worker: str, wait: float, now: float) -> None:
+        job.worker, job.wait, job.revision = worker, wait, job.revision + 1
+        self.active[job.id], self._due_at[job.id] = job, now + wait
+
+    def _fail(self, job: ClaimedJob, failure: Failure, now: float) -> None:
+        job.sender, job.attempts, job.error = failure.sender, failure.attempts, failure.error
+        self._assign(job, "", failure.delay or 0.0, now)
+        if failure.delay is None:
+            self._remove(job.id)
+            self.failed[job.id] = job
+            if len(self.failed) > MAX_FAILED:  # one sender's failures must not push out everyone else's
+                [(sender, _)] = Counter(item.sender for item in self.failed.values()).most_common(1)
+                self._remove(next(item.id for item in self.failed.values() if item.sender == sender))
+
+    def _remove(self, job_id: str) -> None:
+        for jobs in (self.active, self.failed, self._due_at):
+            jobs.pop(job_id, None)
+
+
+def retry_delay(attempts: int, max_attempts: int, backoff: float) -> float | None:
+    """Return the seconds to wait after this many failed attempts, or None if the job has failed for good."""
+    if attempts >= max_attempts:
+        return None
+    return min(backoff * 2.0 ** min(attempts - 1, 32), max(backoff, MAX_RETRY_DELAY))

@@ -1,0 +1,268 @@
+"""Runs the jobs of a queue that its state grants to this worker.
+
+One task applies the room's events, one refills the backlog, and one sends updates. A result is repeated in each update
+until the state reflects it, so neither a failed send nor a slow reader makes a job run again.
+"""
+
+import asyncio
+import os
+import random
+import secrets
+import socket
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing, suppress
+from datetime import datetime
+from functools import partial
+from math import inf
+from typing import NamedTuple
+
+from unibus._util.tasks import cancel_tasks, wait_first
+from unibus.client._backoff import TRANSIENT_STATUSES
+from unibus.client._queues.backlog import Backlog
+from unibus.client._queues.events import ClaimedJob, Failure, JobRef, QueueEvent, Update, shorten_error
+from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
+from unibus.client._queues.state import QueueState, retry_delay
+from unibus.client._state.frame_order import MAX_CLOCK_SKEW
+from unibus.client.messages import START, Bookmark, Message, Position, RejectedFrame, log_rejection
+from unibus.errors import JobError, UnibusError, is_rollback
+
+RENEWALS_PER_LEASE = 3
+LEAVE_TIMEOUT = 1.5  # seconds
+_RESEND_DELAY = 1.0  # seconds
+
+
+class Limits(NamedTuple):
+    """The arguments of `Queue.work` with the same names."""
+
+    concurrency: int
+    attempts: int
+    backoff: float
+    lease: float
+
+
+class _RestoredError(Exception):
+    """The server has lost events that the state includes."""
+
+
+def new_worker_id() -> str:
+    """Return a unique name that also tells an operator where the worker runs."""
+    host = "".join(char for char in socket.gethostname() if char.isascii() and (char.isalnum() or char in ".-"))
+    return f"{host[:20]}:{os.getpid()}:{secrets.token_hex(4)}"
+
+
+class Worker:
+    """One worker. `since` is for `QueueLog.open`, in case a restore removes the queue."""
+
+    def __init__(
+        self,
+        queue: QueueLog,
+        state: QueueState,
+        since: Bookmark | datetime | None,
+        handler: Callable[[Message], Awaitable[None]],
+        limits: Limits,
+        stop: asyncio.Event,
+    ) -> None:
+        self._id = new_worker_id()
+        self._queue = queue
+        self._state = state
+        self._since = since
+        self._handler = handler
+        self._limits = limits
+        self._stop = stop
+        self._backlog = Backlog(state.waiting_after)
+        self._granted: dict[str, Message] = {}  # taken from the backlog, and not started yet
+        self._held: set[str] = set()
+        self._running: dict[str, asyncio.Task[None]] = {}
+        self._done: dict[str, JobRef] = {}
+        self._failures: dict[str, Failure] = {}
+        self._error: BaseException | None = None
+        self._changed = asyncio.Event()
+        self._needs_refill = asyncio.Event()
+        self._fetching = asyncio.Lock()
+        self._renew_at = inf
+        self._last_sent = START
+        self._leaving = False
+        # Workers differ in this, so that they do not all write a checkpoint at once.
+        self._checkpoint_frames = CHECKPOINT_FRAMES * random.uniform(1, 1.5)  # noqa: S311 - jitter
+
+    async def run(self) -> None:
+        """Work until `stop` is set and all results are stored. If cancelled, give the running jobs back."""
+        try:
+            self._reconcile()
+            await wait_first(self._follow(), self._refill(), self._send_updates(), self._watch_stop())
+        finally:
+            self._leaving = True
+            await cancel_tasks(*self._running.values())
+            with suppress(UnibusError, TimeoutError):  # then the leases expire
+                async with asyncio.timeout(LEAVE_TIMEOUT):
+                    await self._queue.send(self._report(leave=True))
+
+    async def _watch_stop(self) -> None:
+        await self._stop.wait()
+        while self._running or self._done or self._failures:
+            await self._wait_for_change(inf)
+
+    async def _follow(self) -> None:
+        while True:
+            with suppress(_RestoredError):
+                await self._apply_events()
+            self._state = await self._queue.open(self._since)
+            self._backlog, self._last_sent = Backlog(self._state.waiting_after), START
+            self._reconcile()
+
+    async def _apply_events(self) -> None:
+        state, backlog, started = self._state, self._backlog, False
+
+        def on_rejected(rejection: RejectedFrame) -> None:
+            log_rejection(rejection)
+            if started and rejection.error.extra.get("restored"):
+                raise _RestoredError
+
+        start = Bookmark(Position(*state.through))
+        async with aclosing(self._queue.read(start, follow=True, on_rejected=on_rejected)) as frames:
+            async for _, messages in frames:
+                started = True
+                for message in messages:
+                    if backlog.through >= state.last_job and not backlog.is_full and self._queue.is_job(message):
+                        backlog.add(message)
+                    self._queue.apply(state, message)
+                self._reconcile()
+
+    async def _refill(self) -> None:
+        """Read the jobs that were stored before this worker started, or while its backlog was full."""
+        while True:
+            await self._needs_refill.wait()
+            state, backlog, end = self._state, self._backlog, self._state.last_job
+            async with aclosing(self._queue.read_jobs(backlog.through)) as jobs:
+                async for message in jobs:
+                    backlog.add(message)
+                    self._changed.set()
+                    if backlog.is_full or backlog.through >= state.last_job:
+                        break
+                else:
+                    backlog.through = max(backlog.through, end)  # the last jobs were deleted
+            self._needs_refill.clear()
+            self._reconcile()
+
+    def _reconcile(self) -> None:
+        """Start and cancel jobs to match the state, and forget the results that it reflects."""
+        state, held = self._state, self._state.held_by(self._id)
+        taken = self._granted | self._backlog.take_through(state.waiting_after)
+        self._granted = {key: message for key, message in taken.items() if key in held}
+        self._failures = {key: failure for key, failure in self._failures.items() if key in held}
+        self._done = {key: ref for key, ref in self._done.items() if key in state.active or key in state.failed}
+        for key in self._held - held.keys():
+            if (key in self._running and self._running[key].cancel()) or key in self._done:
+                log.warning("lost the lease of job %s to another worker", key)
+        self._held = set(held)
+        for key, job in held.items():
+            if len(self._running) >= self._limits.concurrency or self._leaving or self._stop.is_set():
+                break
+            if key not in self._running and key not in self._done and key not in self._failures:
+                task = asyncio.create_task(self._run_job(job, self._granted.pop(key, None)), name=f"job {key}")
+                task.add_done_callback(partial(self._on_job_end, key))
+                self._running[key] = task
+        self._renew_at = min(self._renew_at, time.monotonic() + self._renew_interval) if held else inf
+        if self._backlog.through < state.last_job and self._backlog.is_low:
+            self._needs_refill.set()
+        self._changed.set()
+
+    def _on_job_end(self, key: str, task: asyncio.Task[None]) -> None:
+        del self._running[key]
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._error, self._leaving = error, True
+        self._reconcile()
+
+    async def _run_job(self, job: ClaimedJob, message: Message | None) -> None:
+        label = f"job {Position(*job.place)} in {self._queue.session.log.name}"
+        if message is None:
+            async with self._fetching:  # the server limits a user's deliveries
+                message = (await self._queue.fetch_frame(job.place[0])).get(job.id)
+        if message is None or message.deleted:
+            log.warning("skipped %s: it was deleted or has expired", label)
+        elif message.sent_at.timestamp() < self._state.start_time - MAX_CLOCK_SKEW:
+            log.warning("skipped %s: it was signed before the queue began; if it is new, check the clocks", label)
+        elif (failure := await self._attempt(job, message, label)) is not None:
+            self._failures[job.id] = failure
+            return
+        self._done[job.id] = (job.id, job.place)
+
+    async def _attempt(self, job: ClaimedJob, message: Message, label: str) -> Failure | None:
+        attempts, limit = job.attempts, self._limits.attempts
+        try:
+            if attempts > limit:
+                attempts -= 1
+                raise JobError("its worker died or lost the lease", retry=False)  # noqa: TRY301 - reported like any other
+            await self._handler(message)
+        except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
+            if is_rollback(error) or ((task := asyncio.current_task()) is not None and task.cancelling()):
+                raise
+            final = isinstance(error, JobError) and not error.retry
+            delay = None if final else retry_delay(attempts, limit, self._limits.backoff)
+            expected = isinstance(error, UnibusError)
+            text = shorten_error(str(error) if expected else f"{type(error).__name__}: {error}".removesuffix(": "))
+            outcome = "giving up" if delay is None else f"retrying in {delay:g} s"
+            log.warning("attempt %d of %s failed: %s; %s", attempts, label, text, outcome, exc_info=not expected)
+            return Failure(id=job.id, sender=message.sender, attempts=attempts, error=text, delay=delay)
+        return None
+
+    @property
+    def _renew_interval(self) -> float:
+        return self._limits.lease / RENEWALS_PER_LEASE
+
+    async def _send_updates(self) -> None:
+        while self._error is None:
+            if (event := self._next_event(time.monotonic())) is None:
+                due_at = self._state.next_due(self._id) if self._count_free() else None
+                await self._wait_for_change(min(self._renew_at, inf if due_at is None else due_at))
+                continue
+            state = self._state
+            try:
+                receipt = await self._queue.send(event)
+            except UnibusError as error:
+                if error.status not in TRANSIENT_STATUSES:
+                    raise
+                log.warning("queue %s: %s; retrying", self._queue.name, error.message)
+                await asyncio.sleep(_RESEND_DELAY)
+            else:
+                if state is self._state:  # positions from before a restore may never be reached
+                    self._last_sent = receipt
+        raise self._error
+
+    async def _wait_for_change(self, deadline: float) -> None:
+        self._changed.clear()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None if deadline == inf else deadline - time.monotonic()):
+                await self._changed.wait()
+
+    @property
+    def _is_behind(self) -> bool:
+        """Whether this worker has yet to learn what its last update won. Until then it only renews its leases."""
+        return self._state.through < self._last_sent
+
+    def _count_free(self) -> int:
+        unfinished = self._state.held_by(self._id).keys() - self._done.keys() - self._failures.keys()
+        busy = unfinished | {key for key, task in self._running.items() if not task.done()}
+        return 0 if self._stop.is_set() or self._is_behind else max(0, self._limits.concurrency - len(busy))
+
+    def _report(self, **fields: object) -> Update:
+        results = {"done": tuple(self._done.values()), "failed": tuple(self._failures.values())}
+        return Update.model_validate({"worker": self._id, "lease": self._limits.lease, **results, **fields})
+
+    def _next_event(self, now: float) -> QueueEvent | None:
+        state, renew = self._state, tuple[str, ...]()
+        if now >= self._renew_at:
+            self._renew_at, renew = now + self._renew_interval, tuple(state.held_by(self._id))
+        elif self._is_behind:
+            return None
+        elif state.frames_since_checkpoint >= self._checkpoint_frames + len(state.failed):  # large ones less often
+            state.frames_since_checkpoint = 0
+            is_deleted = self._queue.session.log.state.deletions.hides
+            self._done |= {key: (key, job.place) for key, job in state.failed.items() if is_deleted(job.sender, key)}
+            return state.snapshot()
+        count = self._count_free()
+        reclaim, claim = state.choose_candidates(self._id, count, self._backlog, now)
+        if not (renew or reclaim or claim or self._done or self._failures):
+            return None
+        return self._report(renew=renew, count=count, reclaim=reclaim, claim=claim)

@@ -1,0 +1,82 @@
+"""`unibus work` and `unibus queue`."""
+
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support.cli import COMMAND_TIMEOUT, CliUser
+from unibus.testing import TemporaryBus
+
+pytestmark = pytest.mark.system
+SCRIPT = """
+read -r job
+case $job in
+    fail) test -e fixed || { echo starting >&2; echo "disk full" >&2; exit 3; }; echo fixed ;;
+    flood) yes ;;
+    hang) sleep 600 & echo $! > child; wait ;;
+    quiet) ;;
+    *) echo "$job from $UNIBUS_JOB_SENDER, $UNIBUS_JOB_ID" ;;
+esac
+"""
+
+
+@contextmanager
+def worker(user: CliUser, room: str, *flags: str) -> Iterator[subprocess.Popen[bytes]]:
+    with user.start("work", room, "--queue", "q", *flags, "--", "sh", "-c", SCRIPT) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+            result = user.finish(process)
+    assert (result.status, result.out) == (0, "")
+
+
+def wait_for_summary(user: CliUser, room: str, summary: str) -> str:
+    deadline = time.monotonic() + COMMAND_TIMEOUT
+    while not (result := user.run("queue", "show", room, "--queue", "q")).out.endswith(f"{summary}\n"):
+        assert time.monotonic() < deadline, result
+    return result.out
+
+
+def test_work_show_and_retry(ada: CliUser, room: str) -> None:
+    ada.run_ok("send", room, stdin=b"fail\nflood\nhang\nquiet\nhello\n")
+    with worker(ada, room, "--attempts", "2", "--backoff", "0", "--timeout", "1", "--concurrency", "2"):
+        assert "exit status 3: disk full" in wait_for_summary(ada, room, "0 waiting, 0 running, 3 failed")
+        jobs = ada.run_json("queue", "show", room, "--queue", "q")
+        assert [(job["text"], job["attempts"], job["error"].partition(";")[0]) for job in jobs] == [
+            ("fail", 2, "exit status 3: disk full"),
+            ("flood", 1, "the output exceeds 1,000,000 bytes"),
+            ("hang", 2, "timed out after 1 s"),
+        ]
+        child = Path("/proc", (ada.home / "child").read_text().strip(), "cmdline")
+        assert not child.exists() or not child.read_bytes()
+        ada.write("fixed", "")
+        assert "no failed job at 1.9" in ada.run_error("queue", "retry", room, "--queue", "q", "1.9")
+        assert ada.run_ok("queue", "retry", room, "--queue", "q", jobs[0]["position"]) == "retrying 1 job\n"
+        wait_for_summary(ada, room, "0 waiting, 0 running, 2 failed")
+    *sent, greeting, fixed = ada.run_json("tail", room, "--no-follow")
+    assert (len(sent), fixed["text"], fixed["reply_to"]) == (5, "fixed", sent[0]["id"])
+    assert greeting["text"] == f"hello from ada, {sent[-1]['id']}"
+
+
+def test_usage_errors(ada: CliUser, room: str) -> None:
+    assert "no such executable" in ada.run_error("work", room, "--queue", "q", "--", "./missing")
+    assert "invalid queue name" in ada.run_error("work", room, "--queue", "Q!", "--", "true")
+    assert "start a worker first" in ada.run_error("queue", "show", room, "--queue", "q")
+    assert "or --all" in ada.run_error("queue", "retry", room, "--queue", "q", status=2)
+
+
+def test_worker_waits_for_the_bus(tmp_path: Path) -> None:
+    with TemporaryBus(tmp_path) as bus:
+        bob, sent = CliUser(tmp_path / "home", bus.url), bus.room.send("hello")
+        bob.environment["UNIBUS_IDENTITY"] = str(bus.profile("bob").identity)
+        bus.stop()
+        with worker(bob, "ops") as process:
+            assert process.stderr is not None
+            assert b"cannot reach" in process.stderr.readline()
+            bus.start()
+            assert next(bus.room.messages(sent, timeout=60)).text.startswith("hello from alice")

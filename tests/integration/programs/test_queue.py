@@ -1,0 +1,386 @@
+"""Queue groups on a real bus, through the library, `Bot` and the blocking client."""
+
+import asyncio
+import logging
+import shutil
+import threading
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from unibus import Bot, Job, Message, Queue, Request, Room, connect, sync
+from unibus._util.tasks import cancel_tasks
+from unibus.client._queues import backlog
+from unibus.client._queues.events import Failure, QueueEvent, Retry, Snapshot, Update
+from unibus.client._queues.log import QueueLog
+from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
+from unibus.testing import TemporaryBus
+
+TIMEOUT = 60
+Open = Callable[[str], Awaitable[Room]]
+
+
+@pytest.fixture
+async def open_as(bus: TemporaryBus, room: sync.Room) -> AsyncIterator[Open]:
+    """Opens the room on a new connection. Alice owns it, and bob is an ordinary member."""
+    room.add("bob")
+    async with AsyncExitStack() as stack:
+
+        async def open_room(user: str) -> Room:
+            return await (await stack.enter_async_context(connect(profile=bus.profile(user)))).room(room.id)
+
+        yield open_room
+
+
+class Recorder:
+    """A handler that records its jobs, fails those that say so, and blocks on "block"."""
+
+    def __init__(self) -> None:
+        self.texts: list[str] = []
+        self.unblock = asyncio.Event()
+
+    async def __call__(self, message: Message) -> None:
+        self.texts.append(message.text)
+        if message.text.startswith("block"):
+            await self.unblock.wait()
+        if message.text.startswith("fail"):
+            raise ValueError("no\nluck")
+
+    async def wait_for(self, text: str, count: int = 1) -> None:
+        async with asyncio.timeout(TIMEOUT):
+            while self.texts.count(text) < count:  # noqa: ASYNC110 - no event to wait for
+                await asyncio.sleep(0.01)
+
+
+@asynccontextmanager
+async def working(queue: Queue, handler: Any, **options: Any) -> AsyncIterator[None]:
+    ready = asyncio.get_running_loop().create_future()
+    task = asyncio.create_task(queue.work(handler, on_ready=lambda: ready.set_result(None), **options))
+    try:
+        await asyncio.wait([ready, task], return_when=asyncio.FIRST_COMPLETED)
+        yield
+        if task.done():
+            task.result()
+    finally:
+        await cancel_tasks(task)
+
+
+async def wait_for_jobs(queue: Queue, states: Sequence[str] = ()) -> list[Job]:
+    async with asyncio.timeout(TIMEOUT):
+        while True:
+            jobs = [job async for job in queue.jobs()]
+            if [job.state for job in jobs] == list(states):
+                return jobs
+            await asyncio.sleep(0.02)
+
+
+async def send_all(room: Room, texts: Sequence[str]) -> None:
+    await asyncio.gather(*map(room.send_nowait, texts))
+
+
+async def forge(room: Room, event: QueueEvent) -> None:
+    await room.queue("q")._log.send(event)  # noqa: SLF001 - the public API cannot send a false event
+
+
+async def test_each_job_of_one_frame_runs_once_and_claims_are_hidden(open_as: Open, handle: str) -> None:
+    alice, texts, ran = await open_as("alice"), [str(number) for number in range(60)], Counter[int]()
+
+    def handler(number: int) -> Callable[[Message], Awaitable[str]]:
+        async def reply(message: Message) -> str:
+            ran[number] += 1
+            await asyncio.sleep(0.01)
+            return f"did {message.text}"
+
+        return reply
+
+    async with AsyncExitStack() as stack:
+        for number in range(3):
+            await stack.enter_async_context(working((await open_as(handle)).queue("q"), handler(number)))
+        await send_all(alice, texts)
+        await wait_for_jobs(alice.queue("q", workers=[handle]))
+    assert (len(ran), ran.total()) == (3, 60)
+    messages = [message async for message in alice.messages("start", follow=False)]
+    assert sorted(message.text for message in messages) == sorted([*texts, *(f"did {text}" for text in texts)])
+    assert await alice.history(200) == messages
+    assert await messages[-1].delete() == 0  # no claim shares its frame
+
+
+@pytest.mark.system
+async def test_concurrency_limit_and_leases_outlast_a_long_job(open_as: Open, handle: str) -> None:
+    room, first, second = await open_as(handle), Recorder(), Recorder()
+    await send_all(room, ["block 1", "block 2", "next"])
+    async with working(room.queue("q"), first, concurrency=2, lease=1.5):
+        await wait_for_jobs(room.queue("q"), ["running", "running", "waiting"])
+        async with working(room.queue("q"), second):
+            await asyncio.sleep(1.8)
+            first.unblock.set()
+            await wait_for_jobs(room.queue("q"))
+    assert (first.texts, second.texts) == (["block 1", "block 2"], ["next"])
+
+
+async def test_failed_job_keeps_its_error_and_can_be_retried(open_as: Open, handle: str) -> None:
+    alice, bob, handler = await open_as("alice"), await open_as("bob"), Recorder()
+    queue, bobs_queue = (room.queue("q", workers=[handle]) for room in (alice, bob))
+    async with working((await open_as(handle)).queue("q"), handler, attempts=3, backoff=0.01):
+        await (await open_as(handle)).send("fail")
+        (job,) = await wait_for_jobs(queue, ["failed"])
+        assert (job.attempts, job.error, handler.texts) == (3, "ValueError: no luck", ["fail"] * 3)
+        with pytest.raises(ForbiddenError, match="only its sender, a worker or a room owner"):
+            await bobs_queue.retry(job)
+        await forge(bob, Retry(jobs=(job.message.id,)))
+        await bob.send("marker")
+        await handler.wait_for("marker")
+        assert handler.texts.count("fail") == 3
+        await queue.retry(job)
+        await handler.wait_for("fail", 6)
+        await wait_for_jobs(queue, ["failed"])
+        await job.message.delete()
+        await wait_for_jobs(queue)
+    with pytest.raises(NotFoundError, match=f"no queue 'q' that is run by alice: name {handle} as a worker"):
+        await anext(alice.queue("q").jobs())
+
+
+async def test_timeout_and_final_error(open_as: Open, handle: str) -> None:
+    async def handler(message: Message) -> None:
+        if message.text == "slow":
+            await asyncio.sleep(TIMEOUT)
+        raise JobError("not an image", retry=False)
+
+    room = await open_as(handle)
+    async with working(room.queue("q"), handler, attempts=2, backoff=0, timeout=0.05):
+        await send_all(room, ["slow", "bad"])
+        jobs = await wait_for_jobs(room.queue("q"), ["failed"] * 2)
+    assert [(job.attempts, job.error) for job in jobs] == [(2, "timed out after 0.05 s"), (1, "not an image")]
+
+
+async def test_cancelled_worker_gives_its_job_back_without_using_an_attempt(open_as: Open, handle: str) -> None:
+    room, handler = await open_as(handle), Recorder()
+    await room.send("block")
+    for count in (1, 2):
+        async with working(room.queue("q"), handler, attempts=1, lease=3600):
+            await handler.wait_for("block", count)
+
+
+async def test_job_of_a_dead_worker_is_taken_over_until_its_attempts_end(open_as: Open, handle: str) -> None:
+    room, handler = await open_as(handle), Recorder()
+    refs = [(sent.id, (sent.sequence, sent.offset)) for sent in [await room.send("once"), await room.send("twice")]]
+    await forge(room, Update(worker="dead", lease=0.1, count=2, claim=tuple(refs)))
+    await forge(room, Update(worker="dead too", lease=0.1, count=1, reclaim=((refs[1][0], 1),)))
+    async with working(room.queue("q"), handler, attempts=2):
+        (job,) = await wait_for_jobs(room.queue("q"), ["failed"])
+    assert (handler.texts, job.attempts, job.error) == (["once"], 2, "its worker died or lost the lease")
+
+
+async def test_job_is_cancelled_when_its_lease_is_lost(open_as: Open, handle: str) -> None:
+    room, handler = await open_as(handle), Recorder()
+    sent = await room.send("block")
+    async with working(room.queue("q"), handler):
+        await handler.wait_for("block")
+        await forge(room, Update(worker="other", lease=3600, count=1, reclaim=((sent.id, 1),)))
+        await room.send("next")
+        await handler.wait_for("next")
+
+
+async def test_a_member_cannot_finish_hold_or_skip_jobs(
+    open_as: Open, handle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    alice, bob, handler = await open_as("alice"), await open_as("bob"), Recorder()
+    queue = (await open_as(handle)).queue("q")
+
+    async def attack(text: str) -> None:
+        sent = await alice.send(text)
+        ref, far = (sent.id, (sent.sequence, sent.offset)), (2**50, 0)
+        await forge(bob, Update(worker="w", lease=86_400, count=1, claim=(ref,)))
+        failure = Failure(id=sent.id, sender="", attempts=9, error="forged")
+        await forge(bob, Update(worker="w", lease=1, failed=(failure,), done=(ref, (sent.id, far))))
+        await forge(bob, Snapshot(through=ref[1], start=far, cursor=far))
+
+    await attack("block before the start")
+    async with working(queue, handler):
+        await attack("while running")
+        handler.unblock.set()
+        await handler.wait_for("while running")
+    assert handler.texts == ["block before the start", "while running"]
+    assert ("unibus.client", logging.WARNING) in [record[:2] for record in caplog.record_tuples if "bob" in record[2]]
+
+
+async def test_listed_workers_of_two_users_share_the_jobs(open_as: Open, handle: str) -> None:
+    bob, other, handler = await open_as("bob"), await open_as(handle), Recorder()
+    bobs_queue, others_queue = (room.queue("q", workers=["bob", handle]) for room in (bob, other))
+    async with working(bobs_queue, handler), working(others_queue, handler):
+        await send_all(bob, [str(number) for number in range(20)])
+        await wait_for_jobs(bobs_queue)
+    assert sorted(map(int, handler.texts)) == list(range(20))
+
+
+async def test_old_jobs_are_checked_again_before_they_run(open_as: Open, handle: str) -> None:
+    alice, bob, worker, handler = await open_as("alice"), await open_as("bob"), await open_as(handle), Recorder()
+    async with working(worker.queue("q"), handler, allow=["alice", "bob"]):
+        await alice.send("block")
+        await bob.send("from a removed member")
+        await worker.send("not allowed")
+        await alice.send("a reply", reply_to=await alice.send("deleted"))
+        await handler.wait_for("block")
+        await (await alice.history(2))[0].delete()
+        await alice.remove("bob")
+        last = await alice.send("last")
+        await worker.frame_messages(last)  # the worker's client now has both records
+        handler.unblock.set()
+        jobs = await wait_for_jobs(worker.queue("q"), ["failed"] * 2)
+    assert handler.texts == ["block", "last"]
+    assert [job.error for job in jobs] == [
+        "bob can no longer write in the room",
+        f"{handle} is not allowed to send jobs",
+    ]
+
+
+async def test_new_worker_reads_from_a_checkpoint(open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The backlog is larger than a worker's memory for it, and no single worker lives long enough for a checkpoint."""
+    monkeypatch.setattr(backlog, "MAX_BYTES", 40_000)
+    monkeypatch.setattr("unibus.client._queues.worker.CHECKPOINT_FRAMES", 20)
+    room, handler, texts = await open_as(handle), Recorder(), ["fail", *map(str, range(150))]
+    await send_all(room, texts)
+    for text in texts[15::15]:
+        stop = asyncio.Event()
+
+        async def run_until(message: Message, text: str = text, stop: asyncio.Event = stop) -> None:
+            if message.text == text:
+                stop.set()
+            await handler(message)
+
+        await room.queue("q").work(run_until, attempts=1, stop=stop)
+    assert handler.texts == texts
+    applied, apply = [], QueueLog.apply
+
+    def record(*arguments: Any) -> None:
+        applied.append(arguments)
+        apply(*arguments)
+
+    monkeypatch.setattr(QueueLog, "apply", record)
+    assert [job.state async for job in room.queue("q").jobs()] == ["failed"]
+    assert len(applied) < 40
+
+
+async def test_since_applies_only_to_a_new_queue(open_as: Open, handle: str) -> None:
+    room, handler = await open_as(handle), Recorder()
+    await room.send("old")
+    for text in ("one", "two"):
+        async with working(room.queue("q"), handler, since="now"):
+            await wait_for_jobs(room.queue("q"))
+        await room.send(text)
+    assert handler.texts == ["one"]
+
+
+@pytest.mark.system
+async def test_worker_survives_an_outage_and_a_restored_disk_snapshot(tmp_path: Path) -> None:
+    """New jobs then get the positions of finished ones."""
+    handler, data, snapshot = Recorder(), tmp_path / "data", tmp_path / "snapshot"
+    with TemporaryBus(tmp_path) as bus:
+        async with connect(profile=bus.profile("bob")) as client:
+            room = await client.room("ops")
+            async with working(room.queue("q"), handler):
+                await asyncio.to_thread(bus.stop)
+                shutil.copytree(data, snapshot)
+                await asyncio.to_thread(bus.start)
+                for number in range(5):
+                    await room.send(f"lost {number}")
+                await wait_for_jobs(room.queue("q"))
+                await asyncio.to_thread(bus.stop)
+                shutil.rmtree(data)
+                snapshot.rename(data)
+                await asyncio.to_thread(bus.start)
+                await room.send("new")
+                await handler.wait_for("new")
+
+
+async def test_invalid_arguments(bus: TemporaryBus, open_as: Open, handle: str) -> None:
+    room = await open_as(handle)
+    with pytest.raises(InvalidInputError, match="invalid queue name 'A B'"):
+        room.queue("A B")
+    with pytest.raises(InvalidInputError, match="'nobody' is not a user"):
+        room.queue("q", workers=["nobody"])
+    with pytest.raises(InvalidInputError, match="concurrency must be between 1 and 1,000, got 0"):
+        await room.queue("q").work(Recorder(), concurrency=0)
+    with pytest.raises(InvalidInputError, match=f"must include this user: add {handle}"):
+        await room.queue("q", workers=["bob"]).work(Recorder())
+    async with connect(profile=bus.profile(handle)) as client:
+        private = await client.create_room("private", "since-join")
+        with pytest.raises(InvalidInputError, match="need a room with shared history"):
+            await private.queue("q", workers=["bob", handle]).work(Recorder())
+
+
+def replica(calls: list[str]) -> Bot:
+    bot = Bot(queue="deploys")
+
+    @bot.command("deploy")
+    async def deploy(message: Message, text: str) -> None:
+        calls.append(text)
+        if text == "flaky" and calls.count(text) == 1:
+            raise ConnectionError
+        await message.reply(text)
+
+    @bot.on_request
+    async def answer(request: Request) -> str:
+        calls.append(request.text)
+        return request.text
+
+    return bot
+
+
+def test_bot_replicas_share_commands_and_requests(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    calls: list[str] = []
+    commands, requests = ["flaky", "a", "b", "c"], [f"request {number}" for number in range(10)]
+    room.send("/deploy before the first run")
+    with bus.run_bot(replica(calls), handle), bus.run_bot(replica(calls), handle):
+        sent = [room.send(f"/deploy {text}") for text in commands]
+        assert [room.request(handle, text, timeout=TIMEOUT).decode() for text in requests] == requests
+        next(message for message in room.messages(sent[0], timeout=TIMEOUT) if message.reply_to == sent[0].id)
+    assert sorted(calls) == sorted(["flaky", *commands, *requests])
+
+
+def test_new_replica_on_another_machine_runs_the_backlog(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    calls: list[str] = []
+    with bus.run_bot(replica(calls), handle):
+        next(room.messages(room.send("/deploy first"), timeout=TIMEOUT))
+    sent, state = room.send("/deploy backlog"), bus.profile(handle).state_path
+    state.with_name(f"{state.name}.bot.first-run").write_text("2999-01-01T00:00:00+00:00")
+    with bus.run_bot(replica(calls), handle):
+        assert next(room.messages(sent, timeout=TIMEOUT)).text == "backlog"
+
+
+def test_replica_skips_commands_from_while_it_was_removed(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    calls: list[str] = []
+    with bus.run_bot(replica(calls), handle):
+        next(room.messages(room.send("/deploy first"), timeout=TIMEOUT))
+    room.remove(handle)
+    room.send("/deploy while removed")
+    time.sleep(1.05 - time.time() % 1)  # records have whole seconds
+    room.add(handle)
+    with bus.run_bot(replica(calls), handle):
+        next(room.messages(room.send("/deploy second"), timeout=TIMEOUT))
+    assert calls == ["first", "second"]
+
+
+def test_blocking_worker(room: sync.Room) -> None:
+    queue, stop, texts = room.queue("q"), threading.Event(), ["fail", "hello"]
+
+    def handler(message: Message) -> str:
+        time.sleep(0.01)
+        if message.text == texts[-1]:
+            stop.set()
+        if message.text == "fail":
+            raise JobError("no", retry=False)
+        return message.text.upper()
+
+    for text in texts:
+        room.send(text)
+    queue.work(handler, stop=stop)
+    assert room.history()[-1].text == "HELLO"
+    (job,) = queue.jobs()
+    queue.retry(job)
+    assert [job.state, *(item.state for item in queue.jobs())] == ["failed", "waiting"]

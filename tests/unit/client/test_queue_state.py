@@ -1,0 +1,97 @@
+"""The queue's state machine."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from unibus.client._queues.events import ClaimedJob, Failure, Snapshot, Update, encode_event, shorten_error
+from unibus.client._queues.state import MAX_ACTIVE, MAX_FAILED, QueueState, retry_delay
+from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+from unibus.model.numbering import MAX_NUMBER
+
+JOBS = tuple((f"{number:040x}-0", (number + 1, 0)) for number in range(MAX_FAILED + 10))
+IDS = [job_id for job_id, _ in JOBS]
+
+
+def claimed(count: int = 1) -> QueueState:
+    state = QueueState(Snapshot(), 0)
+    state.apply(Update(worker="a", lease=30, count=count, claim=JOBS), 0)
+    return state
+
+
+def failure(job_id: str, delay: float | None = None, sender: str = "alice") -> Failure:
+    return Failure(id=job_id, sender=sender, attempts=1, error="no", delay=delay)
+
+
+def test_simultaneous_claims_get_different_jobs() -> None:
+    state = claimed(2)
+    state.apply(Update(worker="b", lease=30, count=1, claim=JOBS[:4]), 0)
+    assert (list(state.held_by("a")), list(state.held_by("b"))) == (IDS[:2], IDS[2:3])
+
+
+def test_takeover_waits_for_the_lease_and_loses_to_a_renewal() -> None:
+    state = claimed()
+    assert state.choose_candidates("b", 1, (), 29) == ((), ())
+    takeover = Update(worker="b", lease=30, count=1, reclaim=state.choose_candidates("b", 1, (), 30)[0])
+    state.apply(Update(worker="a", lease=30, renew=(IDS[0],)), 30)
+    state.apply(takeover, 30)
+    assert (state.active[IDS[0]].worker, state.next_due("b")) == ("a", 60)
+
+
+def test_former_holder_can_only_finish_a_job() -> None:
+    state = claimed()
+    state.apply(Update(worker="b", lease=30, count=1, reclaim=((IDS[0], 1),)), 30)
+    state.apply(Update(worker="a", lease=30, failed=(failure(IDS[0]),), renew=(IDS[0],), leave=True), 31)
+    assert (state.active[IDS[0]].worker, state.active[IDS[0]].attempts) == ("b", 2)
+    state.apply(Update(worker="a", lease=30, done=JOBS[:1]), 32)
+    assert not state.active
+
+
+def test_backoff() -> None:
+    assert [retry_delay(attempts, 5, 1) for attempts in range(1, 6)] == [1, 2, 4, 8, None]
+    assert retry_delay(9999, 10_000, 1) == 300
+    state = claimed()
+    state.apply(Update(worker="a", lease=30, failed=(failure(IDS[0], 4),)), 10)
+    assert [bool(state.choose_candidates("a", 1, (), now)[0]) for now in (13, 14)] == [False, True]
+
+
+def test_a_flood_of_failures_displaces_only_its_senders_jobs() -> None:
+    state = QueueState(Snapshot(), 0)
+    for job in JOBS:
+        state.apply(Update(worker="a", lease=30, count=1, claim=(job,)), 0)
+        state.apply(Update(worker="a", lease=30, failed=(failure(job[0], sender="bob" if job[1][0] > 1 else "al"),)), 0)
+    assert list(state.failed) == [IDS[0], *IDS[11:]]
+
+
+def test_largest_checkpoint_fits_in_a_frame() -> None:
+    assert len(claimed(MAX_ACTIVE + 1).active) == MAX_ACTIVE
+    error = shorten_error('"\N{COLLISION SYMBOL}\0' * 500)
+    job = ClaimedJob(f"{'f' * 40}-4095", (MAX_NUMBER, 4095), 10**6, 10**9, "w" * 40, 1 / 3, "U" * 56, error)
+    snapshot = Snapshot(active=(job,) * MAX_ACTIVE, failed=(job,) * MAX_FAILED)
+    assert len(encode_event("q" * 32, snapshot)) < MAX_MESSAGE_BYTES
+
+
+_ids = st.lists(st.sampled_from(IDS[:4]), max_size=2).map(tuple)
+_updates = st.builds(
+    Update,
+    worker=st.sampled_from("ab"),
+    lease=st.just(30.0),
+    done=st.lists(st.sampled_from(JOBS[:4]), max_size=1).map(tuple),
+    failed=st.lists(st.builds(failure, st.sampled_from(IDS[:4]), st.sampled_from([None, 1.0])), max_size=1).map(tuple),
+    renew=_ids,
+    count=st.integers(0, 2),
+    reclaim=st.lists(st.tuples(st.sampled_from(IDS[:4]), st.integers(1, 3)), max_size=2).map(tuple),
+    claim=st.just(JOBS[:4]),
+    leave=st.booleans(),
+)
+
+
+@given(st.lists(_updates, max_size=6), st.lists(_updates, max_size=6))
+def test_checkpoint_and_clock_do_not_change_the_outcome(before: list[Update], after: list[Update]) -> None:
+    old = QueueState(Snapshot(), 0)
+    for update in before:
+        old.apply(update, 0)
+    new = QueueState(Snapshot.model_validate_json(old.snapshot().model_dump_json()), 1e6)
+    for update in after:
+        old.apply(update, 0)
+        new.apply(update, 2e6)
+    assert new.snapshot() == old.snapshot()

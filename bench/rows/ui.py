@@ -74,7 +74,7 @@ async def _fill(testbed: Testbed, name: str, messages: int) -> tuple[Room, Profi
     await room.add(name)
     for number in range(messages):
         await room.wait_writable()
-        room.send_nowait(f"stored **message** {number}")
+        room.send_nowait(f"stored **message** {number}", content_type="text/markdown")
     await room.flush()
     return room, profile
 

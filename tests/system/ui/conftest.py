@@ -8,8 +8,8 @@ import pytest_asyncio
 from playwright.async_api import Browser, Page, expect
 
 from tests.support.browser import launch_chromium
-from tests.support.ui import RestartableNode, run_node
-from tests.system.ui.pages import OpenPage
+from tests.support.ui import RestartableNode, account_of, run_node
+from tests.system.ui.pages import Chat, OpenPage, see
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.server import serve_ui, write_redirect
 
@@ -56,3 +56,16 @@ async def open_page(browser: Browser, tmp_path: Path, monkeypatch: pytest.Monkey
     assert errors == []
     assert [text for text in console if "Content Security Policy" in text] == []
     assert [url for url in requests if not url.startswith(("http://127.0.0.1:", "blob:", "file:"))] == []
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def chat(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> AsyncIterator[Chat]:
+    await node.bus.bootstrap("bob")
+    async with node.bus.connect_as("ada") as ada:
+        await ada.set_role("bob", "admin")  # so that ada needs no invitation
+    async with node.bus.connect_as("bob") as bob:
+        room = await bob.create_room("ops")
+        await room.add("ada")
+        page = await open_page(account_of("ada", node.bus.url, tmp_path))
+        await see(page, "Welcome to ops")
+        yield Chat(page, room)

@@ -3,14 +3,23 @@
 import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from typing import NamedTuple
 
 from axe_playwright_python.async_playwright import Axe  # type: ignore[import-untyped]
 from playwright.async_api import Locator, Page, expect
 
+from unibus import Room
 from unibus.apps.ui.account import Account
 
 OpenPage = Callable[[Account | str], Awaitable[Page]]
 """Opens a tab, for an account that it serves or for the link of a running interface."""
+
+
+class Chat(NamedTuple):
+    """One room, open in ada's page and in the client of bob, its owner."""
+
+    page: Page
+    room: Room
 
 
 def composer(page: Page) -> Locator:
@@ -59,3 +68,15 @@ async def check_screen(page: Page, name: str, text: str) -> None:
     )
     assert not findings, f"{name}: {findings}"
     assert await page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+
+
+async def check_variants(page: Page, name: str, text: str) -> None:
+    """Check a screen in the light theme, and in the dark one on a phone."""
+    await check_screen(page, name, text)
+    size = page.viewport_size
+    assert size is not None
+    await page.emulate_media(color_scheme="dark")
+    await page.set_viewport_size({"width": 390, "height": 800})
+    await check_screen(page, f"{name}-narrow-dark", text)
+    await page.emulate_media(color_scheme="light")
+    await page.set_viewport_size(size)

@@ -179,6 +179,7 @@ async def test_two_users_from_first_run_to_removal(node: RestartableNode, open_p
     await submit(ada, "Add")
     await see(bob, "ada added bob as member")
 
+    await press(ada, "Format with Markdown")
     await say(ada, "**one**")
     await expect(bodies(bob).locator("strong")).to_have_text("one")
     await press(bob, "Reply")
@@ -208,6 +209,7 @@ async def test_two_users_from_first_run_to_removal(node: RestartableNode, open_p
         list(content),
     )
     await ada.locator(".chat").dispatch_event("drop", {"dataTransfer": transfer})
+    await press(ada, "Send")
     async with bob.expect_download() as download:
         await press(bob, "Download a.bin")
     await (await download.value).save_as(tmp_path / "a.bin")
@@ -231,7 +233,9 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
         room = await bob.create_room(INJECTION)
         await room.add("ada")
         text = f"{INJECTION} [a](javascript:window.hacked=1) ![b](https://tracker.invalid/b.png) http://xn--ib9b.com"
-        first = await room.send(text, headers=dict.fromkeys(("title", "priority", "tags"), INJECTION))
+        first = await room.send(
+            text, content_type="text/markdown", headers=dict.fromkeys(("title", "priority", "tags"), INJECTION)
+        )
         await room.send(INJECTION, content_type="text/html", reply_to=first)
         svg = b'<svg xmlns="http://www.w3.org/2000/svg" onload="window.hacked=1"/>'
         for name in (f"{INJECTION}.html", "a.svg", "svg.png"):

@@ -10,6 +10,7 @@ import segno
 
 from unibus import Profile, Room, connect, create_bus, new_identity
 from unibus._util.tasks import cancel_tasks
+from unibus.apps.notification import MARKDOWN
 
 BOT = "opsbot"
 _OTHERS = ("bob", "carol", BOT)
@@ -24,7 +25,7 @@ async def sample_bus(url: str, token: str, directory: Path) -> AsyncIterator[Pro
         clients = [admin := await stack.enter_async_context(connect(url, identities["alice"]))]
         for name in _OTHERS:
             await admin.add_user(name, identities[name].card())
-            clients.append(await stack.enter_async_context(connect(url, identities[name])))
+            clients.append(await stack.enter_async_context(connect(url, identities[name], bot=name == BOT)))
         for name, fill in {"deploys": _fill_deploys, "general": _fill_general, "monitoring": _fill_monitoring}.items():
             room = await admin.create_room(name)
             for handle in _OTHERS:
@@ -42,17 +43,21 @@ async def _answer(room: Room, since: str) -> None:
             if message.text.strip() == "!status":
                 await message.reply({"room": room.name, "members": room.members, "epoch": room.state.epoch.number})
             elif message.handle != BOT:
-                await message.reply(f"Got it, {message.handle}. The server saw only ciphertext. Try `!status`.")
+                await message.reply(f"Got it, {message.handle}. The server saw only ciphertext. Try !status")
 
 
 async def _fill_deploys(alice: Room, bob: Room, carol: Room, bot: Room) -> None:
-    await bob.send("Rolling out **api 2.14** to production. Staging has been green since this morning.")
+    await bob.send(
+        "Rolling out **api 2.14** to production. Staging has been green since this morning.", content_type=MARKDOWN
+    )
     alert = await bot.send(
         "p99 latency is **840 ms** on `api-3`, above the limit of 300 ms.",
+        content_type=MARKDOWN,
         headers={"title": "Slow responses", "priority": "4", "tags": "production,api"},
     )
     await carol.send(
         "An index is missing. Adding it:\n```sql\nCREATE INDEX orders_by_customer ON orders (customer_id);\n```",
+        content_type=MARKDOWN,
         reply_to=alert,
     )
     await bot.send({"release": "api 2.14", "healthy": True, "p99_ms": 112})
@@ -60,7 +65,9 @@ async def _fill_deploys(alice: Room, bob: Room, carol: Room, bot: Room) -> None:
 
 
 async def _fill_general(_alice: Room, bob: Room, carol: Room, bot: Room) -> None:
-    await carol.send("Welcome! Things to try:\n- Write *Markdown* or paste JSON\n- Drop a file here\n- Remove a member")
+    await carol.send(
+        "Welcome! Things to try:\n- Turn on *Markdown*\n- Paste a screenshot\n- Remove a member", content_type=MARKDOWN
+    )
     image = io.BytesIO()
     segno.make("WIFI:T:WPA;S:guest;P:example;;").save(image, kind="png", scale=4)
     blob_id = await bob.put_blob(io.BytesIO(image.getvalue()), "guest-wifi.png", media_type="image/png")
@@ -71,5 +78,5 @@ async def _fill_general(_alice: Room, bob: Room, carol: Room, bot: Room) -> None
 async def _fill_monitoring(_alice: Room, _bob: Room, carol: Room, bot: Room) -> None:
     await bot.send("42 GiB in 11 minutes.", headers={"title": "Nightly backup finished", "priority": "2"})
     await bot.send("Valid for another 90 days.", headers={"title": "Certificate renewed", "tags": "tls"})
-    alert = await bot.send("`/var` on db-1 is 96% full.", headers={"title": "Disk almost full", "priority": "5"})
+    alert = await bot.send("/var on db-1 is 96% full.", headers={"title": "Disk almost full", "priority": "5"})
     await carol.send("On it.", reply_to=alert)

@@ -200,7 +200,14 @@ class RoomFeed:
         return self._changes
 
     async def send(
-        self, message_id: str, text: str, reply_to: Message | str | None, blob: str | None, *, attempted: bool
+        self,
+        message_id: str,
+        text: str,
+        reply_to: Message | str | None,
+        blob: str | None,
+        *,
+        content_type: str | None,
+        attempted: bool,
     ) -> Position:
         """Send a message once, however often it is submitted. Sending continues if the page goes away.
 
@@ -214,7 +221,13 @@ class RoomFeed:
                     if message.sender == self._client.user and message.headers.get(ID_HEADER) == message_id:
                         return message.position
             attachment = await self.room.blob(blob) if blob else None
-            return await self.room.send(text, reply_to=reply_to, attachment=attachment, headers={ID_HEADER: message_id})
+            return await self.room.send(
+                text,
+                content_type=content_type,
+                reply_to=reply_to,
+                attachment=attachment,
+                headers={ID_HEADER: message_id},
+            )
 
         if previous is None or (previous.done() and previous.exception()):
             self._sends[message_id] = asyncio.create_task(attempt())

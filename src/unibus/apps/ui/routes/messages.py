@@ -1,20 +1,40 @@
 """Reading, searching, sending and deleting messages."""
 
 import asyncio
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+from aiohttp import web
 
 from unibus import START, Message, Position
+from unibus.apps.notification import MARKDOWN
 from unibus.apps.ui.feed import PAGE_SIZE
+from unibus.apps.ui.rendering.body import choose_content_type
 from unibus.apps.ui.routes.table import Call, Params, PositionText, RouteTable
-from unibus.apps.ui.views.messages import MessageView, PageView, SearchView, message_views
+from unibus.apps.ui.views.messages import (
+    BodyView,
+    MessageView,
+    PageView,
+    SearchView,
+    SourceView,
+    expanded_view,
+    message_views,
+    source_view,
+)
 from unibus.errors import NotFoundError
 
 routes = RouteTable()
 _RENDERER = ThreadPoolExecutor(1, "render")  # the Markdown parser's link detection is not thread-safe
+_Result = TypeVar("_Result")
+
+
+async def _in_renderer(function: Callable[[], _Result]) -> _Result:
+    return await asyncio.get_running_loop().run_in_executor(_RENDERER, function)
 
 
 async def _render(call: Call, messages: list[Message]) -> list[MessageView]:
-    return await asyncio.get_running_loop().run_in_executor(_RENDERER, message_views, messages, call.client)
+    return await _in_renderer(lambda: message_views(messages, call.client))
 
 
 class _Before(Params):
@@ -64,6 +84,33 @@ async def _get_message(call: Call, params: _Lookup) -> MessageView:
     return (await _render(call, [message]))[0]
 
 
+@routes.get("/api/rooms/{room}/messages/{id}/body")
+async def _get_body(call: Call, params: _Lookup) -> BodyView:
+    message = await call.feed.find(call.path("id"), params.near)
+    return await _in_renderer(lambda: expanded_view(message.data, message.content_type))
+
+
+@routes.get("/api/rooms/{room}/messages/{id}/source")
+async def _get_source(call: Call, params: _Lookup) -> SourceView:
+    message = await call.feed.find(call.path("id"), params.near)
+    return await _in_renderer(lambda: source_view(message))
+
+
+@routes.get("/api/rooms/{room}/messages/{id}/data")
+async def _get_data(call: Call, params: _Lookup) -> web.Response:
+    message = await call.feed.find(call.path("id"), params.near)
+    return web.Response(body=message.data, content_type="application/octet-stream")
+
+
+class _Preview(Params):
+    text: str
+
+
+@routes.post("/api/preview")
+async def _preview_markdown(_call: Call, params: _Preview) -> BodyView:
+    return await _in_renderer(lambda: expanded_view(params.text.encode(), MARKDOWN))
+
+
 class _Search(_Before):
     query: str
 
@@ -88,6 +135,7 @@ class _Reference(Params):
 class _Draft(Params):
     id: str
     text: str = ""
+    markdown: bool = False
     reply_to: _Reference | None = None
     blob: str | None = None
     attempted: bool = False
@@ -101,7 +149,11 @@ async def _send_message(call: Call, params: _Draft) -> str:
             reply_to = await call.feed.find(target.id, target.near)
         except NotFoundError:
             reply_to = target.id  # the reply is still sent, without a hint
-    return str(await call.feed.send(params.id, params.text, reply_to, params.blob, attempted=params.attempted))
+    content_type = await _in_renderer(lambda: choose_content_type(params.text, markdown=params.markdown))
+    position = await call.feed.send(
+        params.id, params.text, reply_to, params.blob, content_type=content_type, attempted=params.attempted
+    )
+    return str(position)
 
 
 @routes.get("/api/rooms/{room}/frames/{position}")

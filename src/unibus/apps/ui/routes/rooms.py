@@ -1,6 +1,7 @@
 """Rooms, their members and their settings. The bus enforces the permissions."""
 
 from unibus import History, Invitation, RoomRole
+from unibus.apps.ui.rendering.characters import reveal
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.people import user_views
 from unibus.apps.ui.views.rooms import ChangeView, RoomDetailsView, change_views, room_details_view
@@ -89,7 +90,7 @@ async def _leave(call: Call, params: _Leave) -> None:
 
 @routes.get("/api/rooms/{room}/topic")
 async def _get_topic(call: Call) -> str:
-    return await call.room.topic()
+    return reveal(await call.room.topic())
 
 
 class _Topic(Params):

@@ -2,6 +2,7 @@
 import htm from "htm";
 import { h, render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { request } from "./api.js";
 import { capitalize } from "./format.js";
 
 export const html = htm.bind(h);
@@ -107,6 +108,14 @@ export function openDialog({ title, body, action, ...form }) {
     dialog,
   );
   dialog.showModal();
+}
+
+/** Download the API's `path` into a file. */
+export async function saveFile(path, name) {
+  const response = await request(path);
+  const href = URL.createObjectURL(await response.blob());
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  URL.revokeObjectURL(href);
 }
 
 export const confirmDanger = (title, text, submit, action) =>

@@ -35,7 +35,7 @@ export const answerInvitation = ({ id, name, inviter, role }) =>
     title: `Invitation from ${inviter}`,
     submit: "Answer",
     body: html`
-    <p><strong>${inviter}</strong> invites you to “${name}” as ${role}. Anyone can give a room any name, so accept only if you expect this from ${inviter}.</p>
+    <p><strong>${inviter}</strong> invites you to “<bdi>${name}</bdi>” as ${role}. Anyone can give a room any name, so accept only if you expect this from ${inviter}.</p>
     <${Select} label="Your answer" name="answer" options=${{ accept: "Accept", decline: "Decline" }} />`,
     async action({ answer }) {
       await post(`invitations/${id}/${answer}`);
@@ -144,7 +144,7 @@ export function RoomDetails({ state, room, topic }) {
   const manageMembers = manage && !room.direct;
   return html`
     <${Loaded} resource=${resource}>${({ members, invited, candidates, retention, history, epoch }) => html`
-      ${topic && html`<h3>Topic</h3><p>${topic}</p>`}
+      ${topic && html`<h3>Topic</h3><p class="plain">${topic}</p>`}
       <h3>Members</h3>
       ${members.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} />`)}
       ${invited.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} invited />`)}

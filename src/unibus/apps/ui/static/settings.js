@@ -9,6 +9,9 @@ const SHORTCUTS = {
   "Ctrl Shift F": "Search this room",
   "↑": "Reply to the last message",
   "Shift Enter": "New line",
+  "Ctrl Enter": "Send from inside a code block",
+  "↑ ↓": "In the timeline: previous or next message",
+  "← →": "In a message: its links and buttons",
   Esc: "Close or cancel",
 };
 

@@ -4,13 +4,18 @@ import time
 from pathlib import PurePath
 
 from unibus import Attachment, Client, Message
-from unibus.apps.ui.rendering import render_body
+from unibus.apps.ui.rendering.body import EXPANDED, render_body
+from unibus.apps.ui.rendering.characters import excerpt, reveal
 from unibus.apps.ui.views import View
 
 ID_HEADER = "message-id"
 """Lets a retry recognize a message that was stored although its acknowledgement was lost."""
 MAX_PREVIEW_BYTES = 10 * 2**20
 MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
+MAX_SUMMARY_CHARS = 140
+MAX_TITLE_CHARS = 250
+MAX_TAG_CHARS = 40
+MAX_TAGS = 20
 # Raster formats only: SVG can contain scripts.
 _PREVIEW_TYPES = {
     ".gif": "image/gif",
@@ -46,8 +51,24 @@ class AttachmentView(View):
     preview: str | None
 
 
-class MessageView(View):
-    """A message. Only `html` is safe to insert as markup. `draft` is the id of its entry in the page's outbox."""
+class BodyView(View):
+    """A message's text. Only `html` is safe to insert as markup. Unless `complete`, it is only the start."""
+
+    html: str
+    complete: bool
+
+
+class SourceView(View):
+    """A message without formatting, and its headers."""
+
+    body: BodyView
+    content_type: str | None
+    size: int
+    headers: dict[str, str]
+
+
+class MessageView(BodyView):
+    """A message. `draft` is the id of its entry in the page's outbox."""
 
     id: str
     position: str
@@ -56,8 +77,8 @@ class MessageView(View):
     handle: str
     mine: bool
     revoked: bool
+    bot: bool
     at: float
-    html: str
     summary: str
     reply_to: QuoteView | None
     alert: AlertView | None
@@ -92,7 +113,23 @@ def plain_text(message: Message) -> str:
 
 def summarize(message: Message) -> str:
     """Return the start of a message, for quotes and notifications."""
-    return plain_text(message)[:140].replace("**", "").replace("`", "")
+    return excerpt(plain_text(message), MAX_SUMMARY_CHARS)
+
+
+def expanded_view(data: bytes, content_type: str | None, *, literal: bool = False) -> BodyView:
+    """Render as much of a body as a page can show."""
+    body = render_body(data, content_type, EXPANDED, literal=literal)
+    return BodyView(html=body.html, complete=body.complete)
+
+
+def source_view(message: Message) -> SourceView:
+    """Describe everything that a program would read in a message."""
+    return SourceView(
+        body=expanded_view(message.data, None, literal=True),
+        content_type=message.content_type,
+        size=len(message.data),
+        headers={name: reveal(value) for name, value in message.headers.items()},
+    )
 
 
 def message_views(messages: list[Message], client: Client) -> list[MessageView]:
@@ -103,6 +140,7 @@ def message_views(messages: list[Message], client: Client) -> list[MessageView]:
 
 def _message_view(message: Message, client: Client, *, literal: bool) -> MessageView:
     mine = message.sender == client.user
+    body = render_body(message.data, message.content_type, literal=literal)
     return MessageView(
         id=message.id,
         position=str(message.position),
@@ -111,8 +149,10 @@ def _message_view(message: Message, client: Client, *, literal: bool) -> Message
         handle=message.handle,
         mine=mine,
         revoked=not client.directory.is_active(message.sender),  # the handle may now belong to someone else
+        bot=message.bot,
         at=message.sent_at.timestamp(),
-        html=render_body(message.data, message.content_type, literal=literal),
+        html=body.html,
+        complete=body.complete,
         summary=summarize(message),
         reply_to=_quote_view(message),
         alert=_alert_view(message.headers),
@@ -128,15 +168,17 @@ def _quote_view(message: Message) -> QuoteView | None:
 
 
 def _attachment_view(file: Attachment) -> AttachmentView:
-    return AttachmentView(id=file.id, name=file.name, size=file.size, preview=preview_type(file.name, file.size))
+    name = reveal(file.name)
+    return AttachmentView(id=file.id, name=name, size=file.size, preview=preview_type(file.name, file.size))
 
 
 def _alert_view(headers: dict[str, str]) -> AlertView | None:
     if headers.keys().isdisjoint({"title", "priority", "tags"}):
         return None
     priority = headers.get("priority", "3")
+    tags = [tag for tag in headers.get("tags", "").split(",") if tag]
     return AlertView(
-        title=headers.get("title", "Notification"),
+        title=excerpt(headers.get("title", "Notification"), MAX_TITLE_CHARS),
         priority=priority if priority in {"1", "2", "4", "5"} else "3",
-        tags=[tag for tag in headers.get("tags", "").split(",") if tag][:20],
+        tags=[excerpt(tag, MAX_TAG_CHARS) for tag in tags[:MAX_TAGS]] + (["…"] if len(tags) > MAX_TAGS else []),
     )

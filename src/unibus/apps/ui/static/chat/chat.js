@@ -19,12 +19,16 @@ function readOnlyReason(room) {
   return room.role === "reader" && "You can read this room. Ask an owner if you need to write.";
 }
 
+const Subtitle = ({ room, topic }) =>
+  html`${plural(room.members, "member")} · End-to-end encrypted${topic && html` · Topic: <bdi>${topic}</bdi>`}`;
+
 export function Chat({ state, room }) {
   const store = useMessageStore(room);
   const focused = useFocused();
   const [panel, setPanel] = useState();
   const [replyTarget, setReply] = useState();
   const reply = replyTarget && !store.isDeleted(replyTarget) ? replyTarget : null;
+  const [files, setFiles] = useState([]);
   const [dragging, setDragging] = useState(false);
   const changes = useResource(`rooms/${room.id}/changes`, `${room.head} ${state.directory} ${!state.error}`);
   const topic = useResource(`rooms/${room.id}/topic`, `${room.head} ${!state.error}`).data;
@@ -36,14 +40,11 @@ export function Chat({ state, room }) {
     setReply(null);
     store.follow();
   }
-  function onFiles(files) {
-    for (const file of files) onSend({ file, name: file.name });
-  }
   function onDrag(event) {
     if (!event.dataTransfer.types.includes("Files")) return;
     event.preventDefault();
     setDragging(event.type === "dragover" && !readOnly);
-    if (event.type === "drop" && !readOnly) onFiles(event.dataTransfer.files);
+    if (event.type === "drop" && !readOnly) setFiles([...files, ...event.dataTransfer.files]);
   }
   const onReveal = useCallback(
     (message) => {
@@ -63,7 +64,7 @@ export function Chat({ state, room }) {
   return html`
     <div class="chat" onDragOver=${onDrag} onDragLeave=${onDrag} onDrop=${onDrag}>
       <div class="conversation">
-        <${Header} title=${room.label} subtitle="${plural(room.members, "member")} · End-to-end encrypted${topic ? ` · ${topic}` : ""}">
+        <${Header} title=${room.label} subtitle=${html`<${Subtitle} room=${room} topic=${topic} />`}>
           ${
             room.role &&
             html`
@@ -76,9 +77,10 @@ export function Chat({ state, room }) {
         ${
           readOnly
             ? html`<p class="row notice ${room.role ? "" : "warn"}" role="status"><${Icon} icon="lock" />${readOnly}</p>`
-            : html`<${Composer} room=${room} store=${store} reply=${reply} setReply=${setReply} onSend=${onSend} onFiles=${onFiles} />`
+            : html`<${Composer} room=${room} store=${store} reply=${reply} setReply=${setReply} onSend=${onSend}
+                files=${files} setFiles=${setFiles} />`
         }
-        ${dragging && html`<div class="drop"><${Empty} icon="paperclip" title="Drop to encrypt and send" /></div>`}
+        ${dragging && html`<div class="drop"><${Empty} icon="paperclip" title="Drop to attach" /></div>`}
       </div>
       ${
         panel &&

@@ -1,29 +1,45 @@
 // The box in which the user writes. Its draft lasts as long as the tab.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html, Icon, IconButton } from "../components.js";
+import { endsInFence, MarkdownPreview, useMarkdown } from "./markdown.js";
+import { pastedFiles, StagedFiles } from "./staging.js";
 
-export function Composer({ room, store, reply, setReply, onSend, onFiles }) {
+export function Composer({ room, store, reply, setReply, onSend, files, setFiles }) {
   const key = `draft:${room.id}`;
   const [text, setText] = useState(sessionStorage.getItem(key) ?? "");
+  const [markdown, toggleMarkdown] = useMarkdown();
   const input = useRef();
   const picker = useRef();
   useLayoutEffect(() => sessionStorage.setItem(key, text), [text]);
-  useLayoutEffect(() => input.current.focus(), [reply]);
+  useLayoutEffect(() => input.current.focus(), [reply, files, markdown]);
 
   function submit() {
-    if (text.trim()) onSend({ text });
+    const contents = files.map((file) => ({ file, name: file.name }));
+    if (text.trim()) contents[0] = { ...contents[0], text, markdown }; // with files, it is the first one's caption
+    for (const content of contents) onSend(content);
     setText("");
+    setFiles([]);
+  }
+  function startsNewLine({ ctrlKey, metaKey, target }) {
+    return !ctrlKey && !metaKey && endsInFence(text.slice(0, target.selectionStart));
   }
   function onKeyDown(event) {
     if (event.isComposing || event.shiftKey || event.altKey) return;
-    if (event.key === "Enter") submit();
+    if (event.key === "Enter" && !startsNewLine(event)) submit();
+    else if (event.key === "Escape" && files.length) setFiles([]);
     else if (event.key === "Escape") setReply(null);
     else if (event.key === "ArrowUp" && !text && !store.hasNewer) setReply(store.messages.at(-1));
     else return;
     event.preventDefault();
   }
+  function onPaste(event) {
+    const pasted = pastedFiles(event.clipboardData);
+    if (!pasted.length) return;
+    event.preventDefault();
+    setFiles([...files, ...pasted]);
+  }
   function onPick({ target }) {
-    onFiles(target.files);
+    setFiles([...files, ...target.files]);
     target.value = "";
   }
   return html`
@@ -36,12 +52,16 @@ export function Composer({ room, store, reply, setReply, onSend, onFiles }) {
           <${IconButton} icon="x" label="Cancel reply" onClick=${() => setReply(null)} />
         </div>`
       }
+      <${StagedFiles} files=${files} setFiles=${setFiles} />
+      ${markdown && text.trim() && html`<${MarkdownPreview} text=${text} />`}
       <div class="row">
         <input type="file" multiple hidden ref=${picker} onChange=${onPick} />
         <${IconButton} icon="paperclip" label="Attach files" onClick=${() => picker.current.click()} />
-        <textarea ref=${input} aria-label="Message" placeholder="Message ${room.name}" rows=${text.split("\n").length}
+        <textarea ref=${input} aria-label="Message" dir="auto" onPaste=${onPaste}
+          placeholder=${files.length ? "Add a caption" : `Message ${room.name}`} rows=${text.split("\n").length}
           value=${text} onInput=${(event) => setText(event.target.value)} onKeyDown=${onKeyDown} />
-        <${IconButton} kind="primary" icon="send-horizontal" label="Send" disabled=${!text.trim()} onClick=${submit} />
+        <${IconButton} icon="type" label="Format with Markdown" aria-pressed=${markdown} onClick=${toggleMarkdown} />
+        <${IconButton} kind="primary" icon="send-horizontal" label="Send" disabled=${!text.trim() && !files.length} onClick=${submit} />
       </div>
     </div>`;
 }

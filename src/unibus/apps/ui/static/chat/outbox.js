@@ -10,6 +10,7 @@ const RETRY_MS = 500;
  * @property {string} id
  * @property {string} room
  * @property {string} [text]
+ * @property {boolean} [markdown] The user wrote `text` as Markdown.
  * @property {{id: string, near: string}} [reply_to]
  * @property {File} [file] Lost in a reload, unlike its `name` and, once it is uploaded, its `blob` id.
  * @property {boolean} [attempted] It may already be stored.
@@ -44,10 +45,10 @@ async function upload({ id, room, file, name }) {
 async function attempt(entry) {
   // One upload at a time leaves the browser's other connections free.
   if (entry.file) entry.blob ??= await navigator.locks.request("upload", () => upload(entry));
-  const { id, text, reply_to, blob, attempted } = entry;
+  const { id, text, markdown, reply_to, blob, attempted } = entry;
   entry.attempted = true;
   save();
-  entry.position = await post(`rooms/${entry.room}/messages`, { id, text, reply_to, blob, attempted });
+  entry.position = await post(`rooms/${entry.room}/messages`, { id, text, markdown, reply_to, blob, attempted });
 }
 
 /** Send an entry if it is its turn, for however long an outage lasts. */

@@ -32,7 +32,7 @@ function Results({ state, room, store, query, onReveal }) {
     <p role="status"><small>${plural(messages.length, "result")} in ${plural(found.searched, "message")}</small></p>
     ${messages.map(
       (message) => html`
-      <div class="result" key=${message.id}>
+      <div class="card result" key=${message.id}>
         <${Message} room=${room.id} store=${store} message=${message} transfers=${state.transfers} onReveal=${onReveal} dated />
         <button class="quiet" onClick=${() => onReveal(message)}>Show in room</button>
       </div>`,

@@ -3,6 +3,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { ErrorText, html, Icon, Loading } from "../components.js";
 import { comparePositions, formatDay, formatTime, formatUnread } from "../format.js";
 import { Message, PendingMessage } from "./message.js";
+import { useArrowKeys } from "./navigation.js";
 import { discard, useOutbox } from "./outbox.js";
 import { useScrolling } from "./scrolling.js";
 
@@ -23,7 +24,8 @@ function interleave({ messages, hasOlder, hasNewer, following }, changes) {
 function Item({ item, previous, firstUnread, ...props }) {
   const day = (entry) => new Date(entry.at * 1000).toDateString();
   const newDay = !previous || day(previous) !== day(item);
-  const continued = !newDay && !firstUnread && previous.sender === item.sender && item.at - previous.at < GROUP_SECONDS;
+  const sameByline = previous?.sender === item.sender && previous?.bot === item.bot;
+  const continued = !newDay && !firstUnread && sameByline && item.at - previous.at < GROUP_SECONDS;
   return html`
     ${newDay && html`<div class="divider">${formatDay(item.at)}</div>`}
     ${firstUnread && html`<div class="divider new">New</div>`}
@@ -61,6 +63,7 @@ function usePending(room, store) {
 export function Timeline({ state, room, store, changes, watching, onReply, onReveal }) {
   const scroller = useRef();
   const { onScroll, unreadAbove } = useScrolling(scroller, store, watching);
+  useArrowKeys(scroller);
   const pending = usePending(room, store);
   const items = store.loaded ? interleave(store, changes) : [];
   const firstUnread = store.newAfter && store.firstIncomingAfter(store.newAfter);

@@ -1,0 +1,132 @@
+"""Renders Markdown so that formatting takes away nothing but its own punctuation.
+
+Raw HTML, entities, images and link definitions stay text. Link destinations, link titles and the labels of code blocks
+are shown, and lists keep their numbers.
+"""
+
+import html
+import re
+import string
+from collections.abc import Iterator
+
+from markdown_it import MarkdownIt
+from markdown_it.token import Token
+
+from unibus.apps.ui.rendering import links
+from unibus.apps.ui.rendering.code import render_code
+
+MAX_TABLE_CELLS = 5_000
+_SYNTAX = str.maketrans("", "", string.punctuation + string.whitespace)
+_EMPHASIS = {"em", "s", "strong"}
+_WORD_BEFORE = re.compile(r"[\w/.=]\Z", re.ASCII)
+_WORD_AFTER = re.compile(r"/|\.?\w", re.ASCII)
+
+
+class _Parser(MarkdownIt):
+    def validateLink(self, url: str) -> bool:  # noqa: N802 - overrides
+        return links.is_allowed(url)
+
+    def normalizeLink(self, url: str) -> str:  # noqa: N802 - overrides
+        return url  # it is shown as written, and encoded by `links.open_link`
+
+    def normalizeLinkText(self, link: str) -> str:  # noqa: N802 - overrides
+        return link  # decoded Punycode can imitate another host, or contain lone surrogates
+
+
+_PARSER = _Parser("gfm-like", {"html": False, "breaks": True}).disable(["entity", "image", "reference"])
+_LINKIFY = _PARSER.linkify.set({"fuzzy_link": False})  # type: ignore[union-attr]  # otherwise deploy.sh becomes a link
+
+
+def render_plain(text: str) -> str:
+    """Return text as HTML, with nothing added but links on its addresses."""
+    parts: list[str] = []
+    end = 0
+    for match in _LINKIFY.match(text) or []:
+        if links.is_allowed(match.url):
+            parts += html.escape(text[end : match.index]), links.open_link(match.url)
+            parts += html.escape(match.raw), links.close_link(match.url, match.raw)
+            end = match.last_index
+    return "".join(parts) + html.escape(text[end:])
+
+
+def render_markdown(text: str) -> str | None:
+    """Return Markdown as HTML, or None if some of it would not be shown, such as a table's surplus cells."""
+    tokens = _parse(text)
+    if "".join(_shown_text(tokens)).translate(_SYNTAX) != text.translate(_SYNTAX):
+        return None
+    for token in tokens:
+        if token.type == "fence":
+            language = token.info.strip()
+            _replace(token, render_code(token.content, language, label=language))
+        elif token.type == "list_item_open" and token.info:
+            token.attrSet("value", token.info)
+        elif token.children:
+            _describe_links(token.children)
+    return str(_PARSER.renderer.render(tokens, _PARSER.options, {}))
+
+
+def formats_only_code(text: str) -> bool:
+    """Return whether `text` has a fenced code block, and Markdown would change nothing but its backticks."""
+    tokens = _parse(text)
+    prose = [token for token in tokens if token.type not in {"fence", "paragraph_open", "paragraph_close"}]
+    return any(token.type == "fence" for token in tokens) and all(
+        token.type == "inline" and _squeeze("".join(_shown_text([token]))) == _squeeze(token.content) for token in prose
+    )
+
+
+def _squeeze(text: str) -> str:
+    return re.sub(r"[`\s]", "", text)
+
+
+def _parse(text: str) -> list[Token]:
+    lines = text.encode().splitlines() or [b""]  # unlike str, bytes split only where Markdown does
+    if len(lines) * max(line.count(b"|") for line in lines) > MAX_TABLE_CELLS:
+        return []  # short rows are padded, so a small message can describe a huge table
+    tokens = _PARSER.parse(text)
+    for token in tokens:
+        _undo_accidental_emphasis(token.children or [])
+    return tokens
+
+
+def _undo_accidental_emphasis(tokens: list[Token]) -> None:
+    """Turn the marks in `__init__`, `/srv/*/tmp/*.log` and `2*3*4` back into text."""
+    opened: list[int] = []
+    for index, token in enumerate(tokens):
+        if token.tag in _EMPHASIS and token.nesting > 0:
+            opened.append(index)
+        elif token.tag in _EMPHASIS:
+            start = opened.pop()
+            before = tokens[start - 1].content if start else ""
+            after = tokens[index + 1].content if index + 1 < len(tokens) else ""
+            if token.markup == "__" or _WORD_BEFORE.search(before) or _WORD_AFTER.match(after):
+                tokens[start] = tokens[index] = Token("text", "", 0, content=token.markup)
+
+
+def _shown_text(tokens: list[Token]) -> Iterator[str]:
+    """Yield the text that rendering will show, in the order of the source."""
+    destination = ""
+    for token in tokens:
+        if token.type == "inline":
+            yield from _shown_text(token.children or [])
+        elif token.type == "link_open":
+            destination = "" if token.info == "auto" else f"{token.attrs['href']}{token.attrs.get('title', '')}"
+        elif token.type == "link_close":
+            yield destination
+        else:
+            yield token.info + token.content
+
+
+def _describe_links(tokens: list[Token]) -> None:
+    start = 0
+    for index, token in enumerate(tokens):
+        if token.type == "link_open":
+            start = index
+        elif token.type == "link_close":
+            url, title = (str(tokens[start].attrs.get(name, "")) for name in ("href", "title"))
+            label = "".join(part.content for part in tokens[start + 1 : index])
+            _replace(tokens[start], links.open_link(url))
+            _replace(token, links.close_link(url, label, title))
+
+
+def _replace(token: Token, markup: str) -> None:
+    token.type, token.content = "html_inline", markup

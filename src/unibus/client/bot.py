@@ -323,7 +323,7 @@ class Bot:
                 timeout=self._handler_timeout,
                 since=max(joined, self._first_run),
                 include_replies=True,
-                include_removed=True,  # `_dispatch` checks the sender
+                include_removed=self._include_removed,
                 stop=self._workers.stop,
             )
 

@@ -17,7 +17,7 @@ from unibus.client._queues.state import MAX_ACTIVE, QueueState
 from unibus.client._queues.worker import Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._signals.requests import Request
-from unibus.client.messages import Message, MessageRoom, Payload, StartPosition, parse_start
+from unibus.client.messages import Message, MessageRoom, Payload, StartPosition, frame_of, parse_start
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
 from unibus.model.names import HANDLE
 
@@ -102,7 +102,8 @@ class Queue:
             since: Where a new queue begins, as for `Room.messages`. An existing queue continues where it was.
             allow: Whose jobs to run, as for `Bot`. Other members' jobs are marked as failed.
             include_replies: Also run messages that are replies. The workers' own replies are never jobs.
-            include_removed: Also run jobs whose sender can no longer write in the room.
+            include_removed: Also run jobs whose sender can no longer write in the room, or used a device that has
+                been revoked since. By default they are marked as failed.
             stop: Once it is set, take no more jobs, and return when the results of the running ones are stored.
             on_ready: Called once the queue exists and its state is loaded.
 
@@ -141,6 +142,8 @@ class Queue:
         role = room.role(message.sender, self._context.directory)
         if role in {None, "reader"} and not include_removed:
             raise JobError(f"{message.handle} can no longer write in the room", retry=False)
+        if not include_removed and not self._context.directory.active_user_of(frame_of(message).envelope.device):
+            raise JobError(f"it is from a device of {message.handle} that has been revoked", retry=False)
         if not allowed.permits(message.handle, "member" if role == "owner" and room.is_direct else role):
             raise JobError(f"{message.handle} is not allowed to send jobs", retry=False)
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from unibus import Bot, Job, Message, Queue, Request, Room, connect, sync
+from unibus import Bot, Job, Message, Queue, Request, Room, connect, new_identity, sync
 from unibus._util.tasks import cancel_tasks
 from unibus.client._queues import backlog
 from unibus.client._queues.events import Failure, QueueEvent, Retry, Snapshot, Update
@@ -237,6 +237,21 @@ async def test_old_jobs_are_checked_again_before_they_run(open_as: Open, handle:
         "bob can no longer write in the room",
         f"{handle} is not allowed to send jobs",
     ]
+
+
+async def test_job_from_a_revoked_device_does_not_run(
+    bus: TemporaryBus, room: sync.Room, handle: str, tmp_path: Path
+) -> None:
+    laptop, handler = new_identity(tmp_path / "laptop.nk"), Recorder()
+    async with connect(profile=bus.profile(handle)) as client:
+        await client.devices.add("stolen", laptop)
+        async with connect(bus.url, laptop) as thief:
+            await (await thief.room(room.id)).send("from the thief")
+        await client.devices.revoke(["stolen"])
+        queue = (await client.room(room.id)).queue("q")
+        async with working(queue, handler):
+            (job,) = await wait_for_jobs(queue, ["failed"])
+    assert (handler.texts, job.error) == ([], f"it is from a device of {handle} that has been revoked")
 
 
 async def test_new_worker_reads_from_a_checkpoint(open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -26,7 +26,7 @@ def test_round_trip(ada: CliUser, room: str) -> None:
     assert message["position"] == sent[1]
     assert message["text"] == "hello there"
     assert message["handle"] == "ada"
-    assert message["sender"] == ada.run_json("identity", "show")[0]["user"]
+    assert message["sender"] == next(row["user"] for row in ada.run_json("user", "list") if row["handle"] == "ada")
 
 
 def test_text_may_start_with_dash(ada: CliUser, room: str) -> None:

@@ -34,7 +34,10 @@ async def open_keyring(name: str, server: FakeControlPlane) -> AsyncIterator[Key
     api.bus = server.world.bus
     await api.open()
     try:
-        yield Keyring(api, identity(name), LogReplica(api, TrustStore(), server.world.bus, device(name)))
+        replica = LogReplica(api, TrustStore(), server.world.bus, device(name))
+        await replica.sync_directory()
+        server.requests.clear()
+        yield Keyring(api, identity(name), replica)
     finally:
         await api.close()
 

@@ -99,7 +99,7 @@ REJECTED: list[tuple[str, str, Callable[[DirectoryBuilder], bytes], type[UnibusE
     ("a member admits", "bob", lambda s: s.sign_admit("zoe", by="bob"), ForbiddenError),
     ("a member submits the admin's record", "bob", lambda s: s.sign_admit("zoe"), ForbiddenError),
     ("an admin submits a member's record", "ada", lambda s: s.sign_admit("zoe", by="bob"), ForbiddenError),
-    ("an unknown user", "zoe", lambda s: s.sign_admit("zoe", by="zoe"), UnknownUserError),
+    ("an unknown user", "zoe", lambda s: s.sign_admit("zoe", by="zoe"), ForbiddenError),
     ("a handle that is taken", "ada", lambda s: s.sign_admit("zoe", handle="bob"), ConstraintError),
     ("the last admin", "ada", lambda s: s.sign_revoke("ada"), ConstraintError),
     ("a genesis record", "eve", lambda _: DirectoryBuilder("eve").records[0], ConstraintError),

@@ -79,7 +79,7 @@ class Bot:
         include_bots: Also handle messages from bots and AI agents; see `Message.bot`.
         max_bot_depth: With `include_bots`, the length at which a chain of bot replies is cut off.
         include_own: Also handle this identity's own messages. Those that a bot sent need `include_bots` too.
-        include_removed: Also handle messages whose sender is no longer in the room.
+        include_removed: Also handle messages whose sender is no longer in the room, or whose device was revoked since.
         queue: The name of a queue group, whose replicas share the messages and requests; see `Queue`. A handler that
             fails is then retried, and messages may be handled out of order.
         workers: With `queue`, the handles of all users who run replicas. Defaults to the bot's own.
@@ -332,6 +332,7 @@ class Bot:
         label = f"message {message.position} from {message.handle} in {room.name}"
         word, *rest = message.text.split(maxsplit=1) or [""]
         reason = reason or explain_bot_mark(message.bot_depth, self._max_bot_depth, include_bots=self._include_bots)
+        reason = reason or self._explain_revoked_device(message)
         if command := self._find_command(word):
             handler, allow = command
             reason = reason or self._explain_refusal(room, message.sender, self._allow, allow)
@@ -359,6 +360,10 @@ class Bot:
                 summary = " ".join((inspect.getdoc(handler) or "").partition("\n\n")[0].split())
                 lines.append(f"{word} - {summary}" if summary else word)
         await message.reply("\n".join(lines) or "you may not run any of this bot's commands")
+
+    def _explain_revoked_device(self, message: Message) -> str | None:
+        is_revoked = message.device in self.client.directory.revoked_devices
+        return "it is from a device that has been revoked" if is_revoked and not self._include_removed else None
 
     def _explain_refusal(self, room: Room, sender: str, *allow_lists: AllowList) -> str | None:
         directory = self.client.directory

@@ -265,6 +265,11 @@ class Message:
         return dict(self._block.headers or {}) if self._block else {}
 
     @property
+    def device(self) -> DeviceId:
+        """The sender's device that signed this. If it was stolen, it is in `DirectoryState.revoked_devices` now."""
+        return self._frame.envelope.device
+
+    @property
     def bot(self) -> bool:
         """Whether the sender marked this as sent by a bot or an AI agent. A program can omit the mark."""
         return self.bot_depth > 0

@@ -17,7 +17,7 @@ from unibus.client._queues.state import MAX_ACTIVE, QueueState
 from unibus.client._queues.worker import Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._signals.requests import Request
-from unibus.client.messages import Message, MessageRoom, Payload, StartPosition, frame_of, parse_start
+from unibus.client.messages import Message, MessageRoom, Payload, StartPosition, parse_start
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
 from unibus.model.names import HANDLE
 
@@ -142,7 +142,7 @@ class Queue:
         role = room.role(message.sender, self._context.directory)
         if role in {None, "reader"} and not include_removed:
             raise JobError(f"{message.handle} can no longer write in the room", retry=False)
-        if not include_removed and not self._context.directory.active_user_of(frame_of(message).envelope.device):
+        if not include_removed and not self._context.directory.active_user_of(message.device):
             raise JobError(f"it is from a device of {message.handle} that has been revoked", retry=False)
         if not allowed.permits(message.handle, "member" if role == "owner" and room.is_direct else role):
             raise JobError(f"{message.handle} is not allowed to send jobs", retry=False)

@@ -3,11 +3,12 @@
 import asyncio
 import threading
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from unibus import Bot, Message, Request, sync
+from unibus import Bot, Message, Request, new_identity, sync
 from unibus.errors import (
     BrokerUnavailableError,
     CursorInUseError,
@@ -53,6 +54,20 @@ def test_resumes_and_skips_old_own_and_removed_senders(bus: TemporaryBus, room: 
     new_room.send("three")
     with bus.run_bot(bot, handle):
         assert (replies(room), replies(new_room)) == (["one", "two"], ["three"])
+
+
+def test_skips_the_backlog_of_a_revoked_device(bus: TemporaryBus, room: sync.Room, handle: str, tmp_path: Path) -> None:
+    bot, laptop = echo_bot(), new_identity(tmp_path / "laptop.nk")
+    with bus.run_bot(bot, handle):
+        assert replies(room) == []
+    devices = room.client.aio.devices
+    room.client.run(devices.add("laptop", laptop))
+    with sync.connect(bus.url, laptop) as thief:
+        thief.room(room.id).send("from a thief")
+    room.client.run(devices.revoke(["laptop"]))
+    room.send("from the owner")
+    with bus.run_bot(bot, handle):
+        assert replies(room) == ["from the owner"]
 
 
 def test_serves_rooms_only_while_it_is_a_member(bus: TemporaryBus, handle: str) -> None:

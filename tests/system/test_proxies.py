@@ -50,7 +50,8 @@ ANY, HIDDEN = "0.0.0.0", "127.0.0.9"  # noqa: S104 - dialled, not bound
 READ_TIMEOUT = 2
 """Seconds. It stands in for nginx's 60 in tests of slow operations."""
 LOCAL_COMMANDS = re.compile(
-    r"cluster (?!scale|remove)|demo|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore"
+    r"completion|cluster (?!scale|remove)|demo"
+    r"|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore"
 )
 """The commands that do not call a node's URL."""
 
@@ -98,7 +99,7 @@ class Site:
 
     def user(self, name: str, url: str, **environment: str) -> CliUser:
         user = RecordingUser(self.home / name, url, self.history)
-        user.environment |= {"UNIBUS_CA": str(self.authority.ca), **environment}
+        user.environment |= environment | ({"UNIBUS_CA": str(self.authority.ca)} if url.startswith("https") else {})
         return user
 
     def admin(self, url: str, **environment: str) -> CliUser:
@@ -295,6 +296,27 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     assert commands_not_run(site.history) == {"mcp", "migrate-to-kv"}  # started by the MCP client; offline
 
 
+@pytest.mark.parametrize("proxy", ["nginx", "caddy"])
+def test_example_publishes_only_what_clients_use(site: Site, proxy: str) -> None:
+    site.daemon("--public-url", site.url, "--trusted-proxy", "127.0.0.1")
+    getattr(site, proxy)()
+    site.admin(site.url)
+
+    def get(path: str) -> tuple[int, bytes]:
+        tls = ssl.create_default_context(cafile=site.authority.ca)
+        with closing(http.client.HTTPSConnection("127.0.0.1", site.port, context=tls)) as stranger:
+            stranger.request("GET", path)
+            response = stranger.getresponse()
+            return response.status, response.read()
+
+    disguised = ("v1/../metrics", "v1/%2e%2e/metrics", "v1/..%2fmetrics", "metrics/../v1/", "metrics?/v1/", "/metrics")
+    for path in ("", "metrics", "openapi.json", "bus/metrics", *disguised):
+        assert get(f"/bus/{path}")[0] == 404, path
+    assert get("/metrics")[0] == 404
+    status, body = get("/bus/v1/bus")
+    assert (status, b"eyJ" in body) == (200, False)  # no record, which would have the first admin's handle
+
+
 def after(wait: Callable[[], object], function: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a function that runs in a thread so that it calls `wait` first."""
 
@@ -423,6 +445,7 @@ def test_reverse_proxy_responses_are_explained(site: Site) -> None:
         }}"""
     )
     ada, plain = site.admin(f"http://127.0.0.1:{site.http_port}"), f"http://127.0.0.1:{site.spare_port}"
+    ada.environment["UNIBUS_CA"] = str(site.authority.ca)
     for url, cause in {
         f"{plain}/moved": "HTTP 301, redirecting to https://example.org/moved/",
         f"{plain}/login": "HTTP 401; a reverse proxy must admit this client without a login",

@@ -14,7 +14,7 @@ from yarl import URL
 
 from unibus._util.tasks import for_each
 from unibus.client._http.api import ControlApi
-from unibus.client._http.bus_id import verify_bus_id
+from unibus.client._http.bus_id import claimed_bus_id
 from unibus.client._http.health import fetch_health
 from unibus.client._http.proxy import proxy_for
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
@@ -127,7 +127,7 @@ def _check_tls(node: URL, health: Health) -> Check:
         return Check("tls", "ok", f"the certificate is trusted; TLS ends at {end}")
     if is_loopback(node.host or ""):
         return Check("tls", "skip", "not used on loopback")
-    return Check("tls", "warn", "metadata travels in cleartext; give the daemon --tls-cert or a reverse proxy")
+    return Check("tls", "warn", "metadata travels in cleartext; give the daemon --tls auto or a reverse proxy")
 
 
 def check_clock(node_time: float | None, now: float) -> Check:
@@ -142,10 +142,10 @@ def check_clock(node_time: float | None, now: float) -> Check:
 
 
 async def _authenticate(api: ControlApi, expected_bus: str | None) -> tuple[BusView, str]:
-    """Send a signed request, and return the bus's description and its verified id."""
+    """Send a signed request, and return the bus's description and its id."""
     view = await api.get_bus()
     api.nodes.update([])  # a failover would hide this node's problem
-    bus = api.bus = verify_bus_id(view)
+    bus = api.bus = claimed_bus_id(view)
     if expected_bus not in {None, bus}:
         raise WrongBusError(f"this daemon serves the bus {bus}, not {expected_bus}; check the URL and the profile")
     await api.list_rooms("")

@@ -15,9 +15,9 @@ from unibus.client._consent import accept_invitation, decline_invitation, open_d
 from unibus.client._context import ClientContext
 from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
-from unibus.client._http.bus_id import uninitialized_node_error, verify_bus_id
+from unibus.client._http.bus_id import claimed_bus_id, uninitialized_node_error
 from unibus.client._http.health import NodeHealth, check_node
-from unibus.client._http.tls import resolve_tls_context
+from unibus.client._http.tls import resolve_tls_context, warn_if_unused
 from unibus.client._invites import new_token, wait_until_used
 from unibus.client._logs.invitations import Invitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, MissingRoomHandler
@@ -578,7 +578,8 @@ async def connect(
         view = await api.get_bus()
         if view.bus is None and trust_store.bus is not None:
             raise uninitialized_node_error(api.url)
-        bus_id = verify_bus_id(view)
+        bus_id = claimed_bus_id(view)
+        warn_if_unused(ca or client_cert, api.url, nats_tls=view.nats_tls)
         first_contact = trust_store.pin_bus(bus_id)
         if bus is not None and bus != bus_id:
             raise WrongBusError(

@@ -11,7 +11,7 @@ from itertools import count
 from pathlib import Path
 
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
-from unibus.client._http.bus_id import verify_bus_id
+from unibus.client._http.bus_id import claimed_bus_id
 from unibus.client._http.tls import create_tls_context
 from unibus.client._revocation import Revocation
 from unibus.client.client import connect
@@ -203,7 +203,7 @@ async def _fetch_bus_id(profile: Profile, timeout: float) -> str:
     api = ControlApi(profile.url, unused_key, time.time, timeout, profile.tls_context())
     await api.open()
     try:
-        return verify_bus_id(await api.get_bus())
+        return claimed_bus_id(await api.get_bus())
     finally:
         await api.close()
 

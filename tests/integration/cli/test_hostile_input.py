@@ -94,7 +94,7 @@ def test_node_urls_from_a_server(text: str) -> None:
 @example("[]@")
 @example("a..b")
 def test_nats_host_from_a_server(host: str) -> None:
-    view = BusView.model_construct(bus=None, genesis=None, nats_host=host, nats_port=1, nats_tls=False)
+    view = BusView.model_construct(bus=None, nats_host=host, nats_port=1, nats_tls=False)
     with suppress(UnibusError):
         check_usable(URL(nats_addresses(LOCAL, view, None)[0].url))
 

@@ -60,11 +60,9 @@ class FakeControlPlane:
                 raise web.HTTPNotFound
 
     def bus(self) -> web.Response:
-        genesis = self.world.genesis.decode()
         return json_response(
             BusView(
                 bus=self.world.bus,
-                genesis=genesis,
                 nats_host=None,
                 nats_port=self.nats_port,
                 nats_tls=self.nats_tls,

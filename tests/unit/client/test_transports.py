@@ -26,7 +26,7 @@ from unibus.model.api.schemas import BusView
     ],
 )
 def test_cleartext_never_follows_tls(scheme: str, nats_tls: bool, options: list[str], expected: list[str]) -> None:
-    view = BusView(bus=None, genesis=None, nats_host=None, nats_port=1, nats_tls=nats_tls, nats_relay=True)
+    view = BusView(bus=None, nats_host=None, nats_port=1, nats_tls=nats_tls, nats_relay=True)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     addresses = nats_addresses(URL(f"{scheme}://localhost/"), view, tls, **dict.fromkeys(options, True))
     assert [URL(address.url).scheme for address in addresses] == expected

@@ -19,7 +19,7 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus.client._backoff import TRANSIENT_STATUSES, wait_log
-from unibus.client._http.bus_id import uninitialized_node_error, verify_bus_id
+from unibus.client._http.bus_id import uninitialized_node_error
 from unibus.client._http.failover import CONNECT_TIMEOUT, READ_TIMEOUT, FailureKind, RetryState, classify_failure
 from unibus.client._http.nodes import NodePool, parse_urls
 from unibus.client._http.session import PrehashedBody, SignedSession, describe_response, read_body
@@ -352,7 +352,7 @@ class ControlApi:
             view = await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout, signed=False)
             if view.bus is None:
                 raise uninitialized_node_error(node)
-            bus_id: str | None = verify_bus_id(view)
+            bus_id: str | None = view.bus
         except UnibusError as error:
             if classify_failure(error) is not FailureKind.FINAL:
                 raise

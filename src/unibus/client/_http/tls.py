@@ -1,8 +1,11 @@
 """Client TLS contexts. Certificate verification can never be disabled."""
 
+import logging
 import re
 import ssl
 from pathlib import Path
+
+from yarl import URL
 
 from unibus._util.tls import create_client_context
 from unibus.errors import (
@@ -12,6 +15,8 @@ from unibus.errors import (
     describe_certificate_error,
     describe_os_error,
 )
+
+log = logging.getLogger("unibus.client")
 
 
 def create_tls_context(ca: Path | str | bytes | None = None, certificate: Path | str | None = None) -> ssl.SSLContext:
@@ -61,6 +66,12 @@ def resolve_tls_context(
             "the TLS context must verify certificates and host names; use ssl.create_default_context()"
         )
     return tls
+
+
+def warn_if_unused(file: Path | str | None, node: URL, *, nats_tls: bool) -> None:
+    """Warn about a CA or client certificate for a node without TLS, because its user expects a protected connection."""
+    if file is not None and node.scheme == "http" and not nats_tls:
+        log.warning("%s has no effect, because %s does not use TLS", file, node)
 
 
 def certificate_error(address: object, error: ssl.SSLCertVerificationError) -> CertificateRejectedError:

@@ -33,7 +33,7 @@ class HeadView(StrictModel):
 
 
 class BusView(StrictModel):
-    """Public information about a bus. `bus` and `genesis` (its first record) are null until it is created.
+    """Public information about a bus. `bus` is null until it is created.
 
     NATS listens on `nats_port`, on the HTTP host unless `nats_host` is set. `nats_private` means that only nodes can
     publish announcements. `nodes` lists the advertised URLs of the cluster's nodes, and is empty on a single node.
@@ -42,7 +42,6 @@ class BusView(StrictModel):
     """
 
     bus: Digest | None
-    genesis: JwsText | None
     nats_host: str | None
     nats_port: Annotated[int, Field(ge=1, le=65535)]
     nats_tls: bool

@@ -29,8 +29,6 @@ class QueryService:
         self._cache = cache
         self._store = store
         self._authorizer = authorizer
-        self._genesis: tuple[str, bytes] | None = None
-        """The cached bus ID and first record, which never change."""
 
     async def get_directory_page(self, actor: str, after: int, limit: int) -> RawLogPage:
         """Return a page of the directory. Requires an active user."""
@@ -95,18 +93,8 @@ class QueryService:
         self._cache.check_current()
         return self._cache.directory.bus
 
-    async def get_genesis(self) -> bytes | None:
-        """Return the bus's first record, which is public, or None if the bus has not been created."""
-        bus = self._cache.directory.bus
-        if self._genesis is not None and self._genesis[0] == bus:
-            return self._genesis[1]
-        if bus is None:
-            # Another node may have just created the bus, so sync before reporting that there is none.
+    async def sync_if_uninitialized(self) -> None:
+        """Catch up before reporting that there is no bus, because another node may have just created it."""
+        if self._cache.directory.bus is None:
             await self._store.sync()
             await self._cache.refresh()
-        first = await self._store.entries(DIRECTORY, 0, 1)
-        if not first:
-            return None
-        if bus is not None:
-            self._genesis = bus, first[0].value
-        return first[0].value

@@ -98,7 +98,7 @@ async def test_emptied_cluster_is_an_outage(servers: list[FakeControlPlane], wor
 
     async with connect(urls(*servers), identity("bob"), bus=world.bus, timeout=1) as client:
         async with aiohttp.request("GET", f"{servers[0].url}/v1/bus") as response:
-            view = await response.json() | {"bus": None, "genesis": None}
+            view = await response.json() | {"bus": None}
 
         async def describe(_request: web.Request) -> web.Response:
             return web.json_response(view)

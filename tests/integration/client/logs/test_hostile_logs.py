@@ -130,9 +130,10 @@ async def test_genesis_must_match_bus_id(server: FakeControlPlane, state: Path) 
     genuine = server.bus().body
     assert isinstance(genuine, bytes)
 
-    for genesis in (other.logs[DIRECTORY][0], server.world.logs[DIRECTORY][1], b"garbage"):
-        server.handlers["/v1/bus"] = respond_with(200, genuine.replace(server.world.genesis, genesis))
-        assert type(await expect_connect_error(server.url, None, state)) is VerificationError
+    server.handlers["/v1/bus"] = respond_with(200, genuine.replace(server.world.bus.encode(), other.bus.encode()))
+    error = await expect_connect_error(server.url, None, state)
+    assert isinstance(error, VerificationError)
+    assert "does not start with the first record" in error.message
     assert TrustStore(state).bus is None
 
 

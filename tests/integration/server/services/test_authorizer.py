@@ -28,7 +28,6 @@ async def test_log_pagination(node: ServiceHarness, dir_builder: DirectoryBuilde
     assert [*page.records, *rest.records] == dir_builder.records
     room_page = await node.queries.get_room_page(user("rex"), room.id, 1, 500)
     assert (room_page.records, room_page.head) == (room.records[1:], room.state.head)
-    assert await node.queries.get_genesis() == dir_builder.records[0]
     assert node.queries.bus_id() == dir_builder.bus
 
 

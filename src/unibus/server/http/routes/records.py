@@ -238,12 +238,11 @@ class RecordsApi:
 
         Clients must compare the id with the one they expect before trusting anything else.
         """
-        genesis = await self._queries.get_genesis()
+        await self._queries.sync_if_uninitialized()
         nats_endpoint = self._nats_endpoint()
         return json_response(
             BusView(
                 bus=self._queries.bus_id(),
-                genesis=genesis.decode("ascii") if genesis else None,
                 nats_host=nats_endpoint.host,
                 nats_port=nats_endpoint.port,
                 nats_tls=nats_endpoint.tls,

@@ -483,6 +483,12 @@ class StartupError(UnibusError):
     code, status, title = "startup-failed", 500, "Startup Failed"
 
 
+class ConfigurationError(StartupError):
+    """The daemon's settings are invalid or do not fit its data directory, so another attempt would fail too."""
+
+    code, status, title = "configuration-invalid", 500, "Invalid Configuration"
+
+
 def _with_subclasses(base: type[UnibusError]) -> list[type[UnibusError]]:
     return [base, *(descendant for sub in base.__subclasses__() for descendant in _with_subclasses(sub))]
 

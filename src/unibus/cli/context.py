@@ -56,6 +56,9 @@ class CliContext:
     @cached_property
     def profile(self) -> "Profile":
         """The effective settings."""
+        from unibus.cli.log_handler import configure_logging
+
+        configure_logging()  # for warnings about them
         return unibus.resolve_profile(self.profile_name, **self.overrides)
 
     @property

@@ -33,6 +33,7 @@ _SECTIONS = {
         "profile": ("unibus.cli.users.profile", "Manage saved connection settings."),
         "identity": ("unibus.cli.users.identity", "Manage your identity."),
         "doctor": ("unibus.cli.node.doctor", "Diagnose the connection to a bus."),
+        "completion": ("unibus.cli.completion", "Print a shell's completion script."),
         "ui": ("unibus.cli.ui", "Chat and manage the bus in your browser."),
         "demo": ("unibus.cli.demo", "Run a short demo on a temporary daemon."),
     },

@@ -4,10 +4,12 @@ Arguments override `UNIBUS_*` variables, which override the profile. No other cl
 """
 
 import json
+import logging
 import os
 import ssl
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
+from functools import cache
 from itertools import chain, count
 from os.path import realpath  # unlike Path.resolve, it accepts a symlink loop
 from pathlib import Path
@@ -16,6 +18,7 @@ from typing import Any
 import platformdirs
 
 from unibus._util import files
+from unibus._util.variables import describe_unknown, find_unknown
 from unibus.client._http.nodes import NodePool, format_url, parse_urls
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._state.trust_store import TrustStore
@@ -26,6 +29,8 @@ from unibus.model.names import HANDLE
 DEFAULT_NAME = "default"
 DEFAULT_URL = "http://127.0.0.1:8470"
 _PATH_FIELDS = ("identity", "ca", "client_cert", "state")
+
+log = logging.getLogger("unibus.client")
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,8 +255,15 @@ def _blank_profile(name: str, given_identity: Path | str | None) -> Profile:
 
 
 def _with_environment(overrides: dict[str, Path | str | None]) -> dict[str, Any]:
+    for name, similar in find_unknown(os.environ).items():
+        _warn_once(describe_unknown(name, similar))
     variables = {key: value for key in ("url", *_PATH_FIELDS) if (value := os.environ.get(f"UNIBUS_{key.upper()}"))}
     return variables | _without_none(overrides)
+
+
+@cache
+def _warn_once(message: str) -> None:
+    log.warning("%s", message)
 
 
 def _without_none(overrides: dict[str, Path | str | None]) -> dict[str, Any]:
@@ -276,7 +288,7 @@ def _has_config_dir() -> bool:
 
 def _config_dir() -> Path:
     if (directory := _find_config_dir()) is None:
-        raise KeyStoreError("there is no home directory for profiles: set HOME, or pass --identity")
+        raise KeyStoreError("there is no home directory for profiles: set HOME")
     return directory
 
 

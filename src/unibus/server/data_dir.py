@@ -16,7 +16,7 @@ from typing import Self
 
 from unibus._util.files import replace, sync, sync_tree, write_new
 from unibus._util.permissions import find_directory_problem, inspect_access
-from unibus.errors import StartupError, StorageUnavailableError, describe_os_error
+from unibus.errors import ConfigurationError, StartupError, StorageUnavailableError, describe_os_error
 from unibus.model.records import DIRECTORY
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
 from unibus.server.store.blobs.files import FileBlobStore
@@ -50,6 +50,7 @@ CONVERSION_MARKER_FILE = "kv-store"
 OLD_MESSAGES_DIR = "nats-before-kv"
 """The messages as they were before a conversion."""
 COMMITTED_BLOBS = Path(BLOBS_DIR) / "committed"
+KV_BUCKET_DIR = Path(MESSAGES_DIR) / "jetstream" / "CORE" / "streams" / "KV_unibus"
 _DATA_NAMES = (STORE_FILE, BLOBS_DIR, MESSAGES_DIR, TOKEN_FILE, CONVERSION_MARKER_FILE)
 _CLUSTER_META_DIR = Path(MESSAGES_DIR) / "jetstream" / "SYS" / "_js_" / "_meta_"
 """Where nats-server stores a cluster's Raft metadata."""
@@ -125,7 +126,7 @@ class DataDir:
     def check_format(self) -> None:
         """Raise StartupError if the directory has another format. This needs no lock and changes nothing."""
         if self.needs_format_file and not (self.path / FORMAT_FILE).exists():
-            raise StartupError(
+            raise ConfigurationError(
                 f"the data directory {self.path} was written by an incompatible version of unibus "
                 f"(it has no file {FORMAT_FILE}): run that version, or use another --data-dir"
             )
@@ -285,6 +286,12 @@ async def open_sqlite(
             f"if they are lost, create an empty directory {blobs_dir} to continue without them"
         )
     return store, await FileBlobStore.open(data_dir / BLOBS_DIR, damage)
+
+
+def has_kv_store(data_dir: Path) -> bool:
+    """Return whether the directory has a KV store, or a conversion to one that the next start completes."""
+    names = (CONVERSION_MARKER_FILE, CONVERTED_DIR, REPLICA_FILE, KV_BUCKET_DIR)
+    return any(os.path.lexists(data_dir / name) for name in names)
 
 
 def was_clustered(data_dir: Path) -> bool:

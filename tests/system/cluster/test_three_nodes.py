@@ -271,7 +271,7 @@ async def test_mismatched_settings_prevent_startup(shared_cluster: Cluster) -> N
         assert "tls is off here and on on n" in await startup_error(node)
         assert "--bus-auth enforce" in await startup_error(node, "--bus-auth", "off")
         status, text = await run_until_exit(node.data_dir, "--store", "kv")  # without its cluster flags
-        assert (status, "belongs to a cluster node" in text) == (1, True)
+        assert (status, "belongs to a cluster node" in text) == (78, True)
     finally:
         node.env = environment
         await node.start()

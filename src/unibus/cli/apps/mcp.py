@@ -1,9 +1,11 @@
 """`unibus mcp`: give an AI agent access to rooms."""
 
+import sys
 from importlib.util import find_spec
 
 import click
 
+from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
 from unibus.errors import StartupError
@@ -19,7 +21,7 @@ def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool) -> None:
     The agent can read and write in the given rooms, and has no admin tools. Give it an identity of its own.
     """
     if find_spec("mcp") is None:
-        raise StartupError("the MCP SDK is not installed: run pip install '.[mcp]' in the source directory")
+        raise StartupError(f"the MCP SDK is not installed: run {shell_quote(sys.executable)} -m pip install 'mcp<3'")
     from unibus.apps.mcp.server import open_server
 
     async def serve() -> None:

@@ -51,7 +51,7 @@ def command(
 ) -> None:
     """Migrate a stopped node to the KV store.
 
-    Convert its data directory in place; then start the daemon with --store kv. To move the bus into an empty cluster
+    Convert its data directory in place; the daemon then uses the KV store. To move the bus into an empty cluster
     instead, use --export, and start one of the cluster's nodes with --import.
 
     Records, keys, messages and blobs are verified and keep their positions. The SQLite file is kept, but no daemon will
@@ -78,10 +78,10 @@ def _convert(cli: CliContext, data_dir: Path, nats_url: str | None, nats_server:
     external = None if nats_url is None else parse_migration_url(nats_url, ca)
     with progress_bar() as progress:
         result = run(convert(data_dir, nats_url=external, nats_server=nats_server, progress=progress, dry_run=dry_run))
-    flags = "--store kv"
+    flags = "as before"
     if external is not None:
-        flags += f" --nats-url {external}" + (f" --nats-ca {shell_quote(external.ca)}" if external.ca else "")
-    next_step = sanitize(f"{data_dir / STORE_FILE} is kept as a copy; start the daemon with {flags}")
+        flags = f"with --nats-url {external}" + (f" --nats-ca {shell_quote(external.ca)}" if external.ca else "")
+    next_step = sanitize(f"{data_dir / STORE_FILE} is kept as a copy; start the daemon {flags}")
     summary = {"bus": result.bus, "to": result.to, "already_migrated": result.totals is None}
     if result.totals is None:
         cli.print_result(summary, sanitize(f"bus {result.bus} was already migrated to {result.to}"), next_step)

@@ -9,7 +9,7 @@ from pathlib import Path
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from unibus._util.files import replace
-from unibus.errors import StartupError
+from unibus.errors import ConfigurationError, StartupError
 from unibus.server.data_dir import MIGRATION_MARKER_FILE
 
 EMBEDDED = "the embedded nats-server"
@@ -52,17 +52,17 @@ def check_not_migrated(data_dir: Path) -> None:
     """Check that the directory has no migration marker.
 
     Raises:
-        StartupError: The bus has been or is being migrated.
+        ConfigurationError: The bus has been or is being migrated.
     """
     marker = read_marker(data_dir)
     if marker is None:
         return
     if marker.done:
-        raise StartupError(
+        raise ConfigurationError(
             f"the bus {marker.bus} in {data_dir} was exported to {marker.to}: use the cluster that imported it, "
             f"or wipe that cluster and remove {data_dir / MIGRATION_MARKER_FILE}"
         )
-    raise StartupError(
+    raise ConfigurationError(
         f"the bus {marker.bus} in {data_dir} is being migrated to {marker.to}: run `unibus migrate-to-kv` again, "
         f"or wipe that server and remove {data_dir / MIGRATION_MARKER_FILE}"
     )

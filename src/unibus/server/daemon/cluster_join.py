@@ -146,8 +146,8 @@ class PeerTracker:
         )
 
     def urls(self) -> list[str]:
-        """Return the public URLs of the live nodes that are not draining."""
-        return public_urls(self.node_states())
+        """Return the public URLs of the live nodes that are not draining, or none outside a cluster."""
+        return public_urls(self.node_states()) if self._settings.cluster else []
 
 
 def _format_skew(seconds: float) -> str:

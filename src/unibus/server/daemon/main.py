@@ -7,6 +7,7 @@ import shutil
 import signal
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -17,14 +18,21 @@ from unibus import __version__
 from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks
 from unibus._util.usage import format_usage_error
-from unibus.errors import UnibusError
+from unibus.errors import ConfigurationError, StartupError, UnibusError
 from unibus.model.addresses import connect_host, host_port
 from unibus.model.api.health import BrokerStatus
-from unibus.server.daemon.config.flags import Flags, SectionedCommand, click_options, notify_environment
+from unibus.server.daemon.config.flags import (
+    Flags,
+    SectionedCommand,
+    check_environment,
+    click_options,
+    notify_environment,
+)
 from unibus.server.daemon.config.options import Options, resolve
 from unibus.server.daemon.logs import configure
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.daemon.sd_notify import SystemdNotifier
+from unibus.server.daemon.tls import auto
 from unibus.server.data_dir import TOKEN_FILE
 
 log = structlog.stdlib.get_logger("unibus.node")
@@ -32,6 +40,7 @@ log = structlog.stdlib.get_logger("unibus.node")
 PROGRAM = "unibus-membershipd"
 MAX_OPEN_FILES = 65_536
 """Matches the systemd units. With a shell's default of 1024, a connection flood could exhaust file descriptors."""
+_HEALTHY_INTERVAL, _DEGRADED_INTERVAL = 15.0, 1.0  # seconds between updates of the status line
 _SHUTDOWN_TIMEOUT = 120.0  # seconds to disconnect clients, flush writes and stop nats-server
 
 
@@ -49,8 +58,7 @@ def command(**values: object) -> None:
     """
     notifier = SystemdNotifier(notify_environment(), os.getpid())
     try:
-        options = resolve(Flags.model_validate(values))
-        configure()
+        options = _load_options(values)
         soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
         if 0 <= soft_limit < MAX_OPEN_FILES:  # negative means unlimited
             resource.setrlimit(
@@ -62,7 +70,20 @@ def command(**values: object) -> None:
     except UnibusError as error:
         notifier.notify(STATUS=error.message)
         _print_error(error.message)
-        sys.exit(1)
+        # The systemd units do not restart the daemon after this status, or after click's 2.
+        sys.exit(os.EX_CONFIG if isinstance(error, ConfigurationError) else 1)
+
+
+def _load_options(values: dict[str, object]) -> Options:
+    try:
+        warnings = check_environment(click.get_current_context())
+        options = resolve(Flags.model_validate(values))
+    except StartupError as error:
+        raise ConfigurationError(error.message) from error
+    configure()
+    for warning in warnings:
+        log.warning(warning)
+    return options
 
 
 def main() -> None:
@@ -70,7 +91,9 @@ def main() -> None:
     try:
         sys.exit(command.main(prog_name=PROGRAM, standalone_mode=False))
     except click.ClickException as error:
-        _print_error(format_usage_error(error))
+        message = format_usage_error(error)
+        SystemdNotifier(notify_environment(), os.getpid()).notify(STATUS=message)
+        _print_error(message)
         sys.exit(error.exit_code)
     except click.Abort:  # interrupted before startup
         sys.exit(130)
@@ -119,11 +142,12 @@ async def _serve(options: Options, reload_requested: asyncio.Event, notifier: Sy
             banner(options, node.http_port, node.broker.client_port, initialized=initialized, program=_cli_command())
         )
         notifier.notify(READY="1")
-        http, nats = host_port(options.http_host, node.http_port), host_port(options.nats_host, node.broker.client_port)
-        addresses = f"http {http}, nats {nats}"
-        watchdog = notifier.run_watchdog(
-            node.broker.status, lambda broker: status_line(addresses, broker), time.monotonic
-        )
+        status = _StatusReporter(node, notifier)
+        watchdog = notifier.run_watchdog(node.broker.status, status.format, time.monotonic)
+        if notifier.is_enabled:
+            node.tasks.spawn(status.run(), "status line", endless=True)
+        if options.tls_auto:
+            node.tasks.spawn(_reissue_certificate(options, reload_requested), "certificate issuing", endless=True)
         node.tasks.spawn(_reload_on_signal(reload_requested, node, notifier), "certificate renewal", endless=True)
         node.tasks.spawn(watchdog, "watchdog", endless=True)
         await asyncio.wait([node.failed])
@@ -151,9 +175,39 @@ async def _reload_on_signal(reload_requested: asyncio.Event, node: Node, notifie
         notifier.notify(READY="1")
 
 
-def status_line(addresses: str, broker: BrokerStatus) -> str:
-    """Return the status line for the service manager."""
-    return f"{addresses}, bus-auth {broker.auth}" + ("" if broker.ready else f"; the broker is down: {broker.reason}")
+async def _reissue_certificate(options: Options, reload_requested: asyncio.Event) -> None:
+    while True:
+        await asyncio.sleep(auto.CHECK_INTERVAL)
+        try:
+            if await asyncio.to_thread(auto.ensure_certificate, options.data_dir, options.named_hosts, time.time()):
+                reload_requested.set()
+        except StartupError as error:  # health is degraded if this lasts until a week before the expiry
+            log.warning("certificate not reissued", reason=error.message)
+
+
+class _StatusReporter:
+    """Keeps the node's health in the service manager's status line. Reading that needs no URL or certificate."""
+
+    def __init__(self, node: Node, notifier: SystemdNotifier) -> None:
+        self._node, self._notifier, options = node, notifier, node.state.options
+        http, nats = host_port(options.http_host, node.http_port), host_port(options.nats_host, node.broker.client_port)
+        self._addresses = f"{'https' if options.tls else 'http'} {http}, nats {nats}"
+        self._problems = ["starting"]
+
+    def format(self, broker: BrokerStatus) -> str:
+        return status_line(self._addresses, broker, self._problems)
+
+    async def run(self) -> None:
+        while True:
+            self._problems = (await self._node.health.report()).reasons
+            self._notifier.notify(STATUS=self.format(self._node.broker.status()))
+            await asyncio.sleep(_DEGRADED_INTERVAL if self._problems else _HEALTHY_INTERVAL)
+
+
+def status_line(addresses: str, broker: BrokerStatus, problems: Sequence[str] = ()) -> str:
+    """Return the status line for the service manager. Each problem follows a semicolon; install.sh relies on that."""
+    problems = problems if broker.ready else [f"the broker is down: {broker.reason}"]
+    return "; ".join([f"{addresses}, bus-auth {broker.auth}", *problems])
 
 
 def banner(options: Options, http_port: int, nats_port: int, *, initialized: bool, program: str) -> list[str]:
@@ -164,6 +218,12 @@ def banner(options: Options, http_port: int, nats_port: int, *, initialized: boo
         f"  nats  {host_port(options.nats_host, nats_port)}  bus-auth {options.bus_auth}",
         f"  data  {shell_quote(options.data_dir.absolute())}",
     ]
+    if listeners := options.cleartext_listeners:
+        lines += [
+            "",
+            "warning: without TLS, the network sees who talks in which room, though not what they say.",
+            f"add --tls auto, or set {' and '.join(listeners)} to 127.0.0.1 behind an HTTPS proxy",
+        ]
     if not initialized:
         scheme = "http" if options.tls is None else "https"
         url = options.public_url or f"{scheme}://{host_port(connect_host(options.http_host), http_port)}"
@@ -171,14 +231,16 @@ def banner(options: Options, http_port: int, nats_port: int, *, initialized: boo
         if options.data_dir != Path("local_files"):
             command += ["--token-file", str(options.data_dir / TOKEN_FILE)]
         instructions = ["this bus has no users yet. To create the first admin, run in another terminal:"]
-        if options.tls is not None:
+        if options.tls_auto:
+            command[1:1] = ["--ca", str(options.data_dir / auto.CA_FILE)]
+        elif options.tls is not None:
             instructions = [
                 "this bus has no users yet. To create the first admin, run in another terminal",
                 "(use a host name from the certificate; --ca is needed only for a private CA):",
             ]
             command[1:1] = ["--ca", "AUTHORITY.pem"]
-            if options.tls.ca is not None:
-                command[1:1] = ["--client-cert", "YOURS.pem"]
+        if options.tls is not None and options.tls.ca is not None:
+            command[1:1] = ["--client-cert", "YOURS.pem"]
         lines += [
             "",
             *instructions,

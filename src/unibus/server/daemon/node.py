@@ -23,8 +23,9 @@ from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.health import HealthChecker
 from unibus.server.daemon.http_setup import HttpDependencies, serve
 from unibus.server.daemon.state import NodeState, open_state
+from unibus.server.daemon.tls.auto import ensure_certificate
 from unibus.server.daemon.tls.certificates import NodeCertificates
-from unibus.server.data_dir import BACKUP_DIR
+from unibus.server.data_dir import BACKUP_DIR, DataDir
 from unibus.server.http.metrics import Metrics
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.cluster_admin import ClusterAdminService
@@ -77,6 +78,9 @@ async def open_node(options: Options, *, rate_clock: Callable[[], float] = time.
 async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[], float]) -> Node:
     started_at = time.monotonic()
     metrics = Metrics()
+    if options.tls_auto:
+        with DataDir(options.data_dir):
+            ensure_certificate(options.data_dir, options.named_hosts, time.time())
     certificates = NodeCertificates(options.tls, options.cluster.tls if options.cluster else None, stack, log)
     deferred_broker = DeferredBroker()
     state = await open_state(options, deferred_broker, stack, log)

@@ -67,6 +67,7 @@ class SystemdNotifier:
 
     def __init__(self, environment: Mapping[str, str], pid: int) -> None:
         self._address = socket_address(environment.get("NOTIFY_SOCKET", ""))
+        self.is_enabled = self._address is not None
         self.interval = watchdog_interval(environment, pid)
 
     def notify(self, **fields: str) -> None:

@@ -11,13 +11,14 @@ from pathlib import Path
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import StartupError, StorageUnavailableError
+from unibus.errors import ConfigurationError, StartupError, StorageUnavailableError
 from unibus.server.backup.migration_marker import EMBEDDED, check_not_migrated, read_marker
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.daemon.config.options import Options
 from unibus.server.data_dir import (
     COMMITTED_BLOBS,
     CONVERSION_MARKER_FILE,
+    KV_BUCKET_DIR,
     MESSAGES_DIR,
     REPLICA_FILE,
     STORE_FILE,
@@ -32,7 +33,6 @@ from unibus.server.store.interface import Store
 from unibus.server.store.kv.engine import KvStore
 from unibus.server.store.kv.node import Dial
 
-_KV_BUCKET_DIR = Path(MESSAGES_DIR) / "jetstream" / "CORE" / "streams" / "KV_unibus"
 _DEPENDENT_PATHS = (Path(MESSAGES_DIR) / "jetstream" / "CORE" / "streams" / "ROOMS", COMMITTED_BLOBS)
 """Created after the SQLite store, so they exist without it only if it was lost."""
 
@@ -99,32 +99,34 @@ def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool, external: bo
     """Check that `data_dir` is empty or matches the store type and topology.
 
     Raises:
-        StartupError: It does not, or its bus has been migrated.
+        ConfigurationError: It does not, or its bus has been migrated.
     """
     check_not_migrated(data_dir)
     converted = read_marker(data_dir, CONVERSION_MARKER_FILE)
     if converted is not None and (store != "kv" or external == (converted.to == EMBEDDED)):
         server = "without --nats-url" if converted.to == EMBEDDED else f"--nats-url {converted.to}"
-        raise StartupError(f"{data_dir} was converted to a KV store: use --store kv {server}")
+        raise ConfigurationError(f"{data_dir} was converted to a KV store: use --store kv {server}")
     if store == "kv" and converted is None and (data_dir / STORE_FILE).exists():
-        raise StartupError(f"{data_dir} contains a SQLite store: convert it with `unibus migrate-to-kv`")
+        raise ConfigurationError(
+            f"{data_dir} contains a SQLite store: convert it with `unibus migrate-to-kv --from {data_dir}`"
+        )
     if store == "sqlite" and (data_dir / REPLICA_FILE).exists():
-        raise StartupError(f"{data_dir} contains a KV store: use --store kv or another --data-dir")
+        raise ConfigurationError(f"{data_dir} contains a KV store: use --store kv or another --data-dir")
     records = data_dir / STORE_FILE
     records_missing = store == "sqlite" and not (records.exists() and records.stat().st_size)
     if records_missing and any((data_dir / path).exists() for path in _DEPENDENT_PATHS):
         # A new store would know no rooms, and maintenance deletes the data of unknown rooms.
-        raise StartupError(
+        raise ConfigurationError(
             f"{data_dir} contains messages and blobs, but {STORE_FILE} is missing or empty: "
             "put it back, or move the directory away and restore a backup"
         )
-    if in_cluster and (data_dir / _KV_BUCKET_DIR).exists() and not was_clustered(data_dir):
-        raise StartupError(
+    if in_cluster and (data_dir / KV_BUCKET_DIR).exists() and not was_clustered(data_dir):
+        raise ConfigurationError(
             f"{data_dir} contains a standalone node's data, which nats-server cannot use in a cluster: "
             "move it with `unibus migrate-to-kv --export`, and --import it into another --data-dir"
         )
     if not in_cluster and was_clustered(data_dir):
         # A standalone nats-server does not load replicated streams and would create empty ones instead.
-        raise StartupError(
+        raise ConfigurationError(
             f"{data_dir} belongs to a cluster node: start it with its cluster flags (--cluster-name, --routes, ...)"
         )

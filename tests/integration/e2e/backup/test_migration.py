@@ -106,7 +106,7 @@ async def test_members_resume_and_restarts_change_nothing(
     assert path.stat().st_mode & 0o777 == 0o600
     assert (contents(source / "blobs"), (source / "unibus.sqlite3").read_bytes()) == before
     status, stderr = await run_until_exit(source)
-    assert (status, f"was exported to {path}" in stderr) == (1, True)
+    assert (status, f"was exported to {path}" in stderr) == (78, True)
 
     node = await start_named_daemon("node", **settings)
     await wait_imported(node)
@@ -162,7 +162,7 @@ async def test_standalone_kv_node_can_be_the_source(start_named_daemon: Start, t
     await wait_imported(node)
     await assert_migrated(source_bus, node.url, tmp_path / "members")
     status, stderr = await run_until_exit(standalone.data_dir, "--store", "kv")
-    assert (status, "was exported to" in stderr) == (1, True)
+    assert (status, "was exported to" in stderr) == (78, True)
 
 
 async def test_killed_export_and_import_can_be_repeated(
@@ -244,7 +244,7 @@ async def test_rejected_import_leaves_the_target_usable(
         await (await ada.room("hall")).put_blob(io.BytesIO(bytes(30 * 2**20)), "large")
     settings = await export_for_import(source)
     status, stderr = await run_until_exit(tmp_path / "sqlite", **settings)
-    assert (status, "--import requires --store kv" in stderr) == (1, True)
+    assert (status, "--import requires --store kv" in stderr) == (78, True)
     error = await startup_error(await start_named_daemon("node", UNIBUS_IMPORT=str(tmp_path / "missing")))
     assert f"cannot import {tmp_path / 'missing'}" in error
     error = await startup_error(await start_named_daemon("node", UNIBUS_NATS_MAX_STORE="64M", **settings))

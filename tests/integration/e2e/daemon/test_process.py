@@ -158,7 +158,7 @@ async def test_unusable_option_fails_startup(data_dir: Path, flag: str, value: s
 
 async def test_environment_sets_options_except_version(data_dir: Path) -> None:
     status, stderr = await run_until_exit(data_dir, UNIBUS_VERSION="1.2.3", UNIBUS_ROUTES="nats://elsewhere:6250")
-    assert status == 1
+    assert status == os.EX_CONFIG
     assert "--routes requires --cluster-name" in last_line(stderr)
 
 

@@ -268,7 +268,7 @@ def invalid_tls_flags(kind: str, authority: LocalCA) -> list[str]:
 )
 async def test_invalid_tls_files_fail_startup(data_dir: Path, authority: LocalCA, kind: str, message: str) -> None:
     status, line = await run_until_exit(data_dir, *invalid_tls_flags(kind, authority))
-    assert (status, line.count("\n")) == (1, 1)
+    assert (status, line.count("\n")) == (78 if kind in {"half", "authority alone"} else 1, 1)
     assert line.startswith("unibus-membershipd: ")
     assert message in line
 

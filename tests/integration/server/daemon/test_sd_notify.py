@@ -176,9 +176,9 @@ async def daemon(data_dir: Path, server: Path, socket_name: str, listener: FakeS
 async def test_daemon_reports_its_lifecycle(
     daemon: Daemon, data_dir: Path, server: Path, listener: FakeSystemd
 ) -> None:
-    assert await listener.receive_field("STATUS") == (
-        f"http 127.0.0.1:{daemon.http_port}, nats 127.0.0.1:{daemon.nats_port}, bus-auth enforce"
-    )
+    while (status := await listener.receive_field("STATUS")).endswith("; starting"):
+        pass
+    assert status == f"http 127.0.0.1:{daemon.http_port}, nats 127.0.0.1:{daemon.nats_port}, bus-auth enforce"
     daemon.process.send_signal(signal.SIGHUP)
     assert int(await listener.receive_field("MONOTONIC_USEC")) > 0
     assert await listener.receive_field("READY") == "1"
@@ -198,5 +198,5 @@ async def test_daemon_reports_its_lifecycle(
 
 async def test_startup_error_is_reported(data_dir: Path, socket_name: str, listener: FakeSystemd) -> None:
     status_code, _ = await run_until_exit(data_dir, "--http-bind", "nonsense", NOTIFY_SOCKET=socket_name)
-    assert status_code == 1
+    assert status_code == os.EX_CONFIG
     assert "--http-bind must be HOST:PORT" in await listener.receive_field("STATUS")

@@ -87,7 +87,8 @@ def test_same_port_on_different_loopback_addresses(secret_file: Path) -> None:
 
 def test_no_name_means_no_cluster() -> None:
     assert check(RouteFlags(), node="unibus", bus_auth="off", store="sqlite") is None
-    assert check(RouteFlags(cluster_pass=Secret(SECRET, on_command_line=False))) is None
+    with pytest.raises(StartupError, match="--cluster-pass requires --cluster-name"):
+        check(RouteFlags(cluster_pass=Secret(SECRET, on_command_line=False)))
 
 
 Case = tuple[Callable[[Path], object], str]

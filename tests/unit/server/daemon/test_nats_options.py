@@ -135,4 +135,4 @@ def test_environment_accepts_several_operators(tmp_path: Path) -> None:
         (["--nats-ca", "x"], "--nats-ca"),
     ):
         result = CliRunner().invoke(command, ["--data-dir", str(tmp_path / "data"), *url], env=keys)
-        assert (result.exit_code, expected in result.output) == (1, True), result.output
+        assert (result.exit_code, expected in result.output) == (78, True), result.output

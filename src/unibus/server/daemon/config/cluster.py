@@ -54,8 +54,7 @@ def resolve_cluster(
     """
     if flags.cluster_name is None:
         for flag in changed_flags(flags, RouteFlags):
-            if flag != "--cluster-pass":  # the environment variable may be meant for another program
-                raise StartupError(f"{flag} requires --cluster-name, with the same value on all nodes")
+            raise StartupError(f"{flag} requires --cluster-name, with the same value on all nodes")
         return None
     if not NODE.fullmatch(flags.cluster_name):
         raise StartupError(

@@ -15,7 +15,8 @@ from click.core import ParameterSource
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.fields import FieldInfo
 
-from unibus.errors import InvalidInputError
+from unibus._util.variables import describe_unknown, find_unknown
+from unibus.errors import InvalidInputError, StartupError
 from unibus.model.sizes import parse_size
 from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
 from unibus.server.http.limits import HttpLimits
@@ -100,6 +101,9 @@ class NodeFlags(_Section):
         Path, Flag("Directory for all state; one daemon at a time.", click.Path(path_type=Path, file_okay=False))
     ] = Path("local_files")
     node_name: Annotated[str, Flag("This node's name, shown in /healthz.")] = DEFAULT_NODE_NAME
+    tls: Annotated[
+        str | None, Flag("auto: enable TLS with a private CA that the daemon creates.", click.Choice(["auto"]))
+    ] = None
     tls_cert: Annotated[Path | None, Flag("PEM certificate chain. Enables TLS on all listeners.", _PATH)] = None
     tls_key: Annotated[Path | None, Flag("Private key for --tls-cert (mode 600).", _PATH)] = None
     tls_ca: Annotated[Path | None, Flag("Require client certificates issued by these CAs (PEM).", _PATH)] = None
@@ -119,7 +123,14 @@ class NodeFlags(_Section):
     scrub_interval: Annotated[
         int, Flag("Seconds between checks of the data that nats-server stores.", click.IntRange(min=1))
     ] = SCRUB_INTERVAL
-    store: Annotated[str, Flag("Record store. A cluster needs kv.", click.Choice(["sqlite", "kv"]))] = "sqlite"
+    store: Annotated[
+        str | None,
+        Flag(
+            "Record store. A cluster needs kv.",
+            click.Choice(["sqlite", "kv"]),
+            show_default="the data directory's, or sqlite",
+        ),
+    ] = None
 
 
 class EmbeddedNatsFlags(_Section):
@@ -301,6 +312,26 @@ class SectionedCommand(click.Command):
         for title, rows in sections.items():
             with formatter.section(title):
                 formatter.write_dl(rows)
+
+
+def check_environment(context: click.Context) -> list[str]:
+    """Return warnings about variables that are unknown, or overridden by a flag.
+
+    Raises:
+        StartupError: A name looks like a typo. Ignoring it could leave a listener public or without TLS.
+    """
+    unknown = find_unknown(os.environ)
+    for name, similar in unknown.items():
+        if similar is not None:
+            raise StartupError(describe_unknown(name, similar))
+    warnings = [describe_unknown(name, None) for name in unknown]
+    for option in context.command.params:
+        name, text = option.name or "", os.environ.get(str(option.envvar))
+        if text and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            value = context.params[name]
+            if text != (" ".join(value) if isinstance(value, tuple) else str(value)):
+                warnings.append(f"{option.envvar} has no effect, because {option.opts[0]} overrides it")
+    return warnings
 
 
 def notify_environment() -> dict[str, str]:

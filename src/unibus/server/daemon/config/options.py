@@ -5,17 +5,20 @@ A flag that would have no effect is rejected rather than ignored.
 
 from dataclasses import dataclass, field
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from unibus.errors import InvalidInputError, StartupError
 from unibus.model.addresses import is_loopback
 from unibus.model.names import NODE
 from unibus.model.sizes import parse_size
-from unibus.server.broker.settings.options import SCRUB_INTERVAL
+from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
 from unibus.server.daemon.config import broker, cluster, proxy
 from unibus.server.daemon.config.broker import NatsLimits, NatsUrl
 from unibus.server.daemon.config.cluster import ClusterOptions
 from unibus.server.daemon.config.flags import SECONDS_PER_DAY, Flags, LimitFlags
+from unibus.server.daemon.tls.auto import auto_files
 from unibus.server.daemon.tls.files import TlsFiles
+from unibus.server.data_dir import has_kv_store
 from unibus.server.http.forwarding import TrustedProxies
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
@@ -37,6 +40,7 @@ class Options:
     blobs: BlobLimits = field(default_factory=BlobLimits)
     limits: HttpLimits = field(default_factory=HttpLimits)
     tls: TlsFiles | None = None
+    tls_auto: bool = False
     nats_url: NatsUrl | None = None
     nats_limits: NatsLimits = field(default_factory=NatsLimits)
     store: str = "sqlite"
@@ -56,6 +60,18 @@ class Options:
     def loopback_only(self) -> bool:
         """Whether every listener for clients is known to be on loopback."""
         return self.nats_url is None and is_loopback(self.http_host) and is_loopback(self.nats_host)
+
+    @property
+    def named_hosts(self) -> list[str]:
+        """The host names and addresses of this node that appear in its settings."""
+        advertised = self.nats_advertise[0] if self.nats_advertise else None
+        return list(filter(None, (self.http_host, urlsplit(self.public_url or "").hostname, advertised)))
+
+    @property
+    def cleartext_listeners(self) -> list[str]:
+        """The flags of the listeners that the network can reach without TLS."""
+        hosts = {"--http-bind": self.http_host} | ({} if self.nats_url else {"--nats-bind": self.nats_host})
+        return [flag for flag, host in hosts.items() if self.tls is None and not is_loopback(host)]
 
 
 def _parse_size_flag(text: str, flag: str) -> int:
@@ -90,7 +106,7 @@ def parse_bind(text: str, flag: str) -> tuple[str, int]:
 
 
 def resolve(flags: Flags) -> Options:
-    """Check the flags against each other and read the cluster secret.
+    """Check the flags against each other and the data directory, and read the cluster secret.
 
     Raises:
         StartupError: A value or a combination is invalid. The message names the flag to change.
@@ -98,11 +114,12 @@ def resolve(flags: Flags) -> Options:
     http_host, http_port = parse_bind(flags.http_bind, "--http-bind")
     external = broker.external_server(flags)
     nats_host, nats_port = (external.host, external.port) if external else parse_bind(flags.nats_bind, "--nats-bind")
+    store = flags.store or ("kv" if has_kv_store(flags.data_dir) else "sqlite")
     cluster_options = cluster.resolve_cluster(
-        flags, node=flags.node_name, bus_auth=flags.bus_auth, store=flags.store, external=external is not None
+        flags, node=flags.node_name, bus_auth=flags.bus_auth, store=store, external=external is not None
     )
     clustered = cluster_options is not None
-    _check_import(flags)
+    _check_store_flags(flags, store)
     return Options(
         http_host=http_host,
         http_port=http_port,
@@ -118,11 +135,12 @@ def resolve(flags: Flags) -> Options:
             max_total_bytes=_parse_size_flag(flags.blob_quota_total, "--blob-quota-total"),
         ),
         limits=_limits(flags),
-        tls=_tls(flags.tls_cert, flags.tls_key, flags.tls_ca),
+        tls=_tls(flags),
+        tls_auto=flags.tls is not None,
         nats_url=external,
         nats_limits=broker.parse_limits(flags.max_nats_connections, flags.nats_max_store, flags.nats_blob_percent),
-        store=flags.store,
-        replicas=cluster.resolve_replicas(flags.kv_replicas, store=flags.store, clustered=clustered),
+        store=store,
+        replicas=cluster.resolve_replicas(flags.kv_replicas, store=store, clustered=clustered),
         cluster=cluster_options,
         public_url=proxy.parse_public_url(flags.public_url),
         nats_advertise=proxy.parse_advertised(flags.nats_advertise),
@@ -136,8 +154,10 @@ def resolve(flags: Flags) -> Options:
     )
 
 
-def _check_import(flags: Flags) -> None:
-    if flags.import_ is not None and flags.store != "kv":
+def _check_store_flags(flags: Flags, store: str) -> None:
+    if flags.nats_blob_percent != BLOB_PERCENT and store != "kv":
+        raise StartupError("--nats-blob-percent requires --store kv: limit a SQLite node with --blob-quota-total")
+    if flags.import_ is not None and store != "kv":
         raise StartupError("--import requires --store kv: restore a SQLite node with `unibus restore`")
     if flags.import_sha256 is not None and flags.import_ is None:
         raise StartupError("--import-sha256 requires --import")
@@ -160,11 +180,18 @@ def _limits(flags: LimitFlags) -> HttpLimits:
     )
 
 
-def _tls(chain: Path | None, key: Path | None, ca: Path | None) -> TlsFiles | None:
+def _tls(flags: Flags) -> TlsFiles | None:
+    chain, key, ca = flags.tls_cert, flags.tls_key, flags.tls_ca
+    if flags.tls is not None:
+        if chain is not None or key is not None:
+            raise StartupError("--tls auto creates its own certificate: remove it, or --tls-cert and --tls-key")
+        if flags.cluster_name is not None:
+            raise StartupError("--tls auto would give each node another CA: use `unibus cluster certs` in a cluster")
+        return auto_files(flags.data_dir, ca)
     if chain is not None and key is not None:
         return TlsFiles(chain, key, ca)
     if chain is not None or key is not None:
         raise StartupError("--tls-cert and --tls-key must be set together")
     if ca is not None:
-        raise StartupError("--tls-ca requires --tls-cert and --tls-key")
+        raise StartupError("--tls-ca requires --tls-cert and --tls-key, or --tls auto")
     return None

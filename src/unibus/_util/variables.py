@@ -1,0 +1,36 @@
+"""The `UNIBUS_*` environment variables, so that each program can report a name that none of them reads."""
+
+import difflib
+import re
+from collections.abc import Iterable
+
+PREFIX = "UNIBUS_"
+CLIENT_NAMES = frozenset({"CA", "CLIENT_CERT", "IDENTITY", "PROFILE", "STATE", "URL"})
+DAEMON_NAMES = frozenset(
+    """
+    ABANDONED_DAYS APPENDS_PER_USER BLOB_MAX BLOB_QUOTA_TOTAL BLOB_QUOTA_USER BODY_TIMEOUT BUS_AUTH CLUSTER_BIND
+    CLUSTER_NAME CLUSTER_PASS CLUSTER_PASS_FILE DATA_DIR HTTP_BIND IDLE_TIMEOUT IMPORT IMPORT_SHA256 KV_REPLICAS
+    MAX_CONNECTIONS MAX_HEADER_SIZE MAX_HEADERS MAX_IN_FLIGHT_BYTES MAX_NATS_CONNECTIONS MAX_RECORD_BODY MAX_TARGET_SIZE
+    NATS_ADVERTISE NATS_BIND NATS_BLOB_PERCENT NATS_CA NATS_MAX_STORE NATS_OPERATOR NATS_RELAY NATS_SERVER NATS_URL
+    NODE_NAME PUBLIC_URL RATE_PER_ADDRESS RATE_PER_USER REQUEST_TIMEOUT ROUTE_TLS_CA ROUTE_TLS_CERT ROUTE_TLS_KEY ROUTES
+    SCRUB_INTERVAL STORE TLS TLS_CA TLS_CERT TLS_KEY TRUSTED_PROXY
+    """.split()  # noqa: SIM905 - a literal would take one line per name
+)
+"""One per flag of the daemon. They are repeated here because a client cannot import it on every platform."""
+_KNOWN_NAMES = CLIENT_NAMES | DAEMON_NAMES | {"GATEWAY_FLAGS", "MEMBERSHIPD_FLAGS"}  # the systemd units read these two
+_SERVICE_LINK = re.compile(r"(\w+_)?(PORT(_\d+_(TCP|UDP)\w*)?|SERVICE_(HOST|PORT\w*))")
+"""What Kubernetes defines for a service whose name starts with `unibus`."""
+
+
+def find_unknown(variables: Iterable[str]) -> dict[str, str | None]:
+    """Map each `UNIBUS_*` name that nothing reads to the known name that it resembles, if any."""
+    names = {variable.removeprefix(PREFIX) for variable in variables if variable.startswith(PREFIX)} - _KNOWN_NAMES
+    if "SERVICE_HOST" in " ".join(names):
+        names = {name for name in names if not _SERVICE_LINK.fullmatch(name)}
+    matches = {name: difflib.get_close_matches(name.upper(), _KNOWN_NAMES, 1, 0.82) for name in sorted(names)}
+    return {PREFIX + name: PREFIX + match[0] if match else None for name, match in matches.items()}
+
+
+def describe_unknown(name: str, similar: str | None) -> str:
+    """Return the message for one result of `find_unknown`."""
+    return f"unknown variable {name}: " + (f"did you mean {similar}?" if similar else "it has no effect")

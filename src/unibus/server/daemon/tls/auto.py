@@ -1,0 +1,116 @@
+"""The private CA and the certificate of `--tls auto`, which are kept in the data directory.
+
+Clients pin the CA, so it is never replaced. The certificate is reissued before it expires, and when the node gets a
+name or address that it lacks.
+"""
+
+import fcntl
+import os
+import re
+import socket
+import struct
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import timedelta
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
+
+from unibus._util.files import replace
+from unibus.crypto import issuing
+from unibus.errors import InvalidInputError, StartupError, describe_os_error
+from unibus.server.daemon.tls.files import TlsFiles
+
+DIRECTORY = "tls"
+CA_FILE = Path(DIRECTORY) / "ca.crt"
+CA_VALIDITY = timedelta(days=200 * 365)
+RENEWAL_SECONDS = 30 * 86_400
+"""How long before its expiry the certificate is reissued."""
+CHECK_INTERVAL = 10.0
+"""Seconds between checks. It is short because DHCP may assign an address only after the daemon has started."""
+_DNS_NAME = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
+_SIOCGIFADDR = 0x8915  # netdevice(7)
+_IFA_F_TEMPORARY = 0x01  # an RFC 8981 privacy address, which changes daily
+
+Host = IPv4Address | IPv6Address | str
+
+
+def auto_files(data_dir: Path, client_ca: Path | None) -> TlsFiles:
+    """Return the listeners' files. One file has both the certificate and its key, so they are replaced together."""
+    pair = data_dir / DIRECTORY / "node.pem"
+    return TlsFiles(pair, pair, client_ca)
+
+
+def ensure_certificate(data_dir: Path, extra_hosts: Iterable[str], now: float) -> bool:
+    """Create the CA and the certificate as needed, and return whether a certificate was issued.
+
+    It names this machine and `extra_hosts`. `now` is in Unix seconds.
+
+    Raises:
+        StartupError: The files cannot be read or written, or the CA is invalid.
+    """
+    path, hosts = auto_files(data_dir, None).chain, _parse_hosts([*_local_hosts(), *extra_hosts])
+    try:
+        ca = _load_or_create_ca(data_dir)
+        if path.exists() and _is_current(path.read_bytes(), ca.certificate, hosts, now):
+            return False
+        pair = issuing.issue_leaf("server", "unibus", hosts, issuing.generate_key(os.urandom), ca, now, os.urandom)
+        replace(path, pair.certificate + pair.key)
+    except (OSError, InvalidInputError) as error:
+        reason = describe_os_error(error) if isinstance(error, OSError) else error.message
+        raise StartupError(f"--tls auto cannot issue a certificate in {path.parent}: {reason}") from error
+    return True
+
+
+def _load_or_create_ca(data_dir: Path) -> issuing.PemPair:
+    certificate = data_dir / CA_FILE
+    key = certificate.with_suffix(".key")
+    if not certificate.exists():
+        certificate.parent.mkdir(mode=0o700, exist_ok=True)
+        if not key.exists():
+            replace(key, issuing.generate_key(os.urandom))
+        # Valid since 1970, so that a wrong clock at the first start does no lasting harm.
+        ca = issuing.create_ca("unibus private CA", key.read_bytes(), 86_400, os.urandom, CA_VALIDITY)
+        replace(certificate, ca.certificate)
+    if not key.exists() or not issuing.matches_key(certificate.read_bytes(), key.read_bytes()):
+        raise InvalidInputError(
+            "ca.key is missing or is not the key of ca.crt: put it back, or remove the directory and give every user "
+            "the new ca.crt"
+        )
+    return issuing.PemPair(certificate.read_bytes(), key.read_bytes())
+
+
+def _is_current(certificate: bytes, ca: bytes, hosts: list[Host], now: float) -> bool:
+    return (
+        issuing.is_signed_by(certificate, ca)
+        and issuing.load(certificate).not_valid_before_utc.timestamp() <= now
+        and now < issuing.expires_at(certificate) - RENEWAL_SECONDS
+        and set(map(str, hosts)) <= issuing.subject_alt_names(certificate)
+    )
+
+
+def _parse_hosts(texts: Iterable[str]) -> list[Host]:
+    """Return the distinct hosts that a client could connect to."""
+    hosts: list[Host] = []
+    for text in texts:
+        try:
+            address = ip_address(text)
+        except ValueError:
+            hosts += [text.lower()] if _DNS_NAME.fullmatch(text.lower()) else []
+        else:
+            hosts += [] if address.is_unspecified or address.is_link_local else [address]
+    return list(dict.fromkeys(hosts))
+
+
+def _local_hosts() -> list[str]:
+    """Return this machine's names, each interface's first IPv4 address, and the stable IPv6 addresses."""
+    name = socket.gethostname()
+    hosts = ["localhost", "127.0.0.1", "::1", name, f"{name.partition('.')[0]}.local"]
+    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        for _, interface in socket.if_nameindex():
+            with suppress(OSError):  # it has no IPv4 address
+                ifreq = fcntl.ioctl(probe, _SIOCGIFADDR, struct.pack("40s", os.fsencode(interface)))
+                hosts.append(socket.inet_ntoa(ifreq[20:24]))
+    with suppress(OSError):  # IPv6 is disabled
+        rows = [line.split() for line in Path("/proc/self/net/if_inet6").read_bytes().splitlines()]
+        hosts += [str(IPv6Address(int(row[0], 16))) for row in rows if not int(row[4], 16) & _IFA_F_TEMPORARY]
+    return hosts

@@ -1,0 +1,138 @@
+"""Every setting of the daemon and the client takes effect, or is reported."""
+
+import os
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+import unibus
+from tests.support.cli import UNIBUS, CliDaemon, CliUser
+from tests.support.daemon import Daemon, fork, run_until_exit
+from tests.support.pki import LocalCA
+from unibus._util.variables import DAEMON_NAMES, find_unknown
+from unibus.deploy.service_settings import find_problems
+from unibus.server.daemon.config.flags import Flags, check_environment, click_options
+from unibus.server.daemon.config.options import resolve
+from unibus.server.daemon.main import banner, command
+
+
+def test_variable_names_match_the_flags() -> None:
+    assert {f"UNIBUS_{name}" for name in DAEMON_NAMES} == {option.envvar for option in click_options()}
+
+
+def test_kubernetes_service_links_are_not_reported() -> None:
+    names = ("SERVICE_HOST", "SERVICE_PORT_HTTP", "PORT", "PORT_8470_TCP_ADDR", "NATS_PORT", "NATS_SERVICE_HOST")
+    assert find_unknown(f"UNIBUS_{name}" for name in names) == {}
+    assert find_unknown(["UNIBUS_PORT"]) == {"UNIBUS_PORT": None}
+
+
+@pytest.mark.parametrize(
+    ("variables", "message"),
+    [
+        ({"UNIBUS_HTTP_BND": "127.0.0.1:1"}, "unknown variable UNIBUS_HTTP_BND: did you mean UNIBUS_HTTP_BIND?"),
+        ({"UNIBUS_NATS_BLOB_PERCENT": "10"}, "--nats-blob-percent requires --store kv"),
+        ({"UNIBUS_TLS": "auto", "UNIBUS_TLS_CERT": "node.crt"}, "--tls auto creates its own certificate"),
+    ],
+)
+async def test_ineffective_setting_stops_the_daemon(tmp_path: Path, variables: dict[str, str], message: str) -> None:
+    status, stderr = await run_until_exit(tmp_path / "data", **variables)
+    assert (status, message in stderr) == (os.EX_CONFIG, True)
+    assert not (tmp_path / "data").exists()
+
+
+def test_daemon_warns_about_ignored_variables(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"COLOUR": "red", "BUS_AUTH": "off", "STORE": "kv", "URL": "http://a.example"}.items():
+        monkeypatch.setenv(f"UNIBUS_{name}", value)
+    assert check_environment(command.make_context("daemon", ["--bus-auth", "enforce", "--store", "kv"])) == [
+        "unknown variable UNIBUS_COLOUR: it has no effect",
+        "UNIBUS_BUS_AUTH has no effect, because --bus-auth overrides it",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("flags", "advice"),
+    [
+        ({}, "set --http-bind and --nats-bind to"),
+        ({"http_bind": "127.0.0.1:1"}, "set --nats-bind to"),
+        ({"http_bind": "127.0.0.1:1", "nats_bind": "[::1]:2"}, None),
+        ({"tls": "auto"}, None),
+    ],
+)
+def test_banner_warns_about_cleartext(flags: dict[str, str], advice: str | None) -> None:
+    text = "\n".join(banner(resolve(Flags.model_validate(flags)), 1, 2, initialized=True, program="unibus"))
+    assert advice in text if advice else "warning" not in text
+
+
+@pytest.mark.parametrize(
+    ("text", "environment", "message"),
+    [
+        ("export UNIBUS_TLS=auto", {}, "must have the form NAME=VALUE"),
+        ("--tls auto", {}, "must have the form NAME=VALUE"),
+        ("UNIBUS_MEMBERSHIPD_FLAGS=a\nUNIBUS_MEMBERSHIPD_FLAGS=b", {}, "set twice"),
+        ("HTTP_BIND=127.0.0.1:1", {}, "did you mean UNIBUS_HTTP_BIND?"),
+        ("UNIBUS_DOMAIN=a.example", {}, "unknown variable UNIBUS_DOMAIN"),
+        ("UNIBUS_URL=https://a.example", {}, "only clients read it"),
+        ("UNIBUS_DATA_DIR=/srv", {}, "keeps its data in"),
+        ("", {"UNIBUS_TLS": "auto"}, "does not inherit UNIBUS_TLS"),
+    ],
+)
+def test_ineffective_service_settings(text: str, environment: dict[str, str], message: str) -> None:
+    valid = '# a comment\n\nTZ=UTC\nUNIBUS_STORE="kv"\nUNIBUS_TRUSTED_PROXY=10.0.0.1 \\\n  10.0.0.2\n'
+    (problem,) = find_problems(valid + text, Path("membershipd.env"), {"UNIBUS_STORE": "kv", **environment})
+    assert message in problem
+
+
+@pytest.mark.system
+def test_client_warns_about_ignored_settings(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        daemon = CliDaemon(tmp_path)
+        stack.callback(daemon.stop)
+        ada = CliUser(tmp_path, daemon.url)
+        ada.run_ok("init", "ada")
+        assert "does not use TLS" in ada.run("--ca", str(LocalCA(tmp_path / "pki").ca), "whoami").err
+        ada.environment |= {"UNIBUS_PROFLE": "work", "UNIBUS_HTTP_BIND": "127.0.0.1:1"}
+        assert ada.run("whoami").err == "unknown variable UNIBUS_PROFLE: did you mean UNIBUS_PROFILE?\n"
+
+
+@pytest.mark.system
+def test_client_needs_no_home_or_account(tmp_path: Path) -> None:
+    program = "import os; os.getuid = lambda: 1234567; from unibus.cli.start import command; command()"
+    with ExitStack() as stack:
+        daemon = CliDaemon(tmp_path)
+        stack.callback(daemon.stop)
+        for words in ("init ada", "room create ops", "send ops hi", "doctor"):
+            options = f"--url {daemon.url} --identity ada.nk --state state {words}".split()
+            subprocess.run([sys.executable, "-c", program, *options], cwd=tmp_path, env={}, check=True, timeout=60)
+
+
+@pytest.mark.system
+async def test_converted_node_starts_as_before_and_invites_to_its_public_url(tmp_path: Path) -> None:
+    first = CliDaemon(tmp_path)
+    ada = CliUser(tmp_path, first.url)
+    try:
+        ada.run_ok("init", "ada")
+    finally:
+        first.stop()
+    ada.run_ok("migrate-to-kv")
+    daemon = Daemon(await fork(first.data_dir, "--public-url", "https://bus.example"), first.data_dir)
+    try:
+        await daemon.wait_ready()
+        async with unibus.connect(daemon.url, unibus.load_identity(ada.identity), timeout=30) as client:
+            assert (await client.invite()).url == "https://bus.example"
+    finally:
+        await daemon.stop()
+
+
+@pytest.mark.system
+def test_bash_completion() -> None:
+    script = """
+        eval "$(unibus completion bash)"
+        COMP_WORDS=(unibus room cr) COMP_CWORD=2
+        _unibus_completion unibus
+        echo "${COMPREPLY[*]}"
+    """
+    environment = {"PATH": f"{UNIBUS.parent}:{os.defpath}"}
+    assert subprocess.check_output(["/bin/bash", "-c", script], env=environment, text=True) == "create\n"

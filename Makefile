@@ -5,6 +5,8 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+RUNTIME := $(VENV)/.runtime
+PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
 PACKAGES := tests/debian-packages.txt
 HOST_PACKAGES := tests/debian-packages-hosts.txt
 NOT_LONG := not slow and not large and not deploy and not chaos and not faults and not desktop and not container
@@ -12,19 +14,28 @@ NOT_LONG := not slow and not large and not deploy and not chaos and not faults a
 export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-system test-slow test-large test-faults test-deploy test-desktop test-container chaos check format docs demo demo-ui demo-cluster check-ui vendor-ui bench bench-report lock clean
+.PHONY: help install run test test-system test-slow test-large test-faults test-deploy test-desktop test-container chaos check format docs demo demo-ui demo-cluster check-ui vendor-ui bench bench-report lock clean
 
 help: ## show this list
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 16
 
-$(STAMP): requirements.lock pyproject.toml
+$(RUNTIME): requirements.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "unibus needs python 3.11 or newer: make run PYTHON=python3.12")'
 	$(PYTHON) -m venv $(VENV)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --no-deps --require-hashes -r requirements.lock
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --editable .
+	PYTHONPATH=src $(BIN)/python -m unibus.deploy.pins >$(VENV)/runtime.txt
+	$(PIP) --require-hashes -r $(VENV)/runtime.txt
+	$(PIP) --editable .
 	@touch $@
 
-run: $(STAMP) ## run the daemon in the foreground with default settings
+# The development tools, in addition.
+$(STAMP): requirements.lock pyproject.toml
+	@$(MAKE) --no-print-directory $(RUNTIME)
+	$(PIP) --no-compile --require-hashes -r requirements.lock
+	@touch $@
+
+install: $(RUNTIME) ## install the programs into .venv, without the development tools
+
+run: $(RUNTIME) ## run the daemon in the foreground with default settings
 	@exec $(BIN)/unibus-membershipd
 
 test: $(STAMP) ## unit tests and quick integration tests; needs only Python and make
@@ -74,13 +85,13 @@ format: $(STAMP) ## apply the formatter and automatic lint fixes
 docs: $(STAMP) ## regenerate the command line reference
 	$(BIN)/python -m scripts.cli_reference
 
-demo: $(STAMP) ## demo: three users, an encrypted room and a removal
+demo: $(RUNTIME) ## demo: three users, an encrypted room and a removal
 	@$(BIN)/unibus demo
 
-demo-ui: $(STAMP) ## demo: the web interface on a temporary bus, with sample rooms and a bot
+demo-ui: $(RUNTIME) ## demo: the web interface on a temporary bus, with sample rooms and a bot
 	@exec $(BIN)/unibus ui --demo
 
-demo-cluster: $(STAMP) ## demo: three nodes, one of which is killed
+demo-cluster: $(RUNTIME) ## demo: three nodes, one of which is killed
 	@$(BIN)/unibus cluster demo
 
 bench: $(STAMP) ## run all benchmarks and save the results

@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from tests.support.user_manager import HOST_ADDRESS, PYTHON, UID, UserManager, wait_until
+from tests.system.deploy.runbook import parse_commands
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(180)]
 
@@ -46,7 +47,7 @@ def workspace() -> Iterator[Path]:
         workspace.chmod(0o755)
         checkout = workspace / "a checkout"
         copy_checkout(checkout)
-        run("make", "--silent", ".venv/.installed", f"PYTHON={PYTHON}", "-C", checkout)
+        run("make", "--silent", "install", f"PYTHON={PYTHON}", "-C", checkout)
         run(
             checkout / ".venv/bin/python",
             "-m",
@@ -80,6 +81,16 @@ class ServiceHost:
         token = ["--token-file", str(self.data / "bootstrap-token")] if arguments[0] == "init" else []
         identity = ["--identity", str(self.manager.home / "ada.nk")]
         return self.manager.run(client, *identity, *arguments, *token, check=check)
+
+    def write_settings(self, *lines: str) -> None:
+        """Replace membershipd.env."""
+        script = 'mkdir -p ~/.config/unibus && printf %s "$0" >~/.config/unibus/membershipd.env'
+        self.manager.run("sh", "-c", script, "\n".join(lines))
+
+    def shell(self, script: str) -> str:
+        """Run commands in the checkout, with `unibus` on the path."""
+        path = f"{self.checkout}/.venv/bin:/usr/bin:/bin"
+        return self.manager.run("bash", "-euc", f'cd "$0"\n{script}', self.checkout, PATH=path).stdout
 
     def healthy(self) -> bool:
         return self.unibus("health", check=False).returncode == 0
@@ -137,6 +148,8 @@ def test_install_is_idempotent(host: ServiceHost) -> None:
     assert "sandbox  yes" in output
     assert ".venv/bin/unibus init YOUR-HANDLE" in output
     assert "loginctl enable-linger" in output
+    assert "warning: without TLS" in output
+    assert not (host.checkout / ".venv/bin/pytest").exists()
     assert (host.show("ActiveState"), host.show("UnitFileState")) == ("active", "enabled")
     assert host.data.stat().st_mode & 0o777 == 0o700
 
@@ -307,6 +320,54 @@ def test_failed_start_is_explained_and_retried(host: ServiceHost) -> None:
     host.systemctl("stop", "taker")
     wait_until(host.healthy, "a healthy node")
     assert f"started {UNIT}" in host.install().stdout
+
+
+def test_settings_take_effect_or_are_rejected(host: ServiceHost) -> None:
+    host.install()
+    host.write_settings("UNIBUS_HTTP_BIND=127.0.0.1:8471", "UNIBUS_NATS_BIND=127.0.0.1:4250")
+    output = host.install().stdout
+    assert "http 127.0.0.1:8471, nats 127.0.0.1:4250" in output
+    assert "warning" not in output
+    host.shell(advice(output, " init ").replace("YOUR-HANDLE", "ada"))
+
+    invocation = host.show("InvocationID")
+    host.write_settings("export UNIBUS_HTTP_BIND=127.0.0.1:8470")
+    assert "must have the form NAME=VALUE" in host.install(check=False).stderr
+    assert host.show("InvocationID") == invocation
+
+    for line, message in {"UNIBUS_STORE=kv": "migrate-to-kv", "UNIBUS_STORE=other": "'--store'"}.items():
+        host.write_settings(line)
+        assert message in host.install(check=False).stderr
+        assert (host.show("ActiveState"), host.show("NRestarts")) == ("failed", "0")
+
+    host.write_settings("UNIBUS_HTTP_BIND=127.0.0.1:8471")
+    host.shell("unibus migrate-to-kv")
+    host.install()
+    assert json.loads(host.shell("unibus --json health"))["store"]["engine"] == "kv"
+
+
+def advice(output: str, word: str) -> str:
+    """Return the command in the installer's output that contains `word`."""
+    (command,) = (line for line in output.splitlines() if line.startswith("  ") and word in line)
+    return command
+
+
+@pytest.mark.timeout(300)
+def test_enable_tls_then_upgrade_and_restore(host: ServiceHost) -> None:
+    host.shell(advice(host.install().stdout, " init ").replace("YOUR-HANDLE", "ada"))
+    output = host.install("--tls", "auto").stdout
+    assert "warning" not in output
+    host.shell(advice(output, "profile save"))
+    host.shell(f"unibus user invite --handle bob --at https://{HOST_ADDRESS}:8470 | unibus join - --profile bob")
+    assert host.install().stdout.startswith("nothing to change\n")
+
+    guide = parse_commands((ROOT / "docs/how-to/backup-and-restore.md").read_text())
+    try:
+        host.shell("\n".join(["unibus backup bus.backup", *guide["Restore a node"]]))
+        host.install()
+        assert "bob" in host.shell("unibus whoami --profile bob")
+    finally:
+        host.shell("rm -rf bus.backup local_files.old")
 
 
 def test_other_checkout_cannot_change_service(host: ServiceHost) -> None:

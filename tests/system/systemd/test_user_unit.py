@@ -58,13 +58,8 @@ def test_exposure_is_within_limit(analyze: list[str], tmp_path: Path, sandboxed:
 def test_security_settings_are_fixed_in_unit() -> None:
     settings = [line for line in (DEPLOY / UNIT).read_text().splitlines() if "=" in line and not line.startswith("#")]
     [command] = [line for line in settings if line.startswith("ExecStart=")]
-    for flag in (
-        "--bus-auth enforce",
-        "--http-bind 0.0.0.0:8470",
-        "--nats-bind 0.0.0.0:4250",
-        "--data-dir local_files",
-    ):
-        assert f" {flag} " in command
+    # Any other flag would override the operator's variable.
+    assert re.findall(r" --(?!chdir)\S+ \S+", command) == [" --data-dir local_files", " --bus-auth enforce"]
     for expected in ("Type=notify", "WatchdogSec=30", "Restart=always", "StartLimitIntervalSec=0", "LimitCORE=0"):
         assert expected in settings
 
@@ -120,11 +115,20 @@ def test_reports_missing_session() -> None:
     assert "loginctl enable-linger" in output
 
 
-@pytest.mark.parametrize("arguments", [["--force"], ["--uninstall", "now"], ["install"]])
+@pytest.mark.parametrize(
+    "arguments",
+    [["--force"], ["--uninstall", "now"], ["install"], ["--domain"], ["--tls", "on"], ["--tls=auto", "--domain=a.org"]],
+)
 def test_rejects_unknown_arguments(arguments: list[str]) -> None:
     status, output = run(INSTALL, *arguments)
     assert status == 2
     assert output.startswith("usage: deploy/install.sh")
+
+
+@pytest.mark.parametrize("name", ["https://a.org", "192.0.2.1", "localhost", "a.org {", "a.org\nb.org", ""])
+def test_rejects_invalid_domain(name: str) -> None:
+    status, output = run(INSTALL, "--domain", name)
+    assert (status, "--domain must be a DNS name" in output) == (1, True)
 
 
 @pytest.mark.parametrize("name", ["unibus-gateway.service", "unibus-ui.service"])

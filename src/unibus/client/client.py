@@ -578,7 +578,7 @@ async def connect(
         view = await api.get_bus()
         if view.bus is None and trust_store.bus is not None:
             raise uninitialized_node_error(api.url)
-        bus_id = claimed_bus_id(view)
+        api.bus = bus_id = claimed_bus_id(view)
         warn_if_unused(ca or client_cert, api.url, nats_tls=view.nats_tls)
         first_contact = trust_store.pin_bus(bus_id)
         if bus is not None and bus != bus_id:
@@ -587,7 +587,6 @@ async def connect(
             )
         if first_contact and bus is None and on_first_contact is not None:
             on_first_contact(bus_id)
-        api.bus = bus_id
         replica = LogReplica(api, trust_store, bus_id, identity.device)
         await replica.sync_directory()
         sessions: dict[str, RoomSession] = {}

@@ -385,8 +385,6 @@ class LogReplica:
                 raise record
             if isinstance(state, Directory):
                 if state.bus is None and record.head.hash != self.bus:
-                    if not self._trust_store.heads:  # first contact: do not pin an id that the server only claimed
-                        self._trust_store.detach()
                     raise LogForkedError(
                         f"the server's directory does not start with the first record of bus {self.bus}; check the URL"
                     )

@@ -100,7 +100,7 @@ async def test_every_screen(node: RestartableNode, open_page: OpenPage, tmp_path
         await check_screen(page, "invites", "Withdrawn")
         await visit(page, "Audit log")
         await check_screen(page, "audit", "Showing the newest")
-        await page.get_by_label("Contains").press_sequentially("revoke\n")
+        await page.get_by_label("Contains").press_sequentially("user.revoke\n")
         await expect(page.locator("tbody tr")).to_have_count(1)
         await visit(page, "Storage")
         await check_screen(page, "storage", "Size of files")

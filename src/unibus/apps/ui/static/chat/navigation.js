@@ -38,6 +38,8 @@ export function useArrowKeys(scroller) {
   useLayoutEffect(() => {
     const timeline = scroller.current;
     timeline.onkeydown = (event) => {
+      // Shift+Tab then continues from the timeline, instead of stopping there.
+      if (event.key === "Tab" && event.shiftKey) timeline.focus({ preventScroll: true });
       if (event.altKey || event.ctrlKey || event.metaKey || event.shiftKey) return;
       const target = findTarget(timeline, event.key);
       if (!target) return;
@@ -45,17 +47,9 @@ export function useArrowKeys(scroller) {
       target.focus({ preventScroll: true });
       target.scrollIntoView({ block: "nearest" });
     };
-    // Otherwise Shift+Tab from a message would stop at the timeline itself.
-    timeline.addEventListener("focusin", (event) => {
-      if (event.target !== timeline) timeline.tabIndex = -1;
-    });
-    timeline.addEventListener("focusout", () => {
-      timeline.tabIndex = 0;
-    });
 
     const observer = new MutationObserver((changes) => {
       for (const { addedNodes } of changes) addedNodes.forEach(removeTabStops);
-      if (!timeline.contains(document.activeElement)) timeline.tabIndex = 0; // the focused message may have gone
     });
     observer.observe(timeline, { childList: true, subtree: true });
     removeTabStops(timeline);

@@ -7,7 +7,7 @@ import pytest
 
 from unibus import errors
 from unibus.apps.notification import MARKDOWN
-from unibus.apps.ui.rendering.body import COLLAPSED, EXPANDED, JSON, choose_content_type, render_body
+from unibus.apps.ui.rendering.body import COLLAPSED, EXPANDED, JSON, MAX_BLOCK_CHARS, choose_content_type, render_body
 from unibus.apps.ui.rendering.characters import reveal
 from unibus.apps.ui.trust import Warnings
 
@@ -136,6 +136,13 @@ def test_long_bodies_are_cut_and_say_so(unit: str) -> None:
     assert len(visible(body.html)) <= COLLAPSED.chars
     assert body.html.count("<") <= COLLAPSED.tags
     assert render_body(unit.encode() * 5000, MARKDOWN, EXPANDED).complete
+
+
+def test_long_lines_are_split_into_paragraphs_without_loss() -> None:
+    text = "a\n\n" + "\u05d0a" * 3000 + "\nb"
+    blocks = re.findall('<p class="plain">([^<]*)</p>', markdown(text))
+    assert "".join(blocks) == text
+    assert max(map(len, blocks)) == MAX_BLOCK_CHARS
 
 
 @pytest.mark.parametrize(

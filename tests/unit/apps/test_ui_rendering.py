@@ -142,7 +142,7 @@ def test_long_lines_are_split_into_paragraphs_without_loss() -> None:
     text = "a\n\n" + "\u05d0a" * 3000 + "\nb"
     blocks = re.findall('<p class="plain">([^<]*)</p>', markdown(text))
     assert "".join(blocks) == text
-    assert max(map(len, blocks)) == MAX_BLOCK_CHARS
+    assert max(len(block.removesuffix("\n")) for block in blocks) == MAX_BLOCK_CHARS
 
 
 @pytest.mark.parametrize(

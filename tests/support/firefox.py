@@ -6,12 +6,15 @@ import os
 import shutil
 import signal
 import subprocess
+import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 from unibus.deploy.ports import free_ports
+
+WAIT_TIMEOUT = 90  # seconds
 
 
 class Firefox:
@@ -32,14 +35,24 @@ class Firefox:
     async def wait_for(self, expression: str) -> Any:
         """Return the value of a JavaScript expression, which may use `await`, once it is truthy."""
         script = f"return (async () => {expression})()"
-        while not (value := await self.call("ExecuteScript", script=script)):  # noqa: ASYNC110
+        deadline = time.monotonic() + WAIT_TIMEOUT
+        while not (value := await self.call("ExecuteScript", script=script)):
+            assert time.monotonic() < deadline, f"still false: {expression}"
             await asyncio.sleep(0.1)
         return value
 
-    async def click(self, selector: str) -> None:
-        await self.wait_for(f"document.querySelector({selector!r}).checkVisibility()")
+    async def _find(self, selector: str) -> str:
         (element,) = (await self.call("FindElement", using="css selector", value=selector)).values()
-        await self.call("ElementClick", id=element)
+        return str(element)
+
+    async def click(self, selector: str) -> None:
+        await self.wait_for(f"document.querySelector({selector!r})?.checkVisibility()")
+        await self.call("ElementClick", id=await self._find(selector))
+
+    async def type(self, selector: str, text: str) -> None:
+        """Type into a field, or give a file input a path."""
+        await self.wait_for(f"document.querySelector({selector!r}) !== null")
+        await self.call("ElementSendKeys", id=await self._find(selector), text=text)
 
     async def aclose(self) -> None:
         self._writer.transport.abort()

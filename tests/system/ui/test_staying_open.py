@@ -1,6 +1,5 @@
 """Tabs that stay open through restarts and outages, and next to each other."""
 
-import asyncio
 from functools import partial
 from pathlib import Path
 
@@ -90,7 +89,6 @@ async def test_eight_tabs_work_and_one_notifies(node: RestartableNode, open_page
             for tab in tabs:
                 await expect(tab).to_have_title(f"({count}) unibus")
             await tabs.pop(0).close()
-            await asyncio.sleep(1.1)  # notifications in quick succession are merged
 
         await visit(tabs[-1], "ops")
         await ops.send("seen in a tab that does not lead")

@@ -71,7 +71,7 @@ async def _fill_general(_alice: Room, bob: Room, carol: Room, bot: Room) -> None
     image = io.BytesIO()
     segno.make("WIFI:T:WPA;S:guest;P:example;;").save(image, kind="png", scale=4)
     blob_id = await bob.put_blob(io.BytesIO(image.getvalue()), "guest-wifi.png", media_type="image/png")
-    await bob.send("Here is the new guest Wi-Fi.", attachment=await bob.blob(blob_id))
+    await bob.send("@alice, here is the new guest Wi-Fi.", attachment=await bob.blob(blob_id))
     await bot.send("I am a bot. Write anything and I will answer.")
 
 

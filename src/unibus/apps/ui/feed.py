@@ -8,9 +8,11 @@ from contextlib import aclosing
 
 from unibus import START, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, RoomRole, UnibusError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
+from unibus.apps.ui.notifications import NotificationQueue
+from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
-from unibus.apps.ui.views.messages import ID_HEADER, plain_text, summarize
-from unibus.apps.ui.views.state import DeletionView, NotificationView, RoomView
+from unibus.apps.ui.views.messages import ID_HEADER, plain_text
+from unibus.apps.ui.views.state import DeletionView, RoomView
 from unibus.errors import NotFoundError, UnknownUserError
 
 PAGE_SIZE = 50
@@ -25,8 +27,11 @@ MAX_REMEMBERED_DELETIONS = 100
 class RoomFeed:
     """A room's recent messages and this user's sends. It runs from creation until `close`."""
 
-    def __init__(self, client: Client, room: Room, warnings: Warnings, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, client: Client, room: Room, preferences: Preferences, warnings: Warnings, on_change: Callable[[], None]
+    ) -> None:
         self.room = room
+        self.notifications = NotificationQueue(room, client.directory.handle_of(client.user), preferences)
         self._client = client
         self._warnings = warnings
         self._on_change = on_change
@@ -35,7 +40,6 @@ class RoomFeed:
         self._changes: list[RoomChange] = []
         self._deleted: list[DeletionView] = []  # since `_timeline` changed; pages remove these messages
         self._sends: dict[str, asyncio.Task[Position]] = {}
-        self._last_incoming: Message | None = None
         self._loaded = False
         self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
         self._error: str | None = None
@@ -77,14 +81,14 @@ class RoomFeed:
         async with aclosing(self.room.messages(start, on_rejected=self._on_rejected)) as messages:
             async for message in messages:
                 self._remember(message)
-                if message.sender != self._client.user:
-                    self._last_incoming = message
                 self._on_change()
 
     def _remember(self, message: Message) -> None:
         if len(self._recent) == RECENT_MESSAGES:
             self._recent_after = self._recent[0].position
         self._recent.append(message)
+        if message.sender != self._client.user:
+            self.notifications.add(message, live=self._loaded)
 
     def _on_rejected(self, rejection: RejectedFrame) -> None:
         self._warnings.report(rejection.error, self.room.name)
@@ -93,14 +97,13 @@ class RoomFeed:
                 self._recent.pop()
                 self._timeline = secrets.token_hex(8)
             self._recent_after = min(self._recent_after, Position(rejection.sequence, 0))
+            self.notifications.discard_from(rejection.sequence)
         self._on_change()
 
     def on_deleted(self, event: Event) -> None:
         """Remove a deleted message here and from open pages."""
         for message in [message for message in self._recent if message.deleted]:
             self._recent.remove(message)
-        if self._last_incoming is not None and self._last_incoming.deleted:
-            self._last_incoming = None
         self._deleted.append(DeletionView(sender=event.user or "", id=event.message_id or ""))
         if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
             self._deleted, self._timeline = [], secrets.token_hex(8)
@@ -128,13 +131,10 @@ class RoomFeed:
             last=str(self._last),
             read=str(read),
             unread=sum(message.position > read and message.sender != user for message in self._recent),
-            notification=self._notification_view(),
+            important=self.notifications.count_important(),
+            level=self.notifications.level,
+            notifications=self.notifications.latest,
         )
-
-    def _notification_view(self) -> NotificationView | None:
-        if (message := self._last_incoming) is None:
-            return None
-        return NotificationView(position=str(message.position), handle=message.handle, text=summarize(message))
 
     def is_recent(self, position: Position) -> bool:
         """Return whether all messages after `position` are in memory. A former member can read no others."""

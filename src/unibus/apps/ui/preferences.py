@@ -11,15 +11,17 @@ from unibus._util import files
 from unibus.errors import KeyStoreError, describe_os_error
 
 Theme = Literal["system", "light", "dark"]
+NotificationLevel = Literal["all", "mentions", "none"]
 _log = logging.getLogger(__name__)
 
 
 class Preferences(BaseModel):
-    """The theme, the last room used, the read position by room id, and the compared fingerprints."""
+    """The theme, the last room used, the compared fingerprints, and settings by room id."""
 
     theme: Theme = "system"
     last_room: str | None = None
     read: dict[str, Position] = {}
+    notification_levels: dict[str, NotificationLevel] = {}
     verified: set[str] = set()
 
     @classmethod

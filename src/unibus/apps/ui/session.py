@@ -140,7 +140,7 @@ class Session:
         """Start following the rooms that are new."""
         for room in rooms:
             if room.id not in self.feeds:
-                self.feeds[room.id] = RoomFeed(self.client, room, self.warnings, self.notify)
+                self.feeds[room.id] = RoomFeed(self.client, room, self.preferences, self.warnings, self.notify)
         self.notify()
 
     @contextmanager
@@ -202,7 +202,13 @@ class Session:
             transfers=self._transfers,
             rooms=self._room_views(),
             invitations=[
-                InvitationView(id=item.room_id, name=item.name, inviter=item.inviter, role=item.role)
+                InvitationView(
+                    id=item.room_id,
+                    name=item.name,
+                    direct=item.name.startswith("@"),
+                    inviter=item.inviter,
+                    role=item.role,
+                )
                 for item in self.invitations
             ],
         )
@@ -215,4 +221,4 @@ class Session:
         for room in rooms:
             if names[room.name] > 1:  # an admin can add this user to a second room with the same name
                 room.label = f"{room.name} ({room.id[:8]})"
-        return sorted(rooms, key=lambda room: (room.archived or not room.role, room.label.casefold()))
+        return sorted(rooms, key=lambda room: (room.direct, room.archived or not room.role, room.label.casefold()))

@@ -21,9 +21,9 @@ copy htm htm@3.1.1 LICENSE dist/htm.module.js
 copy pico @picocss/pico@2.1.1 LICENSE.md css/pico.indigo.min.css
 copy inter @fontsource-variable/inter@5.3.2 LICENSE files/inter-latin-wght-normal.woff2
 copy lucide lucide-static@1.94.0 LICENSE \
-    icons/{archive,arrow-down,bell,check,clock,cloud-off,code,copy,database,download,file,hash,key-round,lock}.svg \
-    icons/{log-out,menu,messages-square,paperclip,pencil,plus,refresh-cw,reply,scroll-text,search}.svg \
-    icons/{send-horizontal,server,settings,shield-alert,shield-check,ticket,trash,type,user-x,users,x}.svg
+    icons/{archive,arrow-down,at-sign,bell,bell-off,check,clock,cloud-off,code,copy,database,download,file,hash}.svg \
+    icons/{key-round,lock,log-out,menu,messages-square,paperclip,pencil,plus,refresh-cw,reply,scroll-text,search}.svg \
+    icons/{send-horizontal,server,settings,shield-alert,shield-check,ticket,trash,type,user,user-x,users,x}.svg
 
 rm -rf "$target"
 mv vendor "$target"

@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.clients import TIMEOUT, BusEndpoint
 from unibus.apps.ui.feed import RoomFeed
+from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.errors import NotFoundError
 from unibus.model.numbering import Numbering
@@ -27,7 +28,7 @@ async def test_reply_keeps_its_question(node: tuple[Node, BusEndpoint]) -> None:
         assert (first.position, first.id) == (answer.reply_hint, dangerous.id)
         assert answer.reply_to == second.id == harmless.id
 
-        feed = RoomFeed(ada, room, Warnings(), lambda: None)
+        feed = RoomFeed(ada, room, Preferences(), Warnings(), lambda: None)
         await feed.close()  # it has no recent messages, so only the hint can lead to the quote
         with pytest.raises(NotFoundError):
             await feed.find(harmless.id, first.position)

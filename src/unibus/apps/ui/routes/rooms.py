@@ -64,6 +64,14 @@ class _MemberRole(_Member):
     role: RoomRole = "member"
 
 
+@routes.post("/api/direct")
+async def _open_direct_room(call: Call, params: _Member) -> str:
+    room = await call.client.direct(params.handle)
+    call.session.follow(room)
+    await call.session.refresh_invitations()  # this may have accepted one
+    return room.id
+
+
 @routes.post("/api/rooms/{room}/add")
 async def _add_member(call: Call, params: _MemberRole) -> None:
     await call.room.add(params.handle, params.role)

@@ -7,7 +7,7 @@ import { setOnline } from "./chat/outbox.js";
 import { Empty, Header, html, Icon, useWindowEvent } from "./components.js";
 import { useServerState } from "./connection.js";
 import { capitalize } from "./format.js";
-import { useNotifications } from "./notifications.js";
+import { useNotifications } from "./notifications/notifier.js";
 import { createRoom } from "./room.js";
 import { openSwitcher, PAGES, Sidebar } from "./sidebar.js";
 import { Welcome } from "./welcome.js";

@@ -1,7 +1,7 @@
 // The settings dialog.
 import { post } from "./api.js";
 import { html, openDialog, Select } from "./components.js";
-import { NotificationSetting } from "./notifications.js";
+import { NotificationSetting } from "./notifications/settings.js";
 
 const SHORTCUTS = {
   "Ctrl K": "Go to a room",

@@ -1,5 +1,6 @@
 // Navigation: the rooms, the pages about the bus, and the room switcher.
 import { Avatar, Field, html, Icon, IconButton, openDialog } from "./components.js";
+import { startDirectMessage } from "./direct.js";
 import { formatUnread } from "./format.js";
 import { Audit, Cluster, Storage } from "./operations.js";
 import { Invites, People } from "./people.js";
@@ -31,11 +32,58 @@ export const openSwitcher = (rooms) =>
     },
   });
 
-const Link = ({ to, route, icon, title, unread }) => html`
-  <a href="#/${to}" class="link ${unread ? "unread" : ""}" aria-current=${to === route ? "page" : null}>
-    <${Icon} icon=${icon} /><span class="grow">${title}</span>
-    ${unread > 0 && html`<span class="count">${formatUnread(unread)}<span class="sr-only"> unread</span></span>`}
+const Link = ({ to, route, icon, title, kind = "", children }) => html`
+  <a href="#/${to}" class="link ${kind}" aria-current=${to === route ? "page" : null}>
+    <${Icon} icon=${icon} /><span class="grow">${title}</span>${children}
   </a>`;
+
+const Count = ({ count, kind = "", meaning }) =>
+  count > 0 &&
+  html`<span class="count ${kind}" title=${meaning}>${formatUnread(count)}<span class="sr-only"> ${meaning}</span></span>`;
+
+function roomIcon(room) {
+  if (room.archived || !room.role) return "archive";
+  if (room.level === "none") return "bell-off";
+  return room.direct ? "user" : "hash";
+}
+
+function RoomLink({ room, route }) {
+  const muted = room.level === "none";
+  return html`
+    <${Link} to=${room.id} route=${route} title=${room.label} icon=${roomIcon(room)}
+      kind=${room.unread > 0 && !muted ? "unread" : ""}>
+      <${Count} count=${room.important} kind="important" meaning="mentioning you or urgent" />
+      <${Count} count=${room.unread} kind=${room.level === "all" ? "" : "subdued"} meaning="unread" />
+    <//>`;
+}
+
+const InvitationLink = ({ invitation }) => html`
+  <button class="link" onClick=${() => answerInvitation(invitation)}>
+    <${Icon} icon="ticket" /><span class="grow">${invitation.name}</span><small>from ${invitation.inviter}</small>
+  </button>`;
+
+const Section = ({ title, children, links }) => html`
+  <section aria-label=${title}>
+    <div class="section"><h2>${title}</h2>${children}</div>
+    ${links}
+  </section>`;
+
+function RoomList({ rooms, invitations, route }) {
+  const toLink = (room) => html`<${RoomLink} key=${room.id} room=${room} route=${route} />`;
+  const shared = rooms.filter((room) => !room.direct).map(toLink);
+  const direct = rooms.filter((room) => room.direct).map(toLink);
+  const invited = invitations.map((item) => html`<${InvitationLink} key=${item.id} invitation=${item} />`);
+  return html`
+    <div class="rooms">
+      <${Section} title="Rooms" links=${shared}>
+        <${IconButton} icon="plus" label="New room" onClick=${createRoom} />
+      <//>
+      <${Section} title="Direct messages" links=${direct}>
+        <${IconButton} icon="plus" label="New direct message" onClick=${startDirectMessage} />
+      <//>
+      ${invited.length > 0 && html`<${Section} title="Invitations" links=${invited} />`}
+    </div>`;
+}
 
 export function Sidebar({ state, route, online }) {
   return html`
@@ -44,21 +92,7 @@ export function Sidebar({ state, route, online }) {
       <button class="quiet switcher" onClick=${() => openSwitcher(state.rooms)}>
         <${Icon} icon="search" /><span class="grow">Go to a room</span><kbd>Ctrl K</kbd>
       </button>
-      <div class="section"><h2>Rooms</h2><${IconButton} icon="plus" label="New room" onClick=${createRoom} /></div>
-      <div class="rooms">
-        ${state.rooms.map(
-          (room) => html`
-          <${Link} key=${room.id} to=${room.id} route=${route} title=${room.label} unread=${room.unread}
-            icon=${room.archived || !room.role ? "archive" : "hash"} />`,
-        )}
-        ${state.invitations.length > 0 && html`<div class="section"><h2>Invitations</h2></div>`}
-        ${state.invitations.map(
-          (invitation) => html`
-          <button key=${invitation.id} class="link" onClick=${() => answerInvitation(invitation)}>
-            <${Icon} icon="ticket" /><span class="grow">${invitation.name}</span><small>from ${invitation.inviter}</small>
-          </button>`,
-        )}
-      </div>
+      <${RoomList} rooms=${state.rooms} invitations=${state.invitations} route=${route} />
       <div class="section"><h2>Bus</h2></div>
       ${Object.entries(PAGES)
         .filter(([, page]) => state.me.admin || !page.admin)

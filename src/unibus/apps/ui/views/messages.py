@@ -4,8 +4,10 @@ import time
 from pathlib import PurePath
 
 from unibus import Attachment, Client, Message
+from unibus.apps.notification import read_link, read_priority
 from unibus.apps.ui.rendering.body import EXPANDED, render_body
 from unibus.apps.ui.rendering.characters import excerpt, reveal
+from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
 from unibus.apps.ui.views import View
 
 ID_HEADER = "message-id"
@@ -38,7 +40,8 @@ class AlertView(View):
     """The headers of a notification."""
 
     title: str
-    priority: str
+    priority: int
+    link: str | None
     tags: list[str]
 
 
@@ -76,6 +79,7 @@ class MessageView(BodyView):
     sender: str
     handle: str
     mine: bool
+    mentions_me: bool
     revoked: bool
     bot: bool
     at: float
@@ -132,13 +136,19 @@ def source_view(message: Message) -> SourceView:
     )
 
 
+def mentions_user(message: Message, handle: str) -> bool:
+    """Return whether a message's title or body mentions this handle."""
+    return is_mentioned(handle, f"{message.headers.get('title', '')} {message.text}")
+
+
 def message_views(messages: list[Message], client: Client) -> list[MessageView]:
     """Describe messages, without formatting once that has taken too long."""
     deadline = time.thread_time() + MAX_RENDER_CPU_SECONDS
-    return [_message_view(message, client, literal=time.thread_time() > deadline) for message in messages]
+    handles = {user.handle for user in client.directory.users.values()}
+    return [_message_view(message, client, handles, literal=time.thread_time() > deadline) for message in messages]
 
 
-def _message_view(message: Message, client: Client, *, literal: bool) -> MessageView:
+def _message_view(message: Message, client: Client, handles: set[str], *, literal: bool) -> MessageView:
     mine = message.sender == client.user
     body = render_body(message.data, message.content_type, literal=literal)
     return MessageView(
@@ -148,10 +158,11 @@ def _message_view(message: Message, client: Client, *, literal: bool) -> Message
         sender=message.sender,
         handle=message.handle,
         mine=mine,
+        mentions_me=not mine and mentions_user(message, client.directory.handle_of(client.user)),
         revoked=not client.directory.is_active(message.sender),  # the handle may now belong to someone else
         bot=message.bot,
         at=message.sent_at.timestamp(),
-        html=body.html,
+        html=mark_mentions(body.html, handles),
         complete=body.complete,
         summary=summarize(message),
         reply_to=_quote_view(message),
@@ -173,12 +184,12 @@ def _attachment_view(file: Attachment) -> AttachmentView:
 
 
 def _alert_view(headers: dict[str, str]) -> AlertView | None:
-    if headers.keys().isdisjoint({"title", "priority", "tags"}):
+    if headers.keys().isdisjoint({"title", "priority", "tags", "click"}):
         return None
-    priority = headers.get("priority", "3")
     tags = [tag for tag in headers.get("tags", "").split(",") if tag]
     return AlertView(
         title=excerpt(headers.get("title", "Notification"), MAX_TITLE_CHARS),
-        priority=priority if priority in {"1", "2", "4", "5"} else "3",
+        priority=read_priority(headers),
+        link=read_link(headers) or None,
         tags=[excerpt(tag, MAX_TAG_CHARS) for tag in tags[:MAX_TAGS]] + (["…"] if len(tags) > MAX_TAGS else []),
     )

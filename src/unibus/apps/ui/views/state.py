@@ -3,7 +3,7 @@
 from typing import Literal
 
 from unibus import RoomRole
-from unibus.apps.ui.preferences import Theme
+from unibus.apps.ui.preferences import NotificationLevel, Theme
 from unibus.apps.ui.views import View
 
 
@@ -23,14 +23,6 @@ class DeletionView(View):
     id: str
 
 
-class NotificationView(View):
-    """The latest message from someone else."""
-
-    position: str
-    handle: str
-    text: str
-
-
 class RoomView(View):
     """A room in the sidebar.
 
@@ -43,6 +35,8 @@ class RoomView(View):
         last: The position of the latest message.
         read: The position up to which the user has read.
         unread: Counted among the latest `RECENT_MESSAGES` only.
+        important: The number of unread mentions and urgent alerts.
+        notifications: Set while notifications wait to be taken, and changes with each new one.
     """
 
     id: str
@@ -60,7 +54,9 @@ class RoomView(View):
     last: str
     read: str
     unread: int
-    notification: NotificationView | None
+    important: int
+    level: NotificationLevel
+    notifications: str | None
 
 
 class InvitationView(View):
@@ -68,6 +64,7 @@ class InvitationView(View):
 
     id: str
     name: str
+    direct: bool
     inviter: str
     role: RoomRole
 

@@ -54,13 +54,14 @@ function Text({ room, message, onExpand }) {
 export function Body({ room, message, onExpand }) {
   const text = html`<${Text} room=${room} message=${message} onExpand=${onExpand} />`;
   if (!message.alert) return text;
-  const { title, priority, tags } = message.alert;
+  const { title, priority, tags, link } = message.alert;
   const [label, tone] = PRIORITIES[priority];
   return html`
     <div class="card alert ${tone}">
       <div class="row"><${Icon} icon="bell" /><strong dir="auto">${title}</strong><${Badge} tone=${tone}>${label}<//></div>
       ${text}
       ${tags.map((tag) => html`<span class="tag" dir="auto">${tag}</span> `)}
+      ${link && html`<a class="alert-link" href=${link} target="_blank" rel="noopener noreferrer">Open ${new URL(link).host}</a>`}
     </div>`;
 }
 

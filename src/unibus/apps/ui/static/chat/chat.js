@@ -3,6 +3,7 @@ import { useCallback, useEffect, useState } from "preact/hooks";
 import { post, useResource } from "../api.js";
 import { Empty, Header, html, Icon, IconButton, Panel, useFocused, useWindowEvent } from "../components.js";
 import { plural } from "../format.js";
+import { LevelButton } from "../notifications/settings.js";
 import { RoomDetails } from "../room.js";
 import { useWatching } from "../tabs.js";
 import { Composer } from "./composer.js";
@@ -68,6 +69,7 @@ export function Chat({ state, room }) {
           ${
             room.role &&
             html`
+            <${LevelButton} room=${room} />
             <${IconButton} icon="search" label="Search" ...${toggle("Search")} />
             <${IconButton} icon="users" label="Room details" ...${toggle("Room details")} />`
           }

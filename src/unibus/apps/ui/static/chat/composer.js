@@ -2,6 +2,7 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html, Icon, IconButton } from "../components.js";
 import { endsInFence, MarkdownPreview, useMarkdown } from "./markdown.js";
+import { useMentionCompletion } from "./mentions.js";
 import { pastedFiles, StagedFiles } from "./staging.js";
 
 export function Composer({ room, store, reply, setReply, onSend, files, setFiles }) {
@@ -10,6 +11,7 @@ export function Composer({ room, store, reply, setReply, onSend, files, setFiles
   const [markdown, toggleMarkdown] = useMarkdown();
   const input = useRef();
   const picker = useRef();
+  const mentions = useMentionCompletion(room, input);
   useLayoutEffect(() => sessionStorage.setItem(key, text), [text]);
   useLayoutEffect(() => input.current.focus(), [reply, files, markdown]);
 
@@ -23,7 +25,12 @@ export function Composer({ room, store, reply, setReply, onSend, files, setFiles
   function startsNewLine({ ctrlKey, metaKey, target }) {
     return !ctrlKey && !metaKey && endsInFence(text.slice(0, target.selectionStart));
   }
+  function onInput(event) {
+    setText(event.target.value);
+    mentions.update();
+  }
   function onKeyDown(event) {
+    if (mentions.handleKey(event)) return;
     if (event.isComposing || event.shiftKey || event.altKey) return;
     if (event.key === "Enter" && !startsNewLine(event)) submit();
     else if (event.key === "Escape" && files.length) setFiles([]);
@@ -44,6 +51,7 @@ export function Composer({ room, store, reply, setReply, onSend, files, setFiles
   }
   return html`
     <div class="card composer">
+      ${mentions.list}
       ${
         reply &&
         html`
@@ -59,7 +67,7 @@ export function Composer({ room, store, reply, setReply, onSend, files, setFiles
         <${IconButton} icon="paperclip" label="Attach files" onClick=${() => picker.current.click()} />
         <textarea ref=${input} aria-label="Message" dir="auto" onPaste=${onPaste}
           placeholder=${files.length ? "Add a caption" : `Message ${room.name}`} rows=${text.split("\n").length}
-          value=${text} onInput=${(event) => setText(event.target.value)} onKeyDown=${onKeyDown} />
+          value=${text} onInput=${onInput} onKeyDown=${onKeyDown} ...${mentions.attributes} />
         <${IconButton} icon="type" label="Format with Markdown" aria-pressed=${markdown} onClick=${toggleMarkdown} />
         <${IconButton} kind="primary" icon="send-horizontal" label="Send" disabled=${!text.trim() && !files.length} onClick=${submit} />
       </div>

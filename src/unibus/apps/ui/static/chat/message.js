@@ -74,8 +74,8 @@ export function Message({ room, store, message, continued, onReply, onReveal, ca
   const onExpand = dated ? null : () => store.setFollowing(false); // following would scroll past the new text
   return useMemo(
     () => html`
-    <div class="message ${continued ? "continued" : ""} ${revealed ? "revealed" : ""}" data-id=${message.id}
-      role="article" aria-label=${message.handle} tabindex="-1">
+    <div class="message ${continued ? "continued" : ""} ${revealed ? "revealed" : ""} ${message.mentions_me ? "mentioned" : ""}"
+      data-id=${message.id} role="article" aria-label=${message.handle} tabindex="-1">
       ${!continued && html`<${Avatar} handle=${message.handle} />`}
       <div class=${continued ? "sr-only" : "byline"}>
         <strong>${message.handle}</strong>

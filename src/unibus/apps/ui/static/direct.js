@@ -1,0 +1,30 @@
+// Starting a direct message.
+import { post, useResource } from "./api.js";
+import { html, Loaded, openDialog, Select } from "./components.js";
+
+/** The list arrives after the dialog has placed the focus. */
+const focusList = (element) => element?.querySelector("select").focus();
+
+function PersonField() {
+  const resource = useResource("users");
+  function choices(users) {
+    const others = users.filter((user) => !user.me && !user.revoked);
+    if (!others.length) return html`<p>Nobody else is on the bus yet. An admin can invite more people.</p>`;
+    const options = Object.fromEntries(others.map(({ handle }) => [handle, handle]));
+    return html`
+      <div ref=${focusList}><${Select} label="Person" name="handle" options=${options} /></div>
+      <p><small>Nobody else can ever join. They may have to accept before they can read your messages.</small></p>`;
+  }
+  return html`<${Loaded} resource=${resource}>${choices}<//>`;
+}
+
+export const startDirectMessage = () =>
+  openDialog({
+    title: "New direct message",
+    submit: "Open",
+    body: html`<${PersonField} />`,
+    async action({ handle }) {
+      if (!handle) throw new Error("choose a person first");
+      location.hash = `/${await post("direct", { handle })}`;
+    },
+  });

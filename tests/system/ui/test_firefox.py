@@ -1,0 +1,88 @@
+"""The main story in Firefox. Playwright cannot drive the system's Firefox, so this uses Marionette."""
+
+import asyncio
+import io
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.support.firefox import Firefox, launch_firefox
+from tests.support.ui import account_of, run_node
+from unibus.apps.ui.server import serve_ui, write_redirect
+
+ENTER = "\ue007"  # https://w3c.github.io/webdriver/#keyboard-actions
+COMPOSER = "textarea[aria-label=Message]"
+RECORD = """
+    window.errors = [];
+    window.notified = [];
+    addEventListener("error", (event) => window.errors.push(event.message));
+    addEventListener("unhandledrejection", (event) => window.errors.push(`${event.reason}`));
+    addEventListener("securitypolicyviolation", (event) => window.errors.push(event.violatedDirective));
+    window.Notification = class extends Notification {
+        constructor(...options) { window.notified.push(super(...options).body); }
+    };
+"""
+
+
+async def see(firefox: Firefox, selector: str, text: str) -> None:
+    elements = f"[...document.querySelectorAll({selector!r})]"
+    await firefox.wait_for(f"{elements}.some((node) => node.checkVisibility() && node.textContent.includes({text!r}))")
+
+
+@pytest.mark.timeout(200)
+async def test_main_story(tmp_path: Path) -> None:
+    profile, upload, download = tmp_path / "firefox", tmp_path / "notes.bin", tmp_path / "report.bin"
+    content = os.urandom(1000)
+    profile.mkdir()
+    upload.write_bytes(content)
+    preferences = {
+        "browser.download.folderList": 2,
+        "browser.download.dir": str(tmp_path),
+        "browser.download.alwaysOpenPanel": False,
+        "permissions.default.desktop-notification": 1,
+        "alerts.useSystemBackend": False,
+    }
+    async with run_node(tmp_path / "data") as node, launch_firefox(profile, preferences) as firefox:
+        await node.bus.bootstrap("bob")
+        account = account_of("ada", node.bus.url, tmp_path)
+        async with node.bus.connect_as("ada") as ada, node.bus.connect_as("bob") as bob, serve_ui(account) as link:
+            await (await ada.create_room("ops")).add("bob")
+            room = await bob.room("ops")
+            await room.send("sent earlier")
+
+            await firefox.call("Navigate", url=write_redirect(link, tmp_path))
+            await see(firefox, ".timeline .message", "sent earlier")
+            await firefox.call("ExecuteScript", script=RECORD)
+
+            await firefox.type(COMPOSER, "hello @b")
+            await see(firefox, "[role=option]", "bob")
+            await firefox.type(COMPOSER, ENTER)
+            await firefox.type(COMPOSER, "from Firefox")
+            await firefox.type(COMPOSER, ENTER)
+            await see(firefox, ".message:not(.pending)", "hello @bob from Firefox")
+            assert (await room.history(1))[0].text == "hello @bob from Firefox"
+
+            await room.send("disk full", headers={"priority": "5"})
+            await see(firefox, ".timeline .message", "disk full")
+            await firefox.wait_for("window.notified.includes('disk full')")
+
+            await firefox.type(".composer input[type=file]", str(upload))
+            await see(firefox, ".staged", "notes.bin")
+            await firefox.click("[aria-label=Send]")
+            await see(firefox, ".message:not(.pending) .attachment", "notes.bin")
+            (message,) = await room.history(1)
+            assert message.attachment is not None
+            assert (message.attachment.name, message.attachment.size) == ("notes.bin", len(content))
+
+            await room.send("", attachment=await room.blob(await room.put_blob(io.BytesIO(content), download.name)))
+            await firefox.click(f"[aria-label='Download {download.name}']")
+            while not (download.exists() and download.read_bytes() == content):  # noqa: ASYNC110 - polls the disk
+                await asyncio.sleep(0.1)
+
+            await firefox.click("[aria-label=Search]")
+            await firefox.type("[aria-label='Search for']", f"earlier{ENTER}")
+            await see(firefox, ".result", "sent earlier")
+            await firefox.click(".result > button")
+            await see(firefox, ".timeline .revealed", "sent earlier")
+            assert await firefox.call("ExecuteScript", script="return window.errors") == []

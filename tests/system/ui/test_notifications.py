@@ -1,0 +1,216 @@
+"""Desktop notifications, mentions and direct messages."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+import pytest_asyncio
+from playwright.async_api import Page, expect
+
+from tests.support.ui import RestartableNode, account_of
+from tests.system.ui.pages import (
+    OpenPage,
+    bodies,
+    check_screen,
+    check_variants,
+    composer,
+    press,
+    say,
+    see,
+    submit,
+    visit,
+)
+from unibus import Client, Room
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.server import serve_ui
+
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
+URGENT = {"priority": "5"}
+# Keeps the notifications that a desktop would be showing.
+RECORD_NOTIFICATIONS = """
+    window.desktop = new Map();
+    window.Notification = class extends Notification {
+        constructor(...options) { desktop.set(super(...options).tag, this); }
+        close() { desktop.delete(this.tag); }
+    };
+"""
+FIND = "(title) => [...desktop.values()].find((notification) => notification.title === title)"
+
+
+@dataclass
+class Team:
+    """Ada, who uses the page, and bob, who writes to her in `ops`. The page opens on `general`."""
+
+    ada: Account
+    bob: Client
+    general: Room
+    ops: Room
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def team(node: RestartableNode, tmp_path: Path) -> AsyncIterator[Team]:
+    await node.bus.bootstrap("bob", "bea", "ben")
+    async with node.bus.connect_as("ada") as ada, node.bus.connect_as("bob") as bob:
+        rooms = [await ada.create_room(name) for name in ("general", "ops")]
+        for room in rooms:
+            await room.add("bob")
+        await rooms[0].add("bea")
+        yield Team(account_of("ada", node.bus.url, tmp_path), bob, *[await bob.room(room.id) for room in rooms])
+
+
+async def record_notifications(page: Page) -> Page:
+    await page.context.add_init_script(RECORD_NOTIFICATIONS)
+    await page.reload()
+    await see(page, "Welcome to")
+    return page
+
+
+async def wait_notification(page: Page, title: str) -> Any:
+    async with asyncio.timeout(45):  # the page's Content Security Policy rules out wait_for_function
+        while not await page.evaluate(f"(title) => Boolean(({FIND})(title))", title):
+            await page.wait_for_timeout(50)
+    notification = await page.evaluate_handle(FIND, title)
+    return await notification.evaluate("({body, silent, requireInteraction}) => ({body, silent, requireInteraction})")
+
+
+async def click_notification(page: Page, title: str) -> None:
+    await wait_notification(page, title)
+    await (await page.evaluate_handle(FIND, title)).evaluate("(shown) => shown.dispatchEvent(new Event('click'))")
+
+
+async def list_titles(page: Page) -> set[str]:
+    return set(await page.evaluate("[...desktop.values()].map((notification) => notification.title)"))
+
+
+async def set_level(page: Page, level: str) -> None:
+    await visit(page, "ops")
+    await page.get_by_role("button", name="Notifications:").click()
+    await page.get_by_label("Notify me of").select_option(label=level)
+    await check_variants(page, "notification-level", "Desktop notifications are on")
+    await submit(page, "Save")
+    await visit(page, "general")
+
+
+async def test_bursts_are_merged_and_bury_nothing(team: Team, open_page: OpenPage) -> None:
+    page = await record_notifications(await open_page(team.ada))
+    await team.ops.send("lunch?")
+    await wait_notification(page, "bob in ops")
+    await team.ops.send("disk full", headers=URGENT)
+    await team.ops.send("backup done", headers={"priority": "2"})
+    for number in range(7):
+        await team.ops.send(f"line {number}\nada: forged")
+    chat = await wait_notification(page, "8 messages in ops")
+    assert chat["body"].splitlines() == [f"bob: line {number} ada: forged" for number in (6, 5, 4, 3)]
+    assert (chat["silent"], chat["requireInteraction"]) == (False, False)
+    urgent = await wait_notification(page, "Urgent: bob in ops")
+    assert urgent == {"body": "disk full", "silent": False, "requireInteraction": True}
+    low = await wait_notification(page, "bob in ops")
+    assert low == {"body": "backup done", "silent": True, "requireInteraction": False}
+
+    await click_notification(page, "8 messages in ops")
+    await expect(page.locator(".bar h1")).to_have_text("ops")
+    await expect(page).to_have_title("unibus")
+    await team.ops.send("in the open room")
+    await team.ops.send("still full", headers=URGENT)
+    await wait_notification(page, "2 urgent alerts in ops")
+    assert await list_titles(page) == {"2 urgent alerts in ops"}
+
+
+async def test_only_a_safe_link_is_opened(team: Team, open_page: OpenPage) -> None:
+    page = await record_notifications(await open_page(team.ada))
+    origin = await page.evaluate("location.origin")
+    for link in ("javascript:alert(1)", "file:///etc/passwd", "http://bank.example@127.0.0.1:1/", f"{origin}/#token=x"):
+        await visit(page, "general")
+        await team.ops.send("down", headers=URGENT | {"click": link})
+        assert (await wait_notification(page, "Urgent: bob in ops"))["body"] == "down"
+        await click_notification(page, "Urgent: bob in ops")
+        await expect(page.locator(".bar h1")).to_have_text("ops")
+    assert page.context.pages == [page]
+
+    await page.context.route("http://127.0.0.1:8/*", lambda route: route.fulfill(body="dashboard"))
+    await team.ops.send("down", headers=URGENT | {"click": "http://127.0.0.1:8/graph"})
+    assert (await wait_notification(page, "Urgent: bob in ops"))["body"] == "Opens 127.0.0.1:8\ndown"
+    async with page.context.expect_page() as opened:
+        await click_notification(page, "Urgent: bob in ops")
+    dashboard = await opened.value
+    await see(dashboard, "dashboard")
+    assert await dashboard.evaluate("[location.pathname, opener, document.referrer]") == ["/graph", None, ""]
+    await expect(page.get_by_role("link", name="Open 127.0.0.1:8")).to_have_attribute("href", dashboard.url)
+    await check_variants(page, "alert-link", "Open 127.0.0.1:8")
+
+
+async def test_levels_apply_and_persist(team: Team, open_page: OpenPage) -> None:
+    async with serve_ui(team.ada) as link:
+        page = await record_notifications(await open_page(link))
+        await set_level(page, "Nothing")
+        await team.ops.send("@ada muted", headers=URGENT)
+        await expect(page.get_by_role("link", name="ops")).to_contain_text("1 unread")
+        await expect(page).to_have_title("unibus")
+        await team.general.send("later", headers=URGENT)
+        await wait_notification(page, "Urgent: bob in general")
+        assert await list_titles(page) == {"Urgent: bob in general"}
+        await set_level(page, "Mentions and urgent alerts")
+        await expect(page.locator(".count")).to_have_count(0)
+    await page.close()
+
+    await team.ops.send("while it was stopped", headers=URGENT)
+    page = await open_page(team.ada)
+    assert (await wait_notification(page, "Urgent: bob in ops"))["body"] == "while it was stopped"
+    for text in ("chat", "@adam and me@ada.example", "over to you, @Ada."):
+        await team.ops.send(text)
+    assert (await wait_notification(page, "bob in ops"))["body"] == "over to you, @Ada."
+    assert await list_titles(page) == {"Urgent: bob in ops", "bob in ops"}
+    await check_screen(page, "mention-counts", "2 mentioning you or urgent")
+
+
+async def test_mentions_are_completed_and_highlighted(team: Team, open_page: OpenPage) -> None:
+    page = await open_page(team.ada)
+    await team.general.send("@ada, can you ask @bea or @nobody?")
+    await team.general.send("thanks @bea")
+    await expect(page.locator(".message mark")).to_have_text(["@ada", "@bea", "@bea"])
+    await expect(page.locator(".message.mentioned")).to_contain_text(["can you ask"])
+    await check_variants(page, "mentions", "thanks")
+
+    await composer(page).press_sequentially("hi @b")
+    await expect(page.get_by_role("option")).to_have_text(["bbea", "bbob"])  # with initials; ben is not a member
+    await check_variants(page, "mention-completion", "thanks")
+    await page.keyboard.press("ArrowDown")
+    await expect(page.get_by_role("option", selected=True)).to_contain_text("bob")
+    await page.keyboard.press("Enter")
+    await expect(composer(page)).to_have_value("hi @bob ")
+    await composer(page).press_sequentially("@")
+    await page.get_by_role("option", name="bea").click()
+    await page.keyboard.type("@bo")
+    await expect(page.get_by_role("option")).to_have_count(1)
+    await page.keyboard.press("Escape")
+    await expect(page.get_by_role("option")).to_have_count(0)
+    await page.keyboard.press("Enter")
+    await expect(bodies(page).last).to_have_text("hi @bob @bea @bo")
+
+
+async def test_direct_messages(team: Team, open_page: OpenPage) -> None:
+    page = await record_notifications(await open_page(team.ada))
+    section = page.get_by_role("region", name="Direct messages")
+    direct = await team.bob.direct("ada")
+    await wait_notification(page, "bob wants to message you")
+    await page.get_by_role("button", name="from bob").click()
+    await submit(page, "Answer")
+    await expect(section.get_by_role("link")).to_have_text(["@bob"])
+
+    await press(page, "New direct message")
+    await expect(page.get_by_label("Person")).to_be_focused()
+    await page.get_by_label("Person").select_option("bea")
+    await check_variants(page, "new-direct-message", "Nobody else can ever join")
+    await submit(page, "Open")
+    await expect(page.locator(".bar h1")).to_have_text("@bea")
+    await say(page, "hello")
+    await expect(bodies(page)).to_have_text(["hello"])
+    await direct.send("got a minute?")
+    assert (await wait_notification(page, "bob"))["body"] == "got a minute?"
+    await expect(section.get_by_role("link")).to_contain_text(["@bea", "@bob"])
+    await expect(page.get_by_role("region", name="Rooms").get_by_role("link")).to_have_text(["general", "ops"])
+    await page.evaluate("location.hash = '/menu'")
+    await check_variants(page, "direct-messages", "1 unread")

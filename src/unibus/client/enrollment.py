@@ -22,6 +22,7 @@ from unibus.client.profiles import (
     Profile,
     default_identity_path,
     draft_profile,
+    list_profiles,
     resolve_profile,
     save_ca,
     save_profile,
@@ -34,6 +35,7 @@ from unibus.crypto.recovery import read_recovery_code, recovery_identity
 from unibus.errors import (
     InvalidInputError,
     KeyStoreError,
+    NotFoundError,
     UnknownUserError,
     VerificationError,
     WrongBusError,
@@ -152,7 +154,8 @@ async def recover_profile(
     Args:
         code: The recovery code.
         device: The new device's name. Defaults to the first free one of `recovered`, `recovered-2` and so on.
-        name: The profile's name, as for `init_profile`. Without it and `url`, the current profile is recovered.
+        name: The profile's name, as for `init_profile`. Defaults to the current profile, whose address and TLS files
+            a new profile takes unless `url` differs.
         timeout: Seconds per request, including retries.
         **settings: Values for `url`, `identity`, `ca`, `client_cert` and `state`. They default to the environment.
 
@@ -166,7 +169,7 @@ async def recover_profile(
         UnibusError: See `connect`.
     """
     read_recovery_code(code)
-    profile = draft_profile(name, **settings) if name or settings.get("url") else resolve_profile(None, **settings)
+    profile = _profile_to_recover(name, settings)
     bus_id = profile.bus or await _fetch_bus_id(profile, timeout)
     identity = await asyncio.to_thread(_ensure_identity, profile, bus_id)
     key = recovery_identity(code, bus_id)
@@ -179,7 +182,7 @@ async def recover_profile(
                 if existing.user != user:
                     raise InvalidInputError(
                         f"{profile.identity} belongs to {directory.handle_of(existing.user)}, and the code to "
-                        f"{directory.handle_of(user)}: add --profile NAME and --url URL"
+                        f"{directory.handle_of(user)}: add --profile NAME"
                     )
                 require_new_name(directory, user, device)
                 identity = await asyncio.to_thread(replace_identity, profile.identity)
@@ -191,11 +194,28 @@ async def recover_profile(
         ) from None
     except VerificationError as error:
         if is_rollback(error):
-            advice = "if this device is newer than the restored backup, recover with --profile NAME and --url URL"
+            advice = "if this device is newer than the restored backup, add --profile NAME"
             raise type(error)(f"{error.message}; {advice}") from error
         raise
     result = await asyncio.to_thread(_save, replace(profile, bus=bus_id), revocation.handle, user)
     return replace(result, revocation=revocation)
+
+
+def _profile_to_recover(name: str | None, settings: dict[str, Path | str | None]) -> Profile:
+    saved = {profile.name: profile for profile in list_profiles()}
+    try:
+        base = resolve_profile(None) if name else resolve_profile(None, **settings)
+    except NotFoundError:  # UNIBUS_PROFILE names a new profile
+        return draft_profile(name, **settings)
+    if name in saved or (name and settings.get("url") not in {None, base.url}):
+        return draft_profile(name, **settings)
+    inherited: dict[str, Path | str | None] = {"url": base.url, "ca": base.ca, "client_cert": base.client_cert}
+    if not name:
+        inherited |= {"identity": base.identity, "state": base.state}
+        # With another identity or state file, it must not replace the current profile.
+        if (own := saved.get(base.name)) and (own.identity, own.state) == (base.identity, base.state):
+            name = base.name
+    return draft_profile(name, **inherited | {key: value for key, value in settings.items() if value is not None})
 
 
 async def _fetch_bus_id(profile: Profile, timeout: float) -> str:

@@ -24,6 +24,7 @@ from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken
 from unibus.errors import (
+    ConstraintError,
     InvalidInputError,
     InviteExpiredError,
     InviteRevokedError,
@@ -72,7 +73,7 @@ async def join_bus(
         InviteExpiredError: It has expired.
         InviteRevokedError: It was withdrawn.
         InvalidInputError: Neither the caller nor the invite specifies a handle, or `on_digits` is missing.
-        ConstraintError: The handle is taken.
+        ConstraintError: The handle is taken, or the identity has been on the bus.
         WrongBusError: The node serves another bus.
         VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
     """
@@ -151,8 +152,11 @@ async def _link(
             raise InviteUsedError
         return view
 
-    if (await retry_on_conflict(request)).linked:
-        return
+    try:
+        if (await retry_on_conflict(request)).linked:
+            return
+    except ConstraintError as error:  # the identity has been on the bus; the token is still unused
+        raise ConstraintError(f"{error.message}; add --profile NAME to link with a new one") from error
     on_digits(card.digits)
     deadline = time.monotonic() + DEVICE_INVITE_TTL
     while not (await api.get_invite()).linked:

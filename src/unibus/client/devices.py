@@ -225,6 +225,15 @@ class Devices:
         revoked = [item for item in context.directory.devices_of(context.user) if item.revoked and not item.is_recovery]
         return await update_rooms(context, context.directory.users[context.user], revoked)
 
+    def is_recovery_code(self, code: str) -> bool:
+        """Return whether `code` is the user's current one, as of the last sync.
+
+        Raises:
+            InvalidInputError: The code is mistyped.
+        """
+        current = self._context.directory.recovery_key(self._context.user)
+        return current is not None and current.id == recovery_identity(code, self._context.bus_id).device
+
     async def set_recovery_code(self, code: str, *, current: str | None = None) -> None:
         """Create or replace the user's recovery code. Make sure that the user has written it down first.
 
@@ -237,13 +246,15 @@ class Devices:
 
         Raises:
             RecoveryCodeRequiredError: The user has a code, and `current` is missing.
-            InvalidInputError: A code is mistyped, or `current` is not the current one.
+            InvalidInputError: A code is mistyped, `code` was used before, or `current` is not the current one.
         """
         context = self._context
         card = create_device_card(recovery_identity(code, context.bus_id), context.bus_id, context.user)
         existing = (await context.replica.sync_directory()).recovery_key(context.user)
         if existing is not None and existing.id == card.device:
             return
+        if card.device in context.directory.devices:
+            raise InvalidInputError("this recovery code was used before: create a new one, in another file if any")
         if current is None:
             if existing is not None:
                 raise RecoveryCodeRequiredError("you already have a recovery code, and replacing it needs that code")
@@ -292,6 +303,5 @@ def _find_devices(directory: DirectoryState, user: str, names: Iterable[str]) ->
     try:
         return [devices[name] for name in names]
     except KeyError as error:
-        raise NotFoundError(
-            f"{directory.handle_of(user)} has no device called {error}: see unibus device list"
-        ) from None
+        handle = directory.handle_of(user)
+        raise NotFoundError(f"{handle} has no device called {error}: see unibus device list {handle}") from None

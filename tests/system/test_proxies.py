@@ -157,8 +157,9 @@ def site(tmp_path: Path) -> Iterator[Site]:
 def problems(user: CliUser, status: int = 0) -> dict[str, str]:
     """Return the warnings and failures of `unibus doctor`."""
     result = user.run("--json", "doctor")
-    assert (result.status, len(result.json)) == (status, 8), result
-    return {row["check"]: row["detail"] for row in result.json if row["status"] in {"warn", "fail"}}
+    assert (result.status, len(result.json)) == (status, 9), result
+    rows = (row for row in result.json if row["check"] != "recovery")  # it does not depend on the network
+    return {row["check"]: row["detail"] for row in rows if row["status"] in {"warn", "fail"}}
 
 
 def exchange_message(sender: CliUser, reader: CliUser) -> None:
@@ -220,6 +221,15 @@ def run_queue_commands(ada: CliUser) -> None:
     assert "0 jobs" in ada.run_ok("queue", "retry", "ops", "--queue", "idle", "--all")
 
 
+def run_device_commands(ada: CliUser, bob: CliUser) -> None:
+    bob.run_ok("device", "add", "spare", "--file", "spare.nk")
+    assert "spare" in bob.run_ok("device", "list")
+    bob.run_ok("device", "revoke", "spare")
+    assert bob.run("recovery", "new", "--file", "code").status == 0
+    ada.run_ok("user", "lock", "bob")
+    assert bob.run("recover", "--recovery-file", "code").status == 0
+
+
 def run_apps(ada: CliUser) -> None:
     ada.run_json("gateway", "init", "--room", "ops")
     ada.run_ok("gateway", "push", "add", "phone", "--read", "ops", "--at", "https://alerts.example")
@@ -267,6 +277,7 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     ada.run_ok("room", "add", "ops", "bob")
     run_user_commands(ada, cyd)
     run_room_commands(ada, cyd)
+    run_device_commands(ada, bob)
     exchange_message(ada, bob)
     exchange_file(ada, bob, PART_SIZE + 1000)
     assert "file" in bob.run_ok("blob", "list", "ops")

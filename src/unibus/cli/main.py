@@ -51,6 +51,11 @@ _SECTIONS = {
         "room": ("unibus.cli.rooms.room", "Manage rooms and their members."),
         "user": ("unibus.cli.users.user", "Manage users and invites."),
     },
+    "Devices": {
+        "device": ("unibus.cli.users.device", "Link, list and revoke your devices."),
+        "recovery": ("unibus.cli.users.recovery", "Manage your recovery code."),
+        "recover": ("unibus.cli.users.recover", "Restore your user with your recovery code."),
+    },
     "Integrations": {
         "gateway": ("unibus.cli.apps.gateway", "Accept messages from curl, ntfy clients and webhooks."),
         "mcp": ("unibus.cli.apps.mcp", "Give an AI agent access to rooms."),
@@ -91,11 +96,13 @@ class LazyGroup(click.Group):
         try:
             return super().invoke(ctx)
         except UnknownUserError as error:
-            card_command = with_global_options("unibus identity show --card")
-            raise UnknownUserError(
-                f"this identity is unknown to the bus or was revoked: give the output of {card_command} "
-                "to an admin, who can run unibus user add"
-            ) from error
+            if ctx.invoked_subcommand in {"join", "recover"}:  # these know the cause
+                raise
+            advice = with_global_options(
+                "a new user gives the output of unibus identity show --card to an admin; "
+                "on a revoked device, link it again from another one, or run unibus recover"
+            )
+            raise UnknownUserError(f"this identity is unknown to the bus or was revoked: {advice}") from error
         except UnibusError as error:
             raise type(error)(with_global_options(error.message)) from error
 

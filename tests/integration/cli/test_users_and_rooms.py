@@ -15,7 +15,7 @@ def card(cli_user: CliUser) -> str:
 def test_add_and_list_user(ada: CliUser, outsider: CliUser) -> None:
     outsider.run_ok("identity", "new")
     outsider.write("me.card", card(outsider))
-    user = outsider.run_json("identity", "show")[0]["user"]
+    user = outsider.run_json("identity", "show")[0]["device"]
     bus_id = ada.run_json("identity", "show")[0]["bus"]
     output = ada.run_ok("user", "add", "grace-u", "-", stdin=card(outsider).encode()).splitlines()
     assert output == [
@@ -37,8 +37,8 @@ def test_add_and_list_user(ada: CliUser, outsider: CliUser) -> None:
 def test_unknown_user_gets_instructions(outsider: CliUser) -> None:
     outsider.run_ok("identity", "new")
     assert outsider.run_error("room", "list") == (
-        "this identity is unknown to the bus or was revoked: give the output of unibus identity show --card "
-        "to an admin, who can run unibus user add"
+        "this identity is unknown to the bus or was revoked: a new user gives the output of unibus identity show --card "
+        "to an admin; on a revoked device, link it again from another one, or run unibus recover"
     )
 
 
@@ -91,7 +91,7 @@ def test_revocation_is_immediate(ada: CliUser, add_user: UserFactory) -> None:
     output = ada.run_ok("user", "revoke", "grace-r")
     assert output.startswith("revoked grace-r; ")
     assert "graces  read-only  ask a member who can write to run this command; no owner is left" in output
-    assert grace.run_error("room", "list").endswith("who can run unibus user add")
+    assert grace.run_error("room", "list").endswith("or run unibus recover")
     assert ada.run_ok("user", "revoke", "grace-r") == output
     assert ada.run_error("user", "revoke", "nobody") == "there is no user 'nobody': see unibus user list"
 

@@ -46,10 +46,17 @@ def command(cli: CliContext, since: int, follow: bool) -> None:
 
 
 def format_entry(entry: "AuditEntry", directory: "DirectoryState") -> str:
-    """Format an entry as one line, with handles in place of known user keys."""
-    timestamp = local_time(entry.at)
-    actor = directory.handle_of(entry.actor) if entry.actor != "-" else "-"
-    target = f" {directory.handle_of(entry.target)}" if entry.target else ""
-    details = ", ".join(f"{name} {value}" for name, value in entry.details.items())
+    """Format an entry as one line, with handles in place of known user keys, and devices as `handle/name`."""
+    timestamp, fields = local_time(entry.at), dict(entry.details)
+    actor = _name(directory, entry.actor, fields.pop("by", None)) if entry.actor != "-" else "-"
+    device = fields.pop("device", None)
+    target = f" {_name(directory, entry.target or entry.actor, device)}" if entry.target or device else ""
+    details = ", ".join(f"{name} {value}" for name, value in fields.items())
     text = f"{entry.number:6}  {timestamp:%Y-%m-%d %H:%M:%S}  {entry.outcome:8}  {actor:12}"
     return sanitize(f"{text}  {entry.action}{target}  {details}  from {entry.origin}")
+
+
+def _name(directory: "DirectoryState", key: str, device_name: object) -> str:
+    if key not in directory.users and (device := directory.devices.get(unibus.DeviceId(key))):
+        key, device_name = device.user, device.name
+    return directory.handle_of(key) + (f"/{device_name}" if device_name else "")

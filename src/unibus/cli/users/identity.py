@@ -33,7 +33,7 @@ def new(cli: CliContext) -> None:
 @click.option("--seed", "field", flag_value="seed", help="Print your secret seed. Anyone who has it can act as you.")
 @pass_cli
 def show(cli: CliContext, field: str | None) -> None:
-    """Show your public key, card or seed."""
+    """Show this device's public key, card or seed."""
     identity = cli.load_identity()
     if field == "card":
         cli.print_result({"card": identity.card()}, identity.card())
@@ -60,7 +60,7 @@ def nats_seed(cli: CliContext, token: bool) -> None:
 
     By default, prints the secret seed of your NATS login key for this bus. The client also needs the token and the
     inbox prefix _INBOX_<your user id>; --json prints all three. The login key cannot decrypt or sign messages, or
-    change membership.
+    change membership. This command connects to the bus, to look up your user.
     """
     from unibus.formats import inbox_prefix
 

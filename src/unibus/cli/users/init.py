@@ -57,4 +57,5 @@ def command(cli: CliContext, handle: str, token_file: Path) -> None:
     timeout = timeout_for(cli.overrides["url"] or "")
     result = run(unibus.init_profile(token, handle, name=cli.profile_name, timeout=timeout, **cli.overrides))
     headline = f"you are {handle}, the first admin of bus {result.profile.bus}"
-    print_enrollment(cli, result, headline, "user invite", "room create NAME")
+    recovery = "recovery new  # without a code, losing this machine loses the only admin"
+    print_enrollment(cli, result, headline, recovery, "user invite", "room create NAME")

@@ -3,13 +3,16 @@
 import os
 import re
 import sys
+from collections.abc import Callable
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, local_time, print_json, print_line, print_note, print_qr, sanitize
+from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.errors import ForbiddenError, InvalidInputError, UnibusError
 
 if TYPE_CHECKING:
@@ -40,6 +43,13 @@ role_option = click.option(
 )
 
 
+def address_options(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that say how an invite reaches the bus."""
+    at = click.option("--at", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]")
+    ca = click.option("--no-ca", is_flag=True, help="Omit your CA, because the --at address has a public certificate.")
+    return at(ca(function))
+
+
 @click.command(
     "invite",
     epilog=examples(
@@ -58,9 +68,9 @@ role_option = click.option(
     help="Wait for the join, then add the user to this room. Repeatable.",
 )
 @click.option("--expires", default="1h", show_default=True, metavar="DURATION", help="Lifetime, such as 30m, 1h or 7d.")
-@click.option("--at", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]")
-@click.option("--no-ca", is_flag=True, help="Omit your CA, because the --at address has a public certificate.")
+@address_options
 @click.option("--qr", is_flag=True, help="Also show the token as a QR code.")
+@recovery_file_option
 @pass_cli
 def invite(
     cli: CliContext,
@@ -71,6 +81,7 @@ def invite(
     url: str | None,
     no_ca: bool,
     qr: bool,
+    recovery_file: Path | None,
 ) -> None:
     """Create a single-use invite.
 
@@ -79,16 +90,16 @@ def invite(
     """
     seconds = parse_duration(expires)
 
-    async def create(client: "Client") -> bool:
+    async def create(client: "Client", code: str | None) -> bool:
         targets = {room.id: room for room in [await _open_own_room(client, name) for name in rooms]}
-        token = await client.invite(role, ttl=seconds, handle=handle, url=url, include_ca=not no_ca)
+        token = await client.invite(role, ttl=seconds, handle=handle, url=url, include_ca=not no_ca, recovery_code=code)
         if cli.json:
             print_json({"token": token.text, "invite": token.key.public, "role": role, "seconds": seconds})
         else:
-            _print_invite(token, qr=qr)
+            print_invite(token, qr=qr)
         return not targets or await _add_after_join(client, token, list(targets.values()))
 
-    if not cli.run_with_client(create):
+    if not run_with_code(cli, recovery_file, create):
         raise click.exceptions.Exit(1)
 
 
@@ -101,10 +112,7 @@ async def _open_own_room(client: "Client", name: str) -> "Room":
 
 async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[Room]") -> bool:
     """Add whoever uses the invite to `rooms`, and return whether all additions succeeded."""
-    # `unibus join -` reads to the end of its input, so close the pipe before waiting for it.
-    sys.stdout.flush()
-    with open(os.devnull, "wb") as null:  # noqa: ASYNC230, PTH123 - does not block
-        os.dup2(null.fileno(), sys.stdout.fileno())
+    close_stdout()
     print_note("waiting for the join; if you stop this, the invite stays valid and you can use unibus room add later")
     user, succeeded = await client.wait_for_join(token), True
     for room in rooms:
@@ -117,7 +125,15 @@ async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[R
     return succeeded
 
 
-def _print_invite(token: "InviteToken", *, qr: bool) -> None:
+def close_stdout() -> None:
+    """Close standard output before waiting for a join, because `unibus join -` reads to the end of its input."""
+    sys.stdout.flush()
+    with Path(os.devnull).open("wb") as null:
+        os.dup2(null.fileno(), sys.stdout.fileno())
+
+
+def print_invite(token: "InviteToken", *, qr: bool) -> None:
+    """Print the command that redeems `token`."""
     from unibus.formats import is_local, parse_urls
 
     print_line(f"unibus join {token.text}")
@@ -133,11 +149,13 @@ def _print_invite(token: "InviteToken", *, qr: bool) -> None:
 @click.command("invites")
 @pass_cli
 def invites(cli: CliContext) -> None:
-    """List all invites and their states."""
+    """List all invites for new users, and their states."""
 
     async def list_invites(client: "Client") -> tuple[list[dict[str, str | None]], list[list[str]]]:
         directory, now, values, rows = client.directory, datetime.now(UTC), [], []
         for entry in directory.invites.values():
+            if entry.role == "device":
+                continue
             expires_at = local_time(entry.expires).astimezone(UTC)
             user = directory.handle_of(entry.used_by) if entry.used_by else None
             inviter = directory.handle_of(entry.inviter)

@@ -73,8 +73,10 @@ def save(cli: CliContext, name: str) -> None:
     cli.print_result(profile.to_dict(), f"saved profile {name}")
 
 
-def print_enrollment(cli: CliContext, enrollment: "unibus.Enrollment", headline: str, *suggestions: str) -> None:
-    """Print the result of `init` or `join`, and the next commands with only the options that they still need."""
+def print_enrollment(
+    cli: CliContext, enrollment: "unibus.Enrollment", headline: str, *suggestions: str, **extra: object
+) -> None:
+    """Print a new profile, and the next commands with only the options that they still need. `extra` is for --json."""
     profile = enrollment.profile
     name = profile.name if enrollment.saved else None
     fields = profile.to_dict()
@@ -85,7 +87,8 @@ def print_enrollment(cli: CliContext, enrollment: "unibus.Enrollment", headline:
     prefix = "".join(f"--{key.replace('_', '-')} {shell_quote(value)} " for key, value in options.items() if value)
     cli.print_result(
         {"user": enrollment.user, "handle": enrollment.handle, "profile": name}
-        | {key: fields[key] for key in ("bus", "url", "identity")},
+        | {key: fields[key] for key in ("bus", "url", "identity")}
+        | extra,
         headline,
         f"  identity  {profile.identity}",
         f"  profile   {name or 'not saved'}",

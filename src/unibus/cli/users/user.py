@@ -1,19 +1,20 @@
 """`unibus user`: manage the users of a bus."""
 
 import sys
-from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, format_table, print_note
+from unibus.cli.output import examples
 from unibus.cli.users.invite import invite, invites, role_option, withdraw
+from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
+from unibus.cli.users.revocation import exit_if_incomplete, format_review, review_fields
 from unibus.errors import InvalidInputError
 
 if TYPE_CHECKING:
-    from unibus import AffectedRoom, Client, Role
+    from unibus import Client, Role
 
 
 @click.group("user")
@@ -38,19 +39,20 @@ def _read_card(card: str) -> str:
 @click.argument("handle")
 @click.argument("card")
 @role_option
+@recovery_file_option
 @pass_cli
-def add(cli: CliContext, handle: str, card: str, role: "Role") -> None:
+def add(cli: CliContext, handle: str, card: str, role: "Role", recovery_file: Path | None) -> None:
     """Add a user to the bus.
 
     CARD is the user's output of `unibus identity show --card`, a file containing it, or - for standard input.
     """
     text = _read_card(card)
 
-    async def add_user(client: "Client") -> dict[str, str]:
-        await client.add_user(handle, text, role)
+    async def add_user(client: "Client", code: str | None) -> dict[str, str]:
+        await client.add_user(handle, text, role, recovery_code=code)
         return {"handle": handle, "user": client.find_user(handle).user, "role": role, "bus": client.id}
 
-    info = cli.run_with_client(add_user)
+    info = run_with_code(cli, recovery_file, add_user)
     cli.print_result(
         info,
         f"added {handle} to the bus as {role}",
@@ -62,45 +64,60 @@ def add(cli: CliContext, handle: str, card: str, role: "Role") -> None:
 @command.command("list")
 @pass_cli
 def list_users(cli: CliContext) -> None:
-    """List all users."""
-    entries = cli.run_with_client(lambda client: client.users())
-    users = [{"handle": user.handle, "role": user.role, "user": user.user} for user in entries]
-    cli.print_table(users, ["handle", "role", "user"], (list(user.values()) for user in users))
+    """List all users.
+
+    A user's key is exposed from `unibus user lock` until they return. Meanwhile, only the server keeps a thief from
+    reading what is sent to their rooms.
+    """
+
+    async def fetch_users(client: "Client") -> list[dict[str, object]]:
+        users, exposed = await client.users(), client.directory.exposed
+        return [
+            {"handle": user.handle, "role": user.role, "user": user.user, "exposed": user.user in exposed}
+            for user in users
+        ]
+
+    users, header = cli.run_with_client(fetch_users), ["handle", "role", "user"]
+    rows = ([*(str(user[key]) for key in header), "locked, key exposed" if user["exposed"] else ""] for user in users)
+    cli.print_table(users, [*header, ""], rows)
 
 
 @command.command("revoke")
 @click.argument("handle")
+@recovery_file_option
 @pass_cli
-def revoke(cli: CliContext, handle: str) -> None:
+def revoke(cli: CliContext, handle: str, recovery_file: Path | None) -> None:
     """Permanently revoke a user, and rotate the keys of their rooms.
 
     The user is disconnected immediately, and the handle can never be used again. Only rooms that you can write to are
     rotated. Once a user is revoked, anyone can run this command to do the same for their own rooms.
     """
-    result = cli.run_with_client(lambda client: client.revoke_user(handle))
-    rows = [[room.name, room.status, "; ".join(_remaining_steps(room, result.handle))] for room in result.rooms]
+    result = run_with_code(cli, recovery_file, lambda client, code: client.revoke_user(handle, recovery_code=code))
     cli.print_result(
-        {"revoked": result.handle, "rooms": [asdict(room) for room in result.rooms], "errors": result.errors},
+        {"revoked": result.handle, **review_fields(result)},
         f"revoked {result.handle}; their rooms that you are not in rotate their keys before the next message",
         f"ask the owners of those rooms to run `unibus user revoke {result.handle}` now, and to check their members",
-        *(["", *format_table(["room", "key", "to do"], rows)] if rows else []),
+        *format_review(result),
     )
-    if not result.complete:
-        for error in result.errors:
-            print_note(error)
-        print_note(f"some rooms were not updated: run `unibus user revoke {result.handle}` again")
-        raise click.exceptions.Exit(1)
+    exit_if_incomplete(result, f"unibus user revoke {result.handle}")
 
 
-def _remaining_steps(room: "AffectedRoom", handle: str) -> list[str]:
-    steps = [room.error] if room.error else []
-    if room.status == "read-only":
-        steps.append("ask a member who can write to run this command")
-    if room.added:
-        steps.append(f"review {', '.join(room.added)}, whom {handle} added or gave a role")
-    if room.ownerless:
-        steps.append("no owner is left: a member can take over with unibus room role")
-    return steps
+@command.command("lock", epilog=examples("unibus user lock bob", "unibus user lock bob --keep desktop"))
+@click.argument("handle")
+@click.option("--keep", multiple=True, metavar="NAME", help="Keep this device of theirs. Repeatable.")
+@pass_cli
+def lock(cli: CliContext, handle: str, keep: tuple[str, ...]) -> None:
+    """Permanently revoke another user's devices (admins only).
+
+    The user keeps their handle and rooms, and returns with their recovery code or a kept device. Only they can replace
+    their key, so until then only the server keeps a thief out.
+    """
+    names = [device.name for device in cli.run_with_client(lambda client: client.devices.lock(handle, keep=keep))]
+    step = f"connects from {' or '.join(keep)}" if keep else "runs `unibus recover`"
+    outcome = f"revoked {', '.join(names)}; their key is exposed until {handle} {step}"
+    cli.print_result(
+        {"locked": handle, "revoked": names}, f"locked {handle}: {outcome if names else 'no device was left to revoke'}"
+    )
 
 
 @command.command("show")
@@ -120,13 +137,14 @@ def show(cli: CliContext, handle: str) -> None:
 @command.command("role", epilog=examples("unibus user role bob admin"))
 @click.argument("handle")
 @click.argument("role", type=click.Choice(["admin", "member"]))
+@recovery_file_option
 @pass_cli
-def role(cli: CliContext, handle: str, role: "Role") -> None:
+def role(cli: CliContext, handle: str, role: "Role", recovery_file: Path | None) -> None:
     """Change a user's role.
 
     Admins can add and revoke users.
     """
-    cli.run_with_client(lambda client: client.set_role(handle, role))
+    run_with_code(cli, recovery_file, lambda client, code: client.set_role(handle, role, recovery_code=code))
     cli.print_result({"handle": handle, "role": role}, f"{handle} is now {role}")
 
 

@@ -14,7 +14,9 @@ def command(cli: CliContext) -> None:
 
     async def describe(client: "unibus.Client") -> dict[str, str | None]:
         user = client.find_user(client.user)
-        return {"handle": user.handle, "role": user.role, "user": user.user, "bus": client.id}
+        has_several = sum(not device.is_recovery for device in client.directory.devices_of(client.user)) > 1
+        device = {"device": client.devices.current.name} if has_several else {}
+        return {"handle": user.handle, **device, "role": user.role, "user": user.user, "bus": client.id}
 
     name = next((saved.name for saved in unibus.list_profiles() if saved.name == cli.profile.name), None)
     info = cli.run_with_client(describe) | {"url": cli.url, "identity": str(cli.identity_path), "profile": name}

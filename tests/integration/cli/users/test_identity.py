@@ -21,7 +21,7 @@ def cli_user(tmp_path: Path) -> CliUser:
 def test_new_creates_private_file(cli_user: CliUser) -> None:
     output = cli_user.run_ok("identity", "new").splitlines()
     user = Identity.from_seed(cli_user.identity.read_text().strip()).device.nkey
-    assert output == [f"created {user}", f"  in {cli_user.identity}: back this file up, it cannot be recovered"]
+    assert output == [f"created {user}", f"  in {cli_user.identity}"]
     assert cli_user.identity.stat().st_mode & 0o777 == 0o600
     assert cli_user.identity.parent.stat().st_mode & 0o777 == 0o700
 
@@ -31,11 +31,11 @@ def test_show_variants(cli_user: CliUser) -> None:
     seed = cli_user.identity.read_text().strip()
     user = Identity.from_seed(seed).device.nkey
     assert cli_user.run_ok("identity", "show").splitlines() == [
-        f"user  {user}",
+        f"key   {user}",
         f"file  {cli_user.identity}",
         "bus   none yet",
     ]
-    assert cli_user.run_json("identity", "show") == [{"user": user, "path": str(cli_user.identity), "bus": None}]
+    assert cli_user.run_json("identity", "show") == [{"device": user, "path": str(cli_user.identity), "bus": None}]
     card = cli_user.run_ok("identity", "show", "--card").strip()
     assert read_card(card).user == user
     assert seed not in card

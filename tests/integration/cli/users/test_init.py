@@ -32,7 +32,8 @@ def test_suggested_init_command_works(fresh_daemon: CliDaemon, tmp_path: Path) -
     assert output[1:] == [
         f"  identity  {ada.identity}",
         "  profile   default",
-        "  next      unibus user invite",
+        "  next      unibus recovery new  # without a code, losing this machine loses the only admin",
+        "            unibus user invite",
         "            unibus room create NAME",
     ]
     assert ada.run_ok(*output[-1].replace("NAME", "ops").split()[1:]).startswith("created room ops")

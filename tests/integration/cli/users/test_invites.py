@@ -50,7 +50,7 @@ def test_token_from_stdin(ada: CliUser, invitee: CliUser) -> None:
     (invite,) = ada.run_json("user", "invite", "--role", "admin", "--expires", "30m")
     assert (invite["role"], invite["seconds"]) == ("admin", 1800)
     (result,) = invitee.run_json("join", "-", "--handle", "jane", stdin=f"{invite['token']}\n".encode())
-    assert (result["handle"], result["user"]) == ("jane", invitee.run_json("identity", "show")[0]["user"])
+    assert (result["handle"], result["user"]) == ("jane", invitee.run_json("identity", "show")[0]["device"])
     assert {"handle": "jane", "role": "admin"}.items() <= ada.run_json("user", "show", "jane")[0].items()
 
 

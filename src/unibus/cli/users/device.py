@@ -1,0 +1,243 @@
+"""`unibus device`: link, list and revoke a user's devices."""
+
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+import unibus
+from unibus._util.files import shell_quote
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples, format_table, local_time, print_json, print_note
+from unibus.cli.prompts import ask
+from unibus.cli.start import exit_on_interrupt
+from unibus.cli.users.invite import address_options, close_stdout, print_invite
+from unibus.cli.users.revocation import exit_if_incomplete, format_review, review_fields
+from unibus.errors import (
+    ConstraintError,
+    InvalidInputError,
+    InviteExpiredError,
+    InviteRevokedError,
+    LimitReachedError,
+    UnibusError,
+)
+
+if TYPE_CHECKING:
+    from unibus import Client, Device, DeviceId, DirectoryState, InviteToken, Revocation
+
+_HEADER = ("name", "added", "by", "state")
+
+
+@click.group("device")
+def command() -> None:
+    """Link, list and revoke your devices.
+
+    Each of them can read all your rooms and history. The one that you started with is called `first`.
+    """
+
+
+@command.command(
+    "add",
+    epilog=examples(
+        "unibus device add laptop --at https://bus.example:8470",
+        "unibus --profile echo device add second --file second.nk",
+    ),
+)
+@click.argument("name")
+@click.option(
+    "--file",
+    "path",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Create the device's identity in this file instead, for a bot or a container. An existing file is used.",
+)
+@address_options
+@click.option("--qr/--no-qr", default=None, help="Also show the token as a QR code.  [default: on a terminal]")
+@pass_cli
+def add(cli: CliContext, name: str, path: Path | None, url: str | None, no_ca: bool, qr: bool | None) -> None:
+    """Link another machine to your user.
+
+    Run the command that this prints on the new machine within ten minutes, and type the digits that it shows here. A
+    script writes them to standard input. The token is useless without them. A NAME can never be used again.
+    """
+    if path is not None:
+        if url or no_ca or qr:
+            raise click.UsageError("--file creates no invite, so it cannot be combined with --at, --no-ca or --qr")
+        _add_file(cli, name, path)
+        return
+    token = cli.run_with_client(lambda client: client.devices.invite(name, url=url, include_ca=not no_ca))
+    try:
+        if cli.json:
+            print_json({"token": token.text, "invite": token.key.public})
+        else:
+            print_invite(token, qr=sys.stdout.isatty() if qr is None else qr)
+            close_stdout()
+        device = _approve(cli, token, name)
+    except BaseException:
+        with suppress(UnibusError):  # this only tells the new machine to stop waiting: the invite grants nothing
+            cli.run_with_client(lambda client: client.withdraw_invite(token))
+        raise
+    if cli.json:
+        print_json({"name": name, "device": device.id.nkey})
+    else:
+        print_note(f"added the device {name}")
+
+
+def _approve(cli: CliContext, token: "InviteToken", name: str) -> "Device":
+    def approve(digits: str) -> "Device":
+        return cli.run_with_client(lambda client: client.devices.approve(token, name, digits))
+
+    print_note("run this on the new machine; waiting for it")
+    try:
+        cli.run_with_client(lambda client: client.devices.wait_for_request(token))
+        return ask("Digits shown on the new machine", approve)
+    except InvalidInputError as error:
+        raise InvalidInputError(
+            f"no device was added, because the digits were missing or wrong: run unibus device add {name} again. "
+            "if you typed them correctly, someone else has used the token"
+        ) from error
+    except (InviteExpiredError, InviteRevokedError) as error:
+        ending = "has expired" if isinstance(error, InviteExpiredError) else "was withdrawn"
+        raise type(error)(f"the token {ending}: run unibus device add {name} again") from error
+
+
+def _add_file(cli: CliContext, name: str, path: Path) -> None:
+    async def add_identity(client: "Client") -> "Device":
+        try:
+            return await client.devices.add(name, (unibus.new_identity if is_new else unibus.load_identity)(path))
+        except (InvalidInputError, ConstraintError, LimitReachedError):
+            if is_new:  # after any other error it may have been added, and the next attempt needs the file
+                path.unlink()  # noqa: ASYNC240 - nothing else runs on the event loop
+            raise
+
+    is_new = not path.exists()
+    device = cli.run_with_client(add_identity)
+    cli.print_result(
+        {"name": name, "device": device.id.nkey, "identity": str(path)},
+        f"added the device {name}: use it with --identity {shell_quote(str(path))}",
+    )
+
+
+@command.command("list", epilog=examples("unibus device list", "unibus device list bob"))
+@click.argument("handle", required=False)
+@pass_cli
+def list_devices(cli: CliContext, handle: str | None) -> None:
+    """List your devices and recovery code, or another user's."""
+
+    async def show(client: "Client") -> None:
+        devices = await client.devices.list(handle)
+        rows = [_format_row(client, device) for device in devices]
+        cli.print_table((_describe(client, device) for device in devices), _HEADER, rows)
+
+    cli.run_with_client(show)
+
+
+def _signer(directory: "DirectoryState", device: "Device", signer: "DeviceId") -> str:
+    """Name the device that added or revoked `device`, as `handle/name` if it is another user's."""
+    other = directory.devices[signer]
+    return other.name if other.user == device.user else f"{directory.handle_of(other.user)}/{other.name}"
+
+
+def _format_time(timestamp: int) -> str:
+    return f"{local_time(timestamp):%Y-%m-%d %H:%M}"
+
+
+def _iso_time(timestamp: int | None) -> str | None:
+    return None if timestamp is None else local_time(timestamp).isoformat()
+
+
+def _format_row(client: "Client", device: "Device") -> list[str]:
+    state = "this device" if device == client.devices.current else "active"
+    if device.revoked_at is not None and device.revoked_by is not None:
+        state = f"revoked {_format_time(device.revoked_at)} by {_signer(client.directory, device, device.revoked_by)}"
+    return [device.name, _format_time(device.added_at), _signer(client.directory, device, device.added_by), state]
+
+
+def _describe(client: "Client", device: "Device") -> dict[str, object]:
+    return {
+        "name": device.name,
+        "device": device.id.nkey,
+        "current": device == client.devices.current,
+        "recovery": device.is_recovery,
+        "added_at": _iso_time(device.added_at),
+        "added_by": _signer(client.directory, device, device.added_by),
+        "revoked_at": _iso_time(device.revoked_at),
+        "revoked_by": None if device.revoked_by is None else _signer(client.directory, device, device.revoked_by),
+    }
+
+
+@command.command(
+    "revoke", epilog=examples("unibus device revoke laptop", "unibus device revoke first --keep desktop --yes")
+)
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("--keep", multiple=True, metavar="NAME", help="Keep this device even if a lost one added it. Repeatable.")
+@click.option("--yes", is_flag=True, help="Do not ask, and also revoke the devices that the lost ones added.")
+@pass_cli
+def revoke(cli: CliContext, names: tuple[str, ...], keep: tuple[str, ...], yes: bool) -> None:
+    """Permanently revoke lost or stolen devices, and replace your keys.
+
+    Run this on a device that you still have. A thief may have added a spare, so it asks about each device that a lost
+    one added. It is safe to repeat, and exits with status 1 if a room was not updated.
+    """
+
+    async def revoke_devices(client: "Client") -> "tuple[Revocation, Device | None]":
+        kept = keep
+        if not yes and sys.stdin.isatty() and not cli.json:
+            with exit_on_interrupt():  # nothing else runs on the event loop, and nothing has changed yet
+                kept = _confirm(client, names, keep)
+        elif not yes and (unnamed := _find_unnamed(client, names, keep)):
+            raise InvalidInputError(
+                f"nothing was revoked, because a lost device added {', '.join(unnamed)}: "
+                "name each as lost or with --keep, or pass --yes to revoke them all"
+            )
+        result = await client.devices.revoke(names, keep=kept)
+        return result, _find_suspect_code(client.directory, client.user, result.devices)
+
+    result, code = cli.run_with_client(revoke_devices)
+    cli.print_result(
+        {
+            "revoked": result.devices,
+            **review_fields(result),
+            "suspect_recovery_code": _iso_time(code.added_at) if code else None,
+        },
+        f"revoked {', '.join(result.devices)}",
+        *format_review(result, of_devices=True),
+        *(["", *_format_code_warning(code, result.handle)] if code else []),
+    )
+    exit_if_incomplete(result, f"unibus device revoke {' '.join(result.devices)}")
+
+
+def _find_unnamed(client: "Client", names: Sequence[str], keep: Sequence[str]) -> list[str]:
+    return [device.name for device in client.devices.plan_revocation(names, keep=keep) if device.name not in names]
+
+
+def _confirm(client: "Client", names: Sequence[str], keep: tuple[str, ...]) -> tuple[str, ...]:
+    """Show all devices, and return those to keep."""
+    unnamed = _find_unnamed(client, names, keep)
+    rows = (_format_row(client, device) for device in client.directory.devices_of(client.user))
+    print_note("\n".join(format_table(_HEADER, rows)))
+    for name in unnamed:
+        # Keeping a device also keeps those that it added.
+        if name in _find_unnamed(client, names, keep) and click.confirm(
+            f"A lost device added {name}. Did you do that yourself, and do you still have it?", err=True
+        ):
+            keep += (name,)
+    revoked = [*names, *_find_unnamed(client, names, keep)]
+    if not click.confirm(f"Permanently revoke {', '.join(revoked)}?", err=True):
+        raise InvalidInputError("nothing was revoked")
+    return keep
+
+
+def _find_suspect_code(directory: "DirectoryState", user: str, revoked: Sequence[str]) -> "Device | None":
+    """Return the user's first recovery key if one of `revoked` created it. Whoever had that chose all later ones."""
+    first = next((device for device in directory.devices_of(user) if device.is_recovery), None)
+    return first if first and directory.devices[first.added_by].name in revoked else None
+
+
+def _format_code_warning(code: "Device", handle: str) -> list[str]:
+    return [
+        f"a revoked device created your recovery code, dated {_format_time(code.added_at)}",
+        f"if you do not have that code, the thief controls your user: an admin must run `unibus user revoke {handle}`",
+    ]

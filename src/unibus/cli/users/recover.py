@@ -1,0 +1,39 @@
+"""`unibus recover`: restore a user on this machine with their recovery code."""
+
+from pathlib import Path
+
+import click
+
+import unibus
+from unibus.cli.context import CliContext, pass_cli, run, timeout_for
+from unibus.cli.output import examples, print_note
+from unibus.cli.users.profile import print_enrollment
+from unibus.cli.users.recovery_code import STDIN, read_code, recovery_file_option
+from unibus.cli.users.revocation import exit_if_incomplete, format_review, review_fields
+
+
+@click.command(
+    "recover",
+    epilog=examples(
+        "unibus recover --url https://bus.example:8470 --device laptop2",
+        "unibus recover --url https://bus.example:8470 --ca ca.pem --recovery-file code.txt",
+    ),
+)
+@click.option("--device", metavar="NAME", help="A new name for this machine.  [default: recovered]")
+@recovery_file_option
+@pass_cli
+def command(cli: CliContext, device: str | None, recovery_file: Path | None) -> None:
+    """Restore your user with your recovery code, and revoke all your other devices.
+
+    You keep your handle, rooms and history, and the code stays valid. A machine without a profile needs --url, and --ca
+    if the bus has a private CA. To keep your other devices, use `unibus device add` on one of them instead.
+    """
+    print_note("this revokes all your other devices permanently, and makes this machine your only one")
+    code, timeout = read_code(recovery_file or STDIN), timeout_for(cli.overrides["url"] or "")
+    result = run(unibus.recover_profile(code, device, name=cli.profile_name, timeout=timeout, **cli.overrides))
+    revocation = result.revocation or unibus.Revocation(result.handle)
+    headline = f"you are {result.handle} again; your revoked devices are {', '.join(revocation.devices)}"
+    print_enrollment(cli, result, headline, "device list", revoked=revocation.devices, **review_fields(revocation))
+    if not cli.json:
+        cli.print_result(None, *format_review(revocation, of_devices=True))
+    exit_if_incomplete(revocation, f"unibus device revoke {' '.join(revocation.devices)}")

@@ -1,0 +1,108 @@
+"""`unibus recovery`: create or replace the recovery code."""
+
+from pathlib import Path
+
+import click
+
+import unibus
+from unibus._util.files import write_new
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples, print_note, with_global_options
+from unibus.cli.prompts import ask
+from unibus.cli.users.recovery_code import read_code, recovery_file_option, require_code
+from unibus.errors import InvalidInputError, KeyStoreError, UnibusError, describe_os_error
+
+_PURPOSE = (
+    "With this code, `unibus recover` restores your user if your devices are lost or stolen.",
+    "From now on you also need it to appoint, demote or revoke an admin, and to revoke yourself.",
+    "Whoever has it can take over your user, and a lost code cannot be replaced. Keep it away from your devices.",
+)
+
+
+@click.group("recovery")
+def command() -> None:
+    """Manage your recovery code."""
+
+
+@command.command(
+    "new",
+    epilog=examples("unibus recovery new", "unibus recovery new --file new.txt --recovery-file old.txt"),
+)
+@click.option(
+    "--file",
+    "path",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Save the code in this file instead of showing it. If the file exists, its code is used.",
+)
+@recovery_file_option
+@pass_cli
+def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
+    """Create a recovery code, or replace it.
+
+    The code restores your user if your devices are lost or stolen. Once you have one, you need it to appoint, demote or
+    revoke an admin, to revoke yourself, and to replace it. It takes effect only after you have typed it back.
+    """
+    saved = read_code(path) if path and path.exists() else None
+
+    async def check_existing(client: "unibus.Client") -> tuple[bool, bool]:
+        has_code = client.directory.recovery_key(client.user) is not None
+        return has_code, saved is not None and client.devices.is_recovery_code(saved)
+
+    async def check_current(client: "unibus.Client") -> None:
+        if not client.devices.is_recovery_code(str(current)):
+            raise InvalidInputError("this is not your current recovery code: unibus device list shows its date")
+
+    has_code, is_done = cli.run_with_client(check_existing)
+    if is_done:
+        if recovery_file is not None and read_code(recovery_file) == saved:
+            raise InvalidInputError(f"{path} contains the code to replace: choose another file for the new one")
+        message = f"{path} already contains your recovery code; to replace it, choose another file"
+        cli.print_result({"recovery_code": "unchanged"}, message)
+        return
+    current = require_code(recovery_file, "replacing your recovery code needs the current one") if has_code else None
+    if current is not None:  # before the user writes down a code that would not work
+        cli.run_with_client(check_current)
+    for line in _PURPOSE:
+        print_note(line)
+    code = saved or unibus.new_recovery_code()
+    if path is None:
+        _show_and_confirm(cli, code)
+    elif saved is None:
+        _save(path, code)
+    _register(cli, code, current)
+    outcome = "replaced" if has_code else "created"
+    location = f", which is in {path}: move that file off this machine" if path else ""
+    cli.print_result({"recovery_code": outcome}, f"{outcome} your recovery code{location}")
+
+
+def _show_and_confirm(cli: CliContext, code: str) -> None:
+    from unibus.formats import read_recovery_code
+
+    def compare(answer: str) -> None:
+        if read_recovery_code(answer) != read_recovery_code(code):
+            raise InvalidInputError("this is not the new code: type the one shown above")
+
+    cli.print_result({"code": code}, "", f"  {code}", "")
+    try:
+        ask("Write it down, then type it from your copy", compare)
+    except InvalidInputError as error:
+        raise InvalidInputError(
+            "the code was not typed back correctly, so it is not valid: run unibus recovery new again, or pass --file"
+        ) from error
+
+
+def _save(path: Path, code: str) -> None:
+    try:
+        write_new(path, f"{code}\n".encode(), fsync=True)
+    except OSError as error:
+        raise KeyStoreError(f"cannot write the recovery code to {path}: {describe_os_error(error)}") from error
+
+
+def _register(cli: CliContext, code: str, current: str | None) -> None:
+    try:
+        cli.run_with_client(lambda client: client.devices.set_recovery_code(code, current=current))
+    except (UnibusError, KeyboardInterrupt) as error:
+        if not isinstance(error, InvalidInputError):  # the response may have been lost, and not the request
+            advice = "the new code may be in effect: keep it and any old one, and see the date in unibus device list"
+            print_note(with_global_options(advice))
+        raise

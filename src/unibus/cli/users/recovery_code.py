@@ -1,0 +1,75 @@
+"""Gets the recovery code for the commands that need it. It is never an argument, which other processes could see."""
+
+import sys
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from unibus.cli.context import CliContext
+from unibus.cli.output import print_note
+from unibus.cli.prompts import ask
+from unibus.errors import InvalidInputError, KeyStoreError, RecoveryCodeRequiredError, describe_os_error
+
+if TYPE_CHECKING:
+    from unibus import Client
+
+STDIN = Path("-")
+T = TypeVar("T")
+
+recovery_file_option = click.option(
+    "--recovery-file",
+    type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
+    help="If your recovery code is needed, read it from this file, or - for standard input, instead of asking.",
+)
+
+
+def read_code(path: Path) -> str:
+    """Return the well-formed code in a private file, or ask for it if `path` is `STDIN`.
+
+    Raises:
+        InvalidInputError: The code is mistyped.
+        KeyStoreError: The file is unreadable, or others can read it.
+    """
+    from unibus._util.permissions import read_secret
+
+    if path == STDIN:
+        return ask("Recovery code", _check_format, secret=True)
+    try:
+        return _check_format(read_secret(path, "the recovery code file").decode(errors="replace"))
+    except OSError as error:
+        raise KeyStoreError(f"cannot read the recovery code file {path}: {describe_os_error(error)}") from error
+    except InvalidInputError as error:
+        raise InvalidInputError(f"{path} does not contain a recovery code: correct it, or name another file") from error
+
+
+def require_code(path: Path | None, reason: str) -> str:
+    """Return the code from --recovery-file, or else give `reason` and ask for it on the terminal.
+
+    Raises:
+        RecoveryCodeRequiredError: There is neither a file nor a terminal.
+    """
+    if path is None:
+        if not sys.stdin.isatty():
+            raise RecoveryCodeRequiredError(f"{reason}: run this on a terminal, or pass --recovery-file")
+        print_note(reason)
+    return read_code(path or STDIN)
+
+
+def run_with_code(
+    cli: CliContext, path: Path | None, operation: "Callable[[Client, str | None], Coroutine[Any, Any, T]]"
+) -> T:
+    """Run `operation` without a recovery code, and again with the code if it needs one."""
+    try:
+        return cli.run_with_client(lambda client: operation(client, None))
+    except RecoveryCodeRequiredError as error:
+        code = require_code(path, error.message)
+    return cli.run_with_client(lambda client: operation(client, code))
+
+
+def _check_format(code: str) -> str:
+    from unibus.formats import read_recovery_code
+
+    read_recovery_code(code)
+    return code.strip()

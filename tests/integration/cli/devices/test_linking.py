@@ -1,0 +1,123 @@
+"""Tests for `unibus device add` and `unibus join` with its token."""
+
+import asyncio
+import re
+import time
+
+import pytest
+
+import unibus
+from tests.integration.cli.devices.conftest import MachineFactory
+from tests.support.cli import CliUser, interrupt
+from tests.support.cli_devices import active_devices, fail, history, link, on_terminal, succeed, waiting
+from unibus.client import devices
+
+WRONG_DIGITS = "0" * 20
+
+
+@pytest.mark.system
+def test_second_machine_reads_all_history(root: CliUser, machine: MachineFactory) -> None:
+    old, new = machine("member"), machine()
+    old.run_ok("room", "create", "diary", "--history", "since-join")
+    old.run_ok("send", "diary", "before")
+    old.run_ok("room", "archive", "diary")
+    assert "device" not in old.run_json("whoami")[0]
+
+    with on_terminal(old, "device", "add", "laptop") as screen:
+        screen.wait_for("waiting for it")
+        assert "█" in screen.screen
+        (token,) = re.findall(r"unibus join (\S+)", screen.screen)
+        assert "omit --handle" in new.run_error("join", token, "--handle", "other", status=2)
+        with on_terminal(new, "join", token) as joining:
+            joining.wait_for("waiting for it")
+            screen.answer("Digits", WRONG_DIGITS)
+            screen.wait_for("type them again")
+            screen.answer("Digits", re.findall(r"token: ([0-9 ]+)", joining.screen)[0])
+            assert (screen.finish(), joining.finish()) == (0, 0)
+    assert f"this machine is now a device of {old.handle} on bus" in joining.screen
+
+    assert history(new, "diary") == ["before"]
+    assert new.run_json("whoami")[0]["device"] == "laptop"
+    assert [re.split(r"  +", line)[::2] for line in new.run_ok("device", "list").splitlines()] == [
+        ["name", "by"],
+        ["first", "root/first"],
+        ["laptop", "first"],
+    ]
+    assert [row["name"] for row in new.run_json("device", "list") if row["current"]] == ["laptop"]
+    assert unibus.read_token(token).key.public not in root.run_ok("user", "invites")
+    assert re.search(rf"{old.handle}/first +device.add {old.handle}/laptop ", root.run_ok("audit"))
+    assert "another machine has used this token" in fail(machine(), "join", token)
+
+
+@pytest.mark.system
+def test_stolen_token_is_useless_and_withdrawn(machine: MachineFactory) -> None:
+    old, new, thief = machine("member"), machine(), machine()
+    with (
+        waiting(old, "token", "device", "add", "laptop") as (adding, token),
+        waiting(thief, "digits", "join", token) as (stealing, _),
+    ):
+        assert "do not approve it" in fail(new, "join", token)
+        result = old.finish(adding, WRONG_DIGITS.encode())
+        assert (result.status, "run unibus device add laptop again" in result.err) == (1, True)
+        assert "this token was withdrawn" in thief.finish(stealing).err
+    assert active_devices(old) == ["first"]
+    link(old, new, "laptop")
+
+
+@pytest.mark.system
+def test_interrupted_or_killed_steps_can_be_repeated(machine: MachineFactory) -> None:
+    old, new = machine("member"), machine()
+    with waiting(old, "token", "device", "add", "laptop") as (adding, token):
+        assert adding.stderr is not None
+        while b"waiting" not in (line := adding.stderr.readline()):
+            assert line
+        interrupt(adding)
+        assert old.finish(adding).status == 130
+    assert "this token was withdrawn: run unibus device add again" in fail(new, "join", token)
+
+    with waiting(old, "token", "device", "add", "laptop") as (_, token), waiting(new, "digits", "join", token):
+        pass  # both are killed after the request
+
+    with waiting(old, "token", "device", "add", "laptop") as (adding, token):
+        with waiting(new, "digits", "join", token) as (_, digits):
+            pass
+        with waiting(new, "digits", "join", token) as (_, same_digits):
+            assert same_digits == digits
+        assert old.finish(adding, digits.encode()).status == 0
+    succeed(new, "join", token)
+    assert active_devices(new) == ["first", "laptop"]
+
+
+@pytest.mark.system
+def test_expired_token(machine: MachineFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    old = machine("member")
+    monkeypatch.setattr(devices, "DEVICE_INVITE_TTL", 3)
+
+    async def invite() -> str:
+        async with unibus.connect(old.environment["UNIBUS_URL"], old.identity) as client:
+            return (await client.devices.invite("laptop")).text
+
+    token = asyncio.run(invite())
+    time.sleep(4)
+    assert "this token has expired: run unibus device add again" in fail(machine(), "join", token)
+
+
+@pytest.mark.system
+def test_revoked_machine_is_linked_again_as_advised(machine: MachineFactory) -> None:
+    old, new = machine("member"), machine()
+    link(old, new, "laptop")
+    new.run_ok("device", "revoke", "first")
+    assert "link it again from another one" in old.run_error("whoami")
+    with waiting(new, "token", "device", "add", "found") as (_, token):
+        assert "add --profile NAME" in fail(old, "join", token)
+    link(new, old, "found", "--profile", "again")
+    assert active_devices(old, "--profile", "again") == ["laptop", "found"]
+
+
+def test_file_is_repeatable_and_not_left_after_a_refusal(machine: MachineFactory) -> None:
+    bot = machine("member")
+    add = ("device", "add", "second", "--file")
+    assert bot.run_json(*add, "second.nk") == bot.run_json(*add, "second.nk")
+    assert (bot.home / "second.nk").stat().st_mode & 0o777 == 0o600
+    assert "names are never reused" in bot.run_error(*add, "third.nk")
+    assert not (bot.home / "third.nk").exists()

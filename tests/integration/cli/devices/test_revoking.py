@@ -1,0 +1,99 @@
+"""Tests for `unibus device revoke` and `unibus user lock`."""
+
+import re
+
+import pytest
+
+from tests.integration.cli.devices.conftest import MachineFactory
+from tests.support.cli import CliUser
+from tests.support.cli_devices import active_devices, fail, history, on_terminal, succeed
+
+DESKTOP = ("--identity", "desktop.nk")
+
+
+def add_devices(user: CliUser, *names: str) -> None:
+    for name in names:
+        user.run_ok("device", "add", name, "--file", f"{name}.nk")
+
+
+@pytest.mark.system
+def test_stolen_device_is_cut_off_and_its_changes_are_listed(root: CliUser, machine: MachineFactory) -> None:
+    ada, friend = machine("admin"), machine("member")
+    ada.run_ok("room", "create", "ops")
+    ada.run_ok("room", "add", "ops", friend.handle)
+    ada.run_ok("send", "ops", "before")
+    add_devices(ada, "desktop")
+    succeed(ada, *DESKTOP, "whoami")
+    succeed(machine(), "join", ada.run_json("user", "invite", "--handle", "accomplice")[0]["token"])
+    succeed(ada, "recovery", "new", "--file", "code")
+    add_devices(ada, "spare")
+    assert "the device 'spare' was added to your user by 'first'" in succeed(ada, *DESKTOP, "whoami").err
+
+    with ada.start("tail", "ops", "--since", "start") as stolen:
+        try:
+            assert stolen.stdout is not None
+            assert b"before" in stolen.stdout.readline()
+            output = ada.run_ok(*DESKTOP, "device", "revoke", "first", "--yes")
+            assert ada.finish(stolen).status == 1
+        finally:
+            stolen.kill()
+    assert output.startswith("revoked first, spare\n")
+    assert f"ops   rotated  review {friend.handle}, whom a revoked device added" in output
+    assert "review accomplice, whom a revoked device added or invited to the bus" in output
+    assert re.search(r"a revoked device created your recovery code, dated 20\d\d-", output)
+    assert f"an admin must run `unibus user revoke {ada.handle}`" in output
+
+    friend.run_ok("send", "ops", "after")
+    (ada.home / "desktop.nk").replace(ada.identity)  # as for a bot, which keeps its state file
+    assert history(ada, "ops") == ["before", "after"]
+    assert re.search(r"^spare .* revoked .* by desktop$", ada.run_ok("device", "list"), re.MULTILINE)
+    assert re.search(
+        rf"{ada.handle}/desktop +device.revoke {ada.handle}/(first,spare|spare,first) ", root.run_ok("audit")
+    )
+
+
+def test_script_never_drops_an_unnamed_device(machine: MachineFactory) -> None:
+    ada = machine("member")
+    add_devices(ada, "desktop", "phone")
+    assert "nothing was revoked, because a lost device added phone" in fail(ada, *DESKTOP, "device", "revoke", "first")
+    (result,) = ada.run_json(*DESKTOP, "device", "revoke", "first", "--keep", "phone")
+    assert (result["revoked"], result["suspect_recovery_code"]) == (["first"], None)
+    assert ada.run_json(*DESKTOP, "device", "revoke", "first") == [result]
+
+
+@pytest.mark.system
+def test_terminal_asks_about_added_devices(machine: MachineFactory) -> None:
+    ada = machine("member")
+    add_devices(ada, "desktop", "phone", "spare")
+    for confirmation, status, remaining in (("n", 1, 4), ("y", 0, 2)):
+        with on_terminal(ada, *DESKTOP, "device", "revoke", "first") as screen:
+            screen.answer("added phone", "y")
+            screen.answer("added spare", "")
+            screen.answer("Permanently revoke first, spare?", confirmation)
+            assert screen.finish() == status
+        assert re.search(r"spare +20\d\d-\d\d-\d\d \d\d:\d\d +first +active", screen.screen)
+        assert len(active_devices(ada, *DESKTOP)) == remaining
+
+
+@pytest.mark.system
+def test_locked_user_is_flagged_until_they_return(root: CliUser, machine: MachineFactory) -> None:
+    bob, member = machine("member"), machine("member")
+
+    def is_flagged() -> bool:
+        return bool(re.search(rf"^{bob.handle} .* locked, key exposed$", root.run_ok("user", "list"), re.MULTILINE))
+
+    add_devices(bob, "desktop")
+    assert member.run_error("user", "lock", bob.handle) == "only an admin can lock a user"
+    assert "has no recovery code" in root.run_error("user", "lock", bob.handle)
+    assert f"see unibus device list {bob.handle}" in root.run_error("user", "lock", bob.handle, "--keep", "typo")
+    assert root.run_json("user", "lock", bob.handle, "--keep", "desktop")[0]["revoked"] == ["first"]
+    assert "revoked" in bob.run_error("whoami")
+    assert is_flagged()
+    succeed(bob, *DESKTOP, "recovery", "new", "--file", "code")
+    assert not is_flagged()
+
+    assert "runs `unibus recover`" in root.run_ok("user", "lock", bob.handle)
+    assert is_flagged()
+    succeed(bob, "recover", "--recovery-file", "code")
+    assert not is_flagged()
+    assert active_devices(root, bob.handle) == ["recovery code", "recovered"]

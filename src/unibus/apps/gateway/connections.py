@@ -17,7 +17,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus._util.tls_accept import PendingConnection, TlsAcceptor
 
 MAX_CONNECTIONS = 512  # half of the usual limit on open files
-MAX_HEADERS = 64
+MAX_HEADERS = 40
 IDLE_TIMEOUT = 75.0  # seconds that a connection may take to send a request's headers
 
 

@@ -19,8 +19,9 @@ class HttpLimits:
     """Sizes in bytes, times in seconds, rates in requests per second. A rate of 0 means no limit."""
 
     max_target_bytes: int = 4096  # path and query
-    max_header_bytes: int = 8192  # a header's name or value
-    max_headers: int = 64
+    # Any connection can hold twice the product of these two in memory before it authenticates: 240 KiB.
+    max_header_bytes: int = 3072  # a header's name or value
+    max_headers: int = 40
     record_body: int = 131_072
     in_flight_bytes: int = MAX_IN_FLIGHT_BYTES
     body_timeout: float = BODY_TIMEOUT

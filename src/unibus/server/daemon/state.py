@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import StartupError, StorageUnavailableError
 from unibus.server.backup.restore_log import read_replay_cutoff
 from unibus.server.broker.deferred import DeferredBroker
@@ -60,9 +61,10 @@ class NodeState:
             StorageUnavailableError: The store cannot be read.
         """
         await self.reload()
-        for key in filter(self.cache.directory.is_active, self.options.nats_operators):
-            # An identity key must never log in to NATS, and this login would outlive the user's revocation.
-            raise StartupError(f"--nats-operator {key} is a user of this bus: give the operator a key of its own")
+        for key in self.options.nats_operators:
+            # An identity key must never log in to NATS, and this login would outlive the device's revocation.
+            if DeviceId(key) in self.cache.directory.devices:
+                raise StartupError(f"--nats-operator {key} is a user of this bus: give the operator a key of its own")
 
     async def reload(self) -> None:
         """Reload from the store. The cache comes last, because users can log in as soon as it is loaded."""

@@ -126,7 +126,7 @@ def _find_rolled_back(trusted: TrustStore, replica: LogReplica) -> Iterator[tupl
         name = state.name if isinstance(state, VerifiedRoom) else room and trusted.get_room_name(room)
         previous_roles = trusted.changed_roles.get(log, {})
         could_return = tuple(
-            replica.directory.handle_of(user)
+            _describe(user, replica.directory)
             for user, role in previous_roles.items()
             if role is None and not _has_joined(user, state)
         )
@@ -135,6 +135,11 @@ def _find_rolled_back(trusted: TrustStore, replica: LogReplica) -> Iterator[tupl
         elif state.head_at(head.sequence) != head:
             undone = tuple(_find_undone(previous_roles, state, replica.directory))
             yield log, RolledBackLog(room, name, head.sequence, state.head.sequence, undone, could_return)
+
+
+def _describe(user: str, directory: Directory) -> str:
+    name = directory.handle_of(user.removeprefix(REVOKED_DEVICE))
+    return f"device:{name}" if user.startswith(REVOKED_DEVICE) else name
 
 
 def _has_joined(user: str, state: Directory | VerifiedRoom | None) -> bool:

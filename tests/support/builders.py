@@ -2,6 +2,9 @@
 
 The builders sign what an honest client would. Sealed keys are placeholders of the right length, which is enough because
 record rules and services never open them.
+
+A user's id is the key of their first device, so code that confused the two would work for a user with one device.
+Therefore the test users join with `first_identity`, move to `identity` and revoke the first, which replaces their key.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,14 +13,17 @@ from functools import cache
 from hashlib import sha256, shake_256
 
 from unibus.crypto.blobs import CHUNK_BYTES, BlobEncryptor, sealed_size
+from unibus.crypto.devices import UserKeyRef, create_device_card, link_seeds, seal_seed
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.roomkey import commitment, link, sealed_digest
-from unibus.crypto.sealing import SEALED_BYTES
+from unibus.crypto.sealing import SEALED_BYTES, SealingKey
 from unibus.model.bodies import (
     BusCreate,
+    DeviceAdd,
+    DeviceRevoke,
     Epoch,
     History,
     Role,
@@ -32,6 +38,7 @@ from unibus.model.bodies import (
     UserRevoke,
 )
 from unibus.model.directory import Directory
+from unibus.model.directory.state import FIRST_DEVICE_NAME
 from unibus.model.records import DIRECTORY, Record, read_record, room_id, room_log, write_record
 from unibus.model.room import VerifiedRoom
 
@@ -40,20 +47,66 @@ SIGNED_AT = 1_800_000_000
 ANY_DIGEST = b64u(bytes(32))
 
 
+SECOND_DEVICE_NAME = "second"
+MOVE_ACTIONS = ("device.add", "device.add", "device.revoke")
+"""The types of the directory records that move a test user to their second device."""
+RECORDS_PER_USER = 1 + len(MOVE_ACTIONS)
+
+
 @cache
-def identity(name: str) -> Identity:
-    """Return the fixed test identity for `name`."""
+def first_identity(name: str) -> Identity:
+    """Return the device that `name` joins with."""
     return Identity.from_secret(sha256(b"unibus test identity " + name.encode()).digest())
 
 
+@cache
+def identity(name: str) -> Identity:
+    """Return the second device of `name`, which they use after joining."""
+    return Identity.from_secret(sha256(b"unibus second device " + name.encode()).digest())
+
+
 def user(name: str) -> str:
-    """Return the public nkey of `name`."""
-    return identity(name).device.nkey
+    """Return the user id of `name`."""
+    return first_identity(name).device.nkey
 
 
 def device(name: str) -> DeviceId:
     """Return the device that `name` signs with."""
     return identity(name).device
+
+
+def user_key(name: str) -> SealingKey:
+    """Return the key that room keys are sealed to after `name` has moved to their second device."""
+    return SealingKey.from_seed(_user_key_seed(identity(name)))
+
+
+def _user_key_seed(second: Identity) -> bytes:
+    return sha256(b"unibus test user key " + second.signing.seed).digest()
+
+
+@cache
+def move_to_device(bus: str, first: Identity, second: Identity) -> tuple[tuple[Identity, StrictModel], ...]:
+    """Return the signers and bodies of the records with which a new user adds `second` and revokes `first`."""
+    owner, seed = first.device.nkey, _user_key_seed(second)
+    old, new = UserKeyRef(bus, owner, 1), UserKeyRef(bus, owner, 2)
+    cards = {FIRST_DEVICE_NAME: create_device_card(first, bus, owner)}
+    cards[SECOND_DEVICE_NAME] = kept = create_device_card(second, bus, owner)
+    additions = (
+        DeviceAdd(name=name, card=card.text, key=b64u(seal_seed(first.card_seed, old, card.device, card.sealing)))
+        for name, card in cards.items()
+    )
+    revocation = DeviceRevoke(
+        devices=[first.device.nkey],
+        sealing=b64u(SealingKey.from_seed(seed).public),
+        sealed={kept.device.nkey: b64u(seal_seed(seed, new, kept.device, kept.sealing))},
+        previous=b64u(link_seeds(seed, new, {1: first.card_seed})),
+    )
+    return *((first, body) for body in additions), (second, revocation)
+
+
+def identity_in(directory: Directory, name: str) -> Identity:
+    """Return the second device of `name` if `directory` has it, and otherwise the first."""
+    return identity(name) if device(name) in directory.devices else first_identity(name)
 
 
 def salt(text: str) -> str:
@@ -75,14 +128,19 @@ class SignedChange:
 
 
 class DirectoryBuilder:
-    """Builds a directory log. The `sign*` methods return a record without applying it."""
+    """Builds a directory log. The `sign*` methods return a record without applying it.
 
-    def __init__(self, admin: str = "ada", at: int = SIGNED_AT) -> None:
+    With `single_device`, users keep their first device.
+    """
+
+    def __init__(self, admin: str = "ada", at: int = SIGNED_AT, *, single_device: bool = False) -> None:
         self.at = at
+        self._single_device = single_device
         self.directory = Directory()
         self.records: list[bytes] = []
-        body = BusCreate(handle=admin, card=identity(admin).card(), salt=salt("bus of " + admin))
-        self.apply(write_record(identity(admin).signing, None, DIRECTORY, EMPTY_HEAD, body, at=at))
+        body = BusCreate(handle=admin, card=first_identity(admin).card(), salt=salt("bus of " + admin))
+        self.apply(write_record(first_identity(admin).signing, None, DIRECTORY, EMPTY_HEAD, body, at=at))
+        self._move(admin)
 
     @property
     def bus(self) -> str:
@@ -90,10 +148,13 @@ class DirectoryBuilder:
         return self.directory.bus
 
     def sign(self, by: str, body: StrictModel) -> bytes:
-        return write_record(identity(by).signing, self.bus, DIRECTORY, self.directory.head, body, at=self.at)
+        return self.sign_with(identity_in(self.directory, by), body)
+
+    def sign_with(self, signer: Identity, body: StrictModel) -> bytes:
+        return write_record(signer.signing, self.bus, DIRECTORY, self.directory.head, body, at=self.at)
 
     def sign_admit(self, name: str, *, by: str = "ada", role: Role = "member", handle: str | None = None) -> bytes:
-        return self.sign(by, UserAdmit(handle=handle or name, role=role, card=identity(name).card()))
+        return self.sign(by, UserAdmit(handle=handle or name, role=role, card=first_identity(name).card()))
 
     def sign_revoke(self, name: str, *, by: str = "ada") -> bytes:
         return self.sign(by, UserRevoke(user=user(name)))
@@ -108,6 +169,12 @@ class DirectoryBuilder:
     def admit(self, *names: str, role: Role = "member") -> None:
         for name in names:
             self.apply(self.sign_admit(name, role=role))
+            self._move(name)
+
+    def _move(self, name: str) -> None:
+        if not self._single_device:
+            for signer, body in move_to_device(self.bus, first_identity(name), identity(name)):
+                self.apply(self.sign_with(signer, body))
 
     def revoke(self, name: str, *, by: str = "ada") -> None:
         self.apply(self.sign_revoke(name, by=by))
@@ -152,11 +219,9 @@ class RoomBuilder:
 
     def _record(self, by: str, body: StrictModel, directory_head: Head | None) -> Record:
         directory = directory_head or self.builder.directory.head
-        log, head = room_log(self.id), self.state.head
+        key, log, head = identity_in(self.builder.directory, by).signing, room_log(self.id), self.state.head
         return read_record(
-            write_record(
-                identity(by).signing, self.builder.bus, log, head, body, at=self.builder.at, directory=directory
-            )
+            write_record(key, self.builder.bus, log, head, body, at=self.builder.at, directory=directory)
         )
 
     def sign_add(
@@ -168,6 +233,10 @@ class RoomBuilder:
         rekey: bool = False,
         directory_head: Head | None = None,
     ) -> SignedChange:
+        directory = self.builder.directory
+        if user(name) in directory.users:
+            through = (directory_head or directory.head).sequence
+            rekey |= directory.rekeyed_between(user(name), self.state.epoch.directory_sequence, through)
         epoch = self.epoch() if rekey or self.state.history == "since-join" else None
         return self.sign(
             by, RoomAdd(user=user(name), role=role, epoch=epoch, sealed=ANY_DIGEST), directory_head=directory_head

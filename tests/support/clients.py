@@ -8,11 +8,11 @@ from pathlib import Path
 
 from yarl import URL
 
-from tests.support.builders import identity
+from tests.support.builders import first_identity, identity
 from tests.support.directories import read_tree
 from tests.support.internals import context_of
+from tests.support.users import add_users, create_test_bus
 from unibus import Client, Message, Room, StartPosition, connect
-from unibus.client.identities.bootstrap import create_bus
 from unibus.client.messages import Position, RejectedFrame
 
 TIMEOUT = 30.0  # seconds
@@ -20,10 +20,14 @@ TIMEOUT = 30.0  # seconds
 
 @dataclass(frozen=True)
 class BusEndpoint:
-    """The URL and data directory of a node, in this process or another."""
+    """The URL and data directory of a node, in this process or another.
+
+    With `single_device`, users keep their `first_identity`.
+    """
 
     url: str
     data_dir: Path
+    single_device: bool = False
 
     @property
     def token(self) -> str:
@@ -32,16 +36,16 @@ class BusEndpoint:
 
     async def bootstrap(self, *others: str) -> str:
         """Create the bus with ada as admin and `others` as users, and return its ID."""
-        bus_id = await create_bus(self.url, identity("ada"), self.token, "ada")
+        bus_id = await create_test_bus(self.url, self.token, single_device=self.single_device)
         if others:
             async with self.connect_as("ada") as ada:
-                for name in others:
-                    await ada.add_user(name, identity(name).card())
+                await add_users(ada, *others, single_device=self.single_device)
         return bus_id
 
     @asynccontextmanager
     async def connect_as(self, name: str, state: Path | None = None) -> AsyncIterator[Client]:
-        async with connect(self.url, identity(name), state=state) as client:
+        key = first_identity(name) if self.single_device else identity(name)
+        async with connect(self.url, key, state=state) as client:
             yield client
 
     def bytes_on_disk(self) -> bytes:

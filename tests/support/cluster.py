@@ -18,10 +18,10 @@ from typing import Any
 from tests.support.builders import identity
 from tests.support.daemon import Daemon, Process, fork, spawn
 from tests.support.processes import kill_nats_server, nats_server_pids, wait_nats_server_exit
+from tests.support.users import add_users, create_test_bus
 from unibus import Client, connect
 from unibus.client._http.health import fetch_health
 from unibus.client._http.tls import create_tls_context
-from unibus.client.identities.bootstrap import create_bus
 from unibus.deploy.local import LocalNode, client_ca_path, data_dir, environment, prepare
 from unibus.deploy.ports import free_nodes
 from unibus.errors import UnibusError
@@ -194,12 +194,9 @@ class Cluster:
 
     async def bootstrap(self, *others: str, at: str = "n1") -> None:
         """Create the bus on node `at`, with ada as admin and `others` as users."""
-        self.bus_id = await create_bus(
-            self[at].url, identity("ada"), self.token_path(at).read_text().strip(), "ada", tls=self.tls
-        )
+        self.bus_id = await create_test_bus(self[at].url, self.token_path(at).read_text().strip(), self.tls)
         async with self.connect_as("ada", at) as ada:
-            for name in others:
-                await ada.add_user(name, identity(name).card())
+            await add_users(ada, *others)
 
     @asynccontextmanager
     async def connect_as(

@@ -1,6 +1,6 @@
 """Forge tokens, cards, records and frames that have a valid signature but invalid contents.
 
-Also used to generate the test vectors.
+Also used to generate the test vectors, so `by` means a user's first device unless a header names their second.
 """
 
 import struct
@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from tests.support.builders import identity, user
+from tests.support.builders import device, first_identity, identity, user
 from unibus.crypto import nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_json, transcript, unb64u
 from unibus.crypto.frames import FrameContent
@@ -39,7 +39,8 @@ def token(head: object, payload: object, *, by: str = "ada") -> bytes:
     """Sign a compact JWS. Bytes are used verbatim; other values are encoded as JSON."""
     parts = (part if isinstance(part, bytes) else dump_json(part) for part in (head, payload))
     signing_input = ".".join(map(b64u, parts)).encode()
-    return signing_input + b"." + b64u(identity(by).signing.sign(signing_input)).encode()
+    signer = identity(by) if isinstance(head, dict) and head.get("kid") == device(by).nkey else first_identity(by)
+    return signing_input + b"." + b64u(signer.signing.sign(signing_input)).encode()
 
 
 def payload_of(raw: bytes) -> dict[str, Any]:
@@ -60,13 +61,14 @@ def alter_record(raw: bytes, path: str, value: object) -> bytes:
         del container[last]
     else:
         container[last] = value
-    return token(header(), payload)
+    by_second = device("ada").nkey.encode() in unb64u(raw.split(b".")[0])
+    return token(header(kid=device("ada").nkey) if by_second else header(), payload)
 
 
 def card(by: str = "ada", typ: str = CARD_TYP, **changes: object) -> str:
     """Return ada's card with `changes` applied, signed by `by`."""
-    ada = identity("ada")
-    payload = {"sealing": sealing_field(ada.sealing.public), "user": ada.device.nkey, "v": 1}
+    ada = first_identity("ada")
+    payload = {"sealing": sealing_field(ada.sealing.public), "user": user("ada"), "v": 1}
     return token(header(typ, by), payload | changes, by=by).decode()
 
 
@@ -95,7 +97,7 @@ def frame(
     counter: int = 0,
 ) -> bytes:
     """Seal arbitrary plaintext as a frame, following the specification independently of `seal_frame`."""
-    signer = identity(by)
+    signer = first_identity(by)
     head = FRAME_HEADER.pack(version, epoch.number, nkeys.decode_public(signer.device.nkey), session, counter)
     associated_data = transcript("unibus frame v1", epoch.bus, epoch.room, head)
     info = transcript("unibus frame key v1", epoch.bus, epoch.room, epoch.number, signer.device.nkey)

@@ -4,7 +4,7 @@ from collections import defaultdict
 from copy import deepcopy
 from hashlib import shake_256
 
-from tests.support.builders import SIGNED_AT, identity, user
+from tests.support.builders import SIGNED_AT, first_identity, identity, identity_in, move_to_device, user
 from unibus.client._logs.changes import RecordSigner, SignedChange
 from unibus.crypto.identity import Identity
 from unibus.model.bodies import History, Role, RoomLeave, RoomRole, UserAdmit, UserRevoke
@@ -26,6 +26,7 @@ class World:
         self.sealed: defaultdict[tuple[str, str], list[tuple[int, bytes]]] = defaultdict(list)
         self.append(self.signer(admin).create_bus(admin))
         self.genesis = self.logs[DIRECTORY][0]
+        self._move(admin)
 
     @property
     def bus(self) -> str:
@@ -37,7 +38,7 @@ class World:
         return shake_256(f"{self._seed} {self._random_calls}".encode()).digest(size)
 
     def signer(self, name: str) -> RecordSigner:
-        return RecordSigner(identity(name), SIGNED_AT, self.random)
+        return RecordSigner(identity_in(self.directory, name), SIGNED_AT, self.random)
 
     def fork(self, seed: str = "another world") -> "World":
         """Return an independent copy with a different random seed."""
@@ -67,7 +68,12 @@ class World:
 
     def add_users(self, *names: str, role: Role = "member") -> None:
         for name in names:
-            self.append(self.sign_add_user(name, identity(name), role))
+            self.append(self.sign_add_user(name, first_identity(name), role))
+            self._move(name)
+
+    def _move(self, name: str) -> None:
+        for signer, body in move_to_device(self.bus, first_identity(name), identity(name)):
+            self.append(RecordSigner(signer, SIGNED_AT, self.random).sign_directory_record(self.directory, body))
 
     def sign_add_user(
         self, handle: str, new_identity: Identity, role: Role = "member", *, by: str = "ada"

@@ -2,7 +2,7 @@
 
 from hashlib import sha256
 
-from tests.support.builders import identity, seal_chunks, user
+from tests.support.builders import first_identity, seal_chunks, user
 from tests.vectors.frames import HEADS, SESSION
 from tests.vectors.keys import EPOCH, KEY
 from unibus.crypto.blobs import COMMITMENT_BYTES, commitment
@@ -74,7 +74,7 @@ def _manifest() -> Json:
     blob = b64u(sha256(sealed).digest())
     manifest = BlobManifest(name="notes.txt", size=5, key=b64u(BLOB_KEY), media_type="text/plain")
     content = FrameContent(1_800_000_000_123, *HEADS, (manifest.model_dump_json(exclude_none=True).encode(),))
-    frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content, manifest_purpose(blob)).data
+    frame = seal_frame(first_identity("ada").signing, KEY, EPOCH, SESSION, 0, content, manifest_purpose(blob)).data
     return {
         "comment": "a frame of purpose 'blob manifest' about the blob's id; invalid as a message or for another id",
         "bus": EPOCH.bus,
@@ -100,5 +100,5 @@ def _invite() -> Json:
         "seed_hex": token.key.seed.hex(),
         "url": token.url,
         "user": user("bob"),
-        "proof": token.prove(identity("bob").device),
+        "proof": token.prove(first_identity("bob").device),
     }

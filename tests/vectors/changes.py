@@ -6,8 +6,7 @@ from tests.support.builders import (
     DirectoryBuilder,
     RoomBuilder,
     SignedChange,
-    device,
-    identity,
+    first_identity,
     user,
 )
 from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_cases
@@ -46,7 +45,7 @@ from unibus.model.room import VerifiedRoom
 
 def change_vectors() -> Json:
     """Build `changes.json`, of the same form as `records.json`."""
-    dir_builder = DirectoryBuilder()
+    dir_builder = DirectoryBuilder(single_device=True)
     dir_builder.admit("bob", "cyd")
     for name in ("open", "used", "withdrawn"):
         dir_builder.apply(dir_builder.sign("ada", _invitation(name)))
@@ -193,17 +192,17 @@ def _join_record(
     proof: str | None = None,
     by: str | None = None,
 ) -> bytes:
-    valid_proof = InviteToken(dir_builder.bus, _key(invite), "").prove(device(name))
+    valid_proof = InviteToken(dir_builder.bus, _key(invite), "").prove(first_identity(name).device)
     body = UserJoin(
-        invite=_key(invite).public, handle=handle or name, card=identity(name).card(), proof=proof or valid_proof
+        invite=_key(invite).public, handle=handle or name, card=first_identity(name).card(), proof=proof or valid_proof
     )
     return write_record(
-        identity(by or name).signing, dir_builder.bus, DIRECTORY, dir_builder.directory.head, body, at=at
+        first_identity(by or name).signing, dir_builder.bus, DIRECTORY, dir_builder.directory.head, body, at=at
     )
 
 
 def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
-    eves_proof = InviteToken(dir_builder.bus, _key("open"), "").prove(device("eve"))
+    eves_proof = InviteToken(dir_builder.bus, _key("open"), "").prove(first_identity("eve").device)
     mistyped = InviteCreate.model_construct(invite="U" + "A" * 55, role="member", expires=SIGNED_AT + 3600, handle=None)
     with_user_key = InviteCreate(invite=user("cyd"), role="member", expires=SIGNED_AT + 3600)
     expired = InviteCreate(invite=_key("another").public, role="member", expires=dir_builder.at)
@@ -261,7 +260,7 @@ def _sign(room: RoomBuilder, by: str, body: StrictModel) -> SignedChange:
     dir_builder, log = room.builder, room_log(room.id)
     return SignedChange(
         write_record(
-            identity(by).signing,
+            first_identity(by).signing,
             dir_builder.bus,
             log,
             room.state.head,

@@ -3,7 +3,7 @@
 from dataclasses import asdict, replace
 
 from tests.support import forging
-from tests.support.builders import identity, user
+from tests.support.builders import first_identity, user
 from tests.vectors.keys import EPOCH, KEY
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
@@ -45,8 +45,8 @@ def frame_vectors() -> Json:
         _valid_case("the second message has headers", 3, (b"a", add_headers({"content_type": "a/b"}, b"b"), b"c")),
     ]
     content = FrameContent(1_800_000_000_123, *HEADS, (b"hello",))
-    frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content).data
-    bob = seal_frame(identity("bob").signing, KEY, EPOCH, SESSION, 0, content).data
+    frame = seal_frame(first_identity("ada").signing, KEY, EPOCH, SESSION, 0, content).data
+    bob = seal_frame(first_identity("bob").signing, KEY, EPOCH, SESSION, 0, content).data
     invalid = [
         _invalid_case(f"a bit flipped in the {region}", _flip(frame, offset)) for region, offset in REGIONS.items()
     ]
@@ -90,10 +90,10 @@ def frame_vectors() -> Json:
 
 def _valid_case(comment: str, counter: int, messages: tuple[bytes, ...]) -> Json:
     content = FrameContent(1_800_000_000_123, *HEADS, messages)
-    frame, frame_id = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, counter, content)
+    frame, frame_id = seal_frame(first_identity("ada").signing, KEY, EPOCH, SESSION, counter, content)
     return {
         "comment": comment,
-        "seed": identity("ada").seed,
+        "seed": first_identity("ada").seed,
         **_epoch_fields(EPOCH, KEY),
         "session_hex": SESSION.hex(),
         "counter": counter,

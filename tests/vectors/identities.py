@@ -1,6 +1,6 @@
 """Vectors for nkeys, identities and cards."""
 
-from tests.support.builders import identity
+from tests.support.builders import first_identity
 from tests.support.forging import card, header, sealing_field, token
 from unibus.crypto import nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json
@@ -24,7 +24,7 @@ VALID_WITH_COFACTOR = bytes.fromhex(
 
 def nkey_vectors() -> Json:
     """Build `nkeys.json`."""
-    raw, ada = bytes(range(32)), identity("ada")
+    raw, ada = bytes(range(32)), first_identity("ada")
     keys = [
         {
             "comment": f"kind {kind}: prefix, 32 bytes, CRC-16/XMODEM (little endian), as base32 without padding",
@@ -96,14 +96,14 @@ def nkey_vectors() -> Json:
 
 def card_vectors() -> Json:
     """Build `identities.json`."""
-    ada, bob = identity("ada"), identity("bob")
+    ada, bob = first_identity("ada"), first_identity("bob")
     valid = [
         {
             "comment": f"{name}: the seed gives the signing key, and by HKDF-SHA256 and SHAKE-256 the sealing key",
-            "seed": identity(name).seed,
-            "user": identity(name).device.nkey,
-            "sealing_hex": identity(name).sealing.public.hex(),
-            "card": identity(name).card(),
+            "seed": first_identity(name).seed,
+            "user": first_identity(name).device.nkey,
+            "sealing_hex": first_identity(name).sealing.public.hex(),
+            "card": first_identity(name).card(),
         }
         for name in ("ada", "bob")
     ]
@@ -150,7 +150,7 @@ def _flip_unused_bit(text: str) -> str:
 
 def login_vectors() -> Json:
     """Build `nats-logins.json`."""
-    ada, bob = identity("ada"), identity("bob")
+    ada, bob = first_identity("ada"), first_identity("bob")
     bus, other_bus = b64u(bytes([1]) * 32), b64u(bytes([2]) * 32)
     login, other_login = ada.nats_login(bus, ada.device.nkey), ada.nats_login(other_bus, ada.device.nkey)
     valid = [("ada's login", bus, login), ("another bus gives another key", other_bus, other_login)]

@@ -2,7 +2,7 @@
 
 from dataclasses import asdict, replace
 
-from tests.support.builders import identity, user
+from tests.support.builders import first_identity, user
 from unibus.crypto.encoding import b64u
 from unibus.crypto.roomkey import (
     EpochRef,
@@ -23,13 +23,13 @@ KEY, PREVIOUS_KEY = bytes(range(32)), bytes(range(32, 64))
 
 def fresh_sealed() -> bytes:
     """A key sealed to Ada. HPKE is randomized: the generator keeps the one that is in the file."""
-    return seal_to(KEY, EPOCH, user("ada"), identity("ada").sealing.public)
+    return seal_to(KEY, EPOCH, user("ada"), first_identity("ada").sealing.public)
 
 
 def opens(sealed: bytes) -> bool:
     """Return whether `sealed` still decrypts to the expected key."""
     try:
-        return open_sealed(identity("ada").sealing, user("ada"), sealed, EPOCH, commitment(KEY, EPOCH)) == KEY
+        return open_sealed(first_identity("ada").sealing, user("ada"), sealed, EPOCH, commitment(KEY, EPOCH)) == KEY
     except SealedKeyInvalidError:
         return False
 
@@ -55,7 +55,7 @@ def key_vectors(sealed: bytes) -> Json:
         _case("truncated", sealed[:-1]),
         _case("one extra byte", sealed + b"\0"),
         _case("empty input", b""),
-        _case("opened by another member", sealed, seed=identity("bob").seed),
+        _case("opened by another member", sealed, seed=first_identity("bob").seed),
         _case("moved to another bus", sealed, epoch=replace(EPOCH, bus=b64u(bytes(32)))),
         _case("moved to another room", sealed, epoch=replace(EPOCH, room="a" * 26)),
         _case("moved to another epoch", sealed, epoch=replace(EPOCH, number=3)),
@@ -108,10 +108,10 @@ def key_vectors(sealed: bytes) -> Json:
             {
                 "comment": "the pairwise key of two members, which both derive identically",
                 "room_key_hex": KEY.hex(),
-                "seed": identity(member).seed,
-                "other_seed": identity(other).seed,
+                "seed": first_identity(member).seed,
+                "other_seed": first_identity(other).seed,
                 "pair_key_hex": derive_pairwise_key(
-                    KEY, identity(member).sealing, identity(other).sealing.public
+                    KEY, first_identity(member).sealing, first_identity(other).sealing.public
                 ).hex(),
             }
             for member, other in (("ada", "bob"), ("bob", "ada"), ("ada", "cyd"))
@@ -138,7 +138,7 @@ def _case(
     return {
         "comment": comment,
         **asdict(epoch),
-        "seed": seed or identity("ada").seed,
+        "seed": seed or first_identity("ada").seed,
         "commitment_hex": commitment(committed, epoch).hex(),
         "sealed_hex": sealed.hex(),
     }

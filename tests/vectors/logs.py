@@ -8,7 +8,7 @@ from tests.support.builders import (
     DirectoryBuilder,
     RoomBuilder,
     SignedChange,
-    identity,
+    first_identity,
     salt,
     user,
 )
@@ -34,7 +34,7 @@ Rejection = tuple[str, bytes, type[UnibusError]]
 
 def log_vectors() -> Json:
     """Build `records.json`."""
-    dir_builder = DirectoryBuilder()
+    dir_builder = DirectoryBuilder(single_device=True)
     dir_builder.admit("bob", "cyd", "eve", "rex")
     before = dir_builder.directory.head
     shared = RoomBuilder(dir_builder)
@@ -131,7 +131,7 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
     bob = UserRevoke(user=user("bob"))
 
     def sign(bus: str | None, after: Head) -> bytes:
-        return write_record(identity("ada").signing, bus, DIRECTORY, after, bob, at=SIGNED_AT)
+        return write_record(first_identity("ada").signing, bus, DIRECTORY, after, bob, at=SIGNED_AT)
 
     head = dir_builder.directory.head
     return [
@@ -164,7 +164,7 @@ def _shared_rejections(room: RoomBuilder, before: Head) -> list[Rejection]:
         directory_head = directory or dir_builder.directory.head
         head = room.state.head
         return write_record(
-            identity(by).signing,
+            first_identity(by).signing,
             bus or dir_builder.bus,
             room_log(room.id),
             head,

@@ -1,13 +1,15 @@
 """One daemon shared by the CLI tests. `ada` is its first admin; tests add their own users."""
 
 import asyncio
+import secrets
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.support.cli import CliDaemon, CliUser
-from unibus import connect
+from tests.support.users import add_moved_user
+from unibus import Identity, connect
 from unibus.client.identities.identity_file import load_identity, new_identity, state_path
 
 UserFactory = Callable[[str], CliUser]
@@ -26,7 +28,7 @@ def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliDaemon]:
 
 @pytest.fixture(scope="session")
 def ada(daemon: CliDaemon, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
-    """The bus's first admin."""
+    """The bus's first admin, who has a single device."""
     ada = CliUser(tmp_path_factory.mktemp("ada"), daemon.url)
     ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
     return ada
@@ -40,15 +42,15 @@ def outsider(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> CliUser:  # noq
 
 @pytest.fixture
 def add_user(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> UserFactory:
-    """A factory that adds a user with the given handle to the bus."""
+    """A factory that adds a user with the given handle to the bus, and moves them to a second device."""
 
     def create(handle: str) -> CliUser:
         cli_user = CliUser(tmp_path / handle, daemon.url)
-        card = new_identity(cli_user.identity).card()
+        first, second = Identity.from_secret(secrets.token_bytes(32)), new_identity(cli_user.identity)
 
         async def register() -> None:
             async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
-                await client.add_user(handle, card)
+                await add_moved_user(client, handle, first, second)
 
         asyncio.run(register())
         return cli_user

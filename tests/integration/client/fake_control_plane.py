@@ -14,6 +14,7 @@ from tests.support.world import World
 from unibus.client._logs.changes import SignedChange
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.heads import digest
+from unibus.crypto.nkeys import DeviceId
 from unibus.model.api.schemas import AppendRequest, BusView, KeysPage, RoomsPage, SealedKey
 from unibus.model.records import DIRECTORY, room_log
 
@@ -84,7 +85,8 @@ class FakeControlPlane:
         return web.json_response({"records": texts, "head": {"sequence": len(records), "hash": b64u(head_hash)}})
 
     def keys(self, log: str, request: web.Request) -> web.Response:
-        requester, after = _KEY_ID.findall(request.headers["Signature-Input"])[0], int(request.query["after"])
+        device, after = DeviceId(_KEY_ID.findall(request.headers["Signature-Input"])[0]), int(request.query["after"])
+        requester = self.world.directory.user_of(device)
         sealed = [item for item in self.world.sealed[log, requester] if item[0] > after][: self.page_size]
         return json_response(KeysPage(keys=[SealedKey(sequence=number, sealed=b64u(key)) for number, key in sealed]))
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
-from tests.support.builders import ANY_DIGEST, SIGNED_AT, identity, user
+from tests.support.builders import ANY_DIGEST, SIGNED_AT, first_identity, identity, user
 from tests.support.world import World, forked_world
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
@@ -98,7 +98,7 @@ def corrupt_record(log: str, change: Callable[[bytes], bytes]) -> Callable[[Fake
 
     def apply(server: FakeControlPlane, room_id: str) -> None:
         world: World = server.world
-        world.add_users("dan")
+        world.append(world.sign_add_user("dan", first_identity("dan")))
         world.rotate(room_id)
         records = world.logs[log.format(room_id)]
         records[-1] = change(records[-1])
@@ -115,7 +115,7 @@ def garbage(_raw: bytes) -> bytes:
 
 
 def admission(name: str, handle: str) -> UserAdmit:
-    return UserAdmit(handle=handle, role="admin", card=identity(name).card())
+    return UserAdmit(handle=handle, role="admin", card=first_identity(name).card())
 
 
 ROOM = "room/{}"

@@ -17,6 +17,7 @@ import structlog
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 
+from tests.support import builders
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import DeviceId, SigningKey
@@ -107,14 +108,20 @@ class SettableClock:
 
 @dataclass(frozen=True)
 class Member:
-    """An identity key on one bus. With a real daemon, pass its bus id as `bus`."""
+    """An identity key on one bus. With a real daemon, pass its bus id as `bus`. `owner` is a later device's user."""
 
     key: SigningKey = field(default_factory=lambda: SigningKey.from_seed(os.urandom(32)))
     bus: str = BUS
+    owner: str | None = None
+
+    @classmethod
+    def named(cls, name: str, bus: str) -> "Member":
+        """Return the test user `name` on a real bus."""
+        return cls(builders.identity(name).signing, bus, builders.user(name))
 
     @cached_property
     def login(self) -> NatsLogin:
-        return NatsLogin.derive(self.key, self.bus, self.key.public)
+        return NatsLogin.derive(self.key, self.bus, self.user)
 
     def token(self, rooms: str | None = None) -> str:
         """The auth token, with `rooms` (`rooms=<id>,<id>`) appended unchecked."""
@@ -122,7 +129,7 @@ class Member:
 
     @property
     def user(self) -> str:
-        return self.key.public
+        return self.owner or self.key.public
 
     def sender(self, room: str = ROOM) -> str:
         return subjects.room_messages(room, self.user)

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from tests.support.builders import identity
 from tests.support.cluster import TIMEOUT, Cluster, open_cluster
+from tests.support.users import add_users
 
 USERS = ("bob", "carol", "dave", "erin")
 
@@ -25,8 +25,7 @@ async def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> AsyncItera
             async with nodes.connect_as("ada", node.name, only=True):
                 pass
         async with nodes.connect_as("ada") as ada:
-            for name in USERS:
-                await ada.add_user(name, identity(name).card())
+            await add_users(ada, *USERS)
         async with asyncio.timeout(TIMEOUT):
             while any(token.exists() for token in tokens):  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.01)

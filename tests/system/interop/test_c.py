@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.builders import identity, user
+from tests.support.builders import device, identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.daemon import Daemon
 from tests.system.interop.js_client import HERE
@@ -83,7 +83,7 @@ async def test_stock_client_reads_and_writes_frames(c_client: Path, daemon: Daem
         login = login_lines(daemon, "bob", bob.id)
         result = await run(c_client, *login, room.id, bytes(300).hex(), *forbidden)
         first = bytes.fromhex(str(result.pop("first")))
-        assert first[5:37] == nkeys.decode_public(user("ada"))
+        assert first[5:37] == nkeys.decode_public(device("ada").nkey)
         acks = [{"stream": "ROOMS", "seq": sequence} for sequence in (2, 3)]
         opened = {"after": 0, "log": room.state.head.sequence}
         assert result == {"opened": opened, "stored": acks, "rejected": forbidden}

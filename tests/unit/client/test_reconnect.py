@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 from nats.errors import Error as NatsError
 
+from tests.support.builders import user
 from unibus.client._nats.dialer import NatsAddress, is_overload_error
 from unibus.client._nats.manager import ConnectionManager
 from unibus.crypto.identity import Identity
@@ -20,7 +21,7 @@ async def open_manager(
     locate: Callable[[], Awaitable[list[NatsAddress]]], check_access: Callable[[], Awaitable[object]]
 ) -> AsyncIterator[ConnectionManager]:
     manager = ConnectionManager(
-        ADA.nats_login("bus", ADA.device.nkey),
+        ADA.nats_login("bus", user("ada")),
         locate=locate,
         check_access=check_access,
         may_subscribe=lambda _: True,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.builders import identity, user
+from tests.support.builders import user, user_key
 from tests.support.world import World
 from unibus.client._http.bus_id import bus_id_from_genesis
 from unibus.client._logs.changes import SignedChange
@@ -26,7 +26,7 @@ def unseal_keys(world: World, room: str, change: SignedChange) -> dict[str, byte
     state = world.rooms[room]
     return {
         names[recipient]: open_sealed(
-            identity(names[recipient]).sealing,
+            user_key(names[recipient]),
             user(names[recipient]),
             sealed,
             state.epoch_ref(state.epoch.number),
@@ -128,13 +128,13 @@ def test_sealed_key_is_bound_to_recipient_room_and_epoch(world: World) -> None:
     sealed = world.add(room, "bob").sealed[user("bob")]
     state = world.rooms[room]
     ref = state.epoch_ref(1)
-    key = open_sealed(identity("bob").sealing, user("bob"), sealed, ref, state.epoch.commitment)
+    key = open_sealed(user_key("bob"), user("bob"), sealed, ref, state.epoch.commitment)
     assert commitment(key, ref) == state.epoch.commitment
     for wrong_ref in (EpochRef(world.bus, room, 2), EpochRef(world.bus, "a" * 26, 1), EpochRef("A" * 43, room, 1)):
         with pytest.raises(SealedKeyInvalidError):
-            open_sealed(identity("bob").sealing, user("bob"), sealed, wrong_ref, commitment(key, wrong_ref))
+            open_sealed(user_key("bob"), user("bob"), sealed, wrong_ref, commitment(key, wrong_ref))
     with pytest.raises(SealedKeyInvalidError):
-        open_sealed(identity("cyd").sealing, user("cyd"), sealed, ref, state.epoch.commitment)
+        open_sealed(user_key("cyd"), user("cyd"), sealed, ref, state.epoch.commitment)
 
 
 @pytest.mark.parametrize("handle", ["", "Ada", "ada lovelace", "-ada", "a" * 33, "аda"])

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests.support.builders import user
 from unibus.client._nats.dialer import NatsAddress
 from unibus.client._nats.manager import MAX_PINNED_ROOMS, MAX_ROOMS_PER_CONNECTION, ConnectionManager
 from unibus.client._signals.dropping_queue import DroppingQueue
@@ -86,7 +87,7 @@ def test_direct_signal_format() -> None:
 
 def test_largest_signal_matches_frame_limit() -> None:
     ref, parts = EpochRef("bus", "room", 1), DirectSignal(REQUEST, REQUEST_ID, bytes(MAX_SIGNAL_BYTES))
-    frame = seal_frame(ADA.signing, bytes(32), ref, bytes(16), 0, content(*parts), signal_purpose(ADA.device.nkey)).data
+    frame = seal_frame(ADA.signing, bytes(32), ref, bytes(16), 0, content(*parts), signal_purpose(user("ada"))).data
     assert len(frame) == MAX_SIGNAL_FRAME_BYTES
 
 
@@ -119,7 +120,7 @@ async def test_pinned_rooms_are_not_displaced() -> None:
         raise AssertionError("nothing connects here")
 
     manager = ConnectionManager(
-        ADA.nats_login("bus", ADA.device.nkey),
+        ADA.nats_login("bus", user("ada")),
         locate=never_called,
         check_access=never_called,
         may_subscribe=lambda _: True,

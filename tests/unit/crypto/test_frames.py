@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support import forging
-from tests.support.builders import identity
+from tests.support.builders import first_identity
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, transcript
 from unibus.crypto.frames import (
@@ -27,7 +27,7 @@ from unibus.crypto.identity import Identity
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import FrameInvalidError, TooLargeError
 
-ADA, BOB = identity("ada"), identity("bob")
+ADA, BOB = first_identity("ada"), first_identity("bob")
 EPOCH = EpochRef(b64u(b"\7" * 32), "a" * 26, 3)
 KEY, SESSION = bytes(range(32)), bytes(range(16))
 CONTENT = FrameContent(1_800_000_000_123, Head(5, b"\5" * 32), Head(9, b"\x09" * 32), (b"hello", b"", b"world"))

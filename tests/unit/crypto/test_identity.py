@@ -5,14 +5,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from nacl.bindings import crypto_sign_SEEDBYTES
 
-from tests.support.builders import identity
+from tests.support.builders import first_identity
 from tests.support.forging import card, sealing_field
 from unibus.crypto import jws, sealing
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.identity import CARD_TYP, Identity, read_card
 from unibus.errors import InvalidInputError
 
-ADA, BOB = identity("ada"), identity("bob")
+ADA, BOB = first_identity("ada"), first_identity("bob")
 # X25519 points of small order (RFC 7748 section 6.1), for which every shared secret is zero.
 SMALL_ORDER = [
     "00" * 32,

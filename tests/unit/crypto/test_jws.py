@@ -8,14 +8,14 @@ from hypothesis import strategies as st
 from joserfc import jws as jose
 from joserfc.jwk import OKPKey
 
-from tests.support.builders import identity, user
+from tests.support.builders import first_identity, user
 from tests.support.forging import header, token
 from unibus.crypto import jws, nkeys
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.errors import MalformedRecordError
 
 TYP = "unibus-record+jws"
-ADA = identity("ada")
+ADA = first_identity("ada")
 TOKEN = jws.sign(ADA.signing, TYP, b'{"a":1}')
 
 

@@ -4,7 +4,16 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, device, identity, salt, user
+from tests.support.builders import (
+    ANY_DIGEST,
+    SIGNED_AT,
+    DirectoryBuilder,
+    RoomBuilder,
+    device,
+    first_identity,
+    salt,
+    user,
+)
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import (
@@ -22,25 +31,25 @@ from unibus.model.records import DIRECTORY, read_record, write_record
 
 
 def genesis(by: str, card_of: str) -> bytes:
-    body = BusCreate(handle="ada", card=identity(card_of).card(), salt=salt("x"))
-    return write_record(identity(by).signing, None, DIRECTORY, EMPTY_HEAD, body, at=SIGNED_AT)
+    body = BusCreate(handle="ada", card=first_identity(card_of).card(), salt=salt("x"))
+    return write_record(first_identity(by).signing, None, DIRECTORY, EMPTY_HEAD, body, at=SIGNED_AT)
 
 
 @pytest.fixture
 def dir_builder() -> DirectoryBuilder:
     """A bus of Ada (admin), Bob and Cyd, from which Dan was revoked by record 5."""
-    dir_builder = DirectoryBuilder()
+    dir_builder = DirectoryBuilder(single_device=True)
     dir_builder.admit("bob", "cyd", "dan")
     dir_builder.revoke("dan")
     return dir_builder
 
 
 def test_genesis_creates_bus_and_admin() -> None:
-    dir_builder = DirectoryBuilder()
+    dir_builder = DirectoryBuilder(single_device=True)
     assert dir_builder.bus == dir_builder.directory.head.hash
     assert dir_builder.directory.is_admin(user("ada"))
     assert dir_builder.directory.by_handle("ada") == dir_builder.directory.users[user("ada")]
-    assert dir_builder.directory.users[user("ada")].card_key == identity("ada").sealing.public
+    assert dir_builder.directory.users[user("ada")].card_key == first_identity("ada").sealing.public
 
 
 def test_genesis_must_be_signed_by_card_owner() -> None:
@@ -83,7 +92,7 @@ REJECTED: list[tuple[str, Callable[[DirectoryBuilder], bytes], type[UnibusError]
     ("the last admin leaves", lambda s: s.sign_revoke("ada"), ConstraintError),
     (
         "a second genesis record",
-        lambda s: s.sign("ada", BusCreate(handle="x", card=identity("ada").card(), salt=salt("x"))),
+        lambda s: s.sign("ada", BusCreate(handle="x", card=first_identity("ada").card(), salt=salt("x"))),
         ConstraintError,
     ),
     ("the genesis record again", lambda s: s.records[0], WrongBusError),
@@ -92,14 +101,19 @@ REJECTED: list[tuple[str, Callable[[DirectoryBuilder], bytes], type[UnibusError]
     (
         "another bus's admin with this bus's id",
         lambda s: write_record(
-            identity("eve").signing, s.bus, DIRECTORY, s.directory.head, UserRevoke(user=user("ada")), at=SIGNED_AT
+            first_identity("eve").signing,
+            s.bus,
+            DIRECTORY,
+            s.directory.head,
+            UserRevoke(user=user("ada")),
+            at=SIGNED_AT,
         ),
         UnknownUserError,
     ),
     (
         "a directory record that names a directory head",
         lambda s: write_record(
-            identity("ada").signing,
+            first_identity("ada").signing,
             s.bus,
             DIRECTORY,
             s.directory.head,
@@ -116,14 +130,19 @@ REJECTED: list[tuple[str, Callable[[DirectoryBuilder], bytes], type[UnibusError]
     ),
     (
         "a card with a changed key",
-        lambda s: s.sign("ada", UserAdmit(handle="eve", role="member", card=identity("eve").card()[:-3] + "AAA")),
+        lambda s: s.sign("ada", UserAdmit(handle="eve", role="member", card=first_identity("eve").card()[:-3] + "AAA")),
         MalformedRecordError,
     ),
     ("a room's record", lambda s: RoomBuilder(s).records[0], MalformedRecordError),
     (
         "a gap",
         lambda s: write_record(
-            identity("ada").signing, s.bus, DIRECTORY, Head(6, bytes(32)), UserRevoke(user=user("bob")), at=SIGNED_AT
+            first_identity("ada").signing,
+            s.bus,
+            DIRECTORY,
+            Head(6, bytes(32)),
+            UserRevoke(user=user("bob")),
+            at=SIGNED_AT,
         ),
         HeadConflictError,
     ),
@@ -176,4 +195,6 @@ def test_missing_record_is_detected(dir_builder: DirectoryBuilder, omitted: int)
 
 def test_bus_id_is_genesis_hash() -> None:
     assert DirectoryBuilder("ada").bus != DirectoryBuilder("eve").bus
-    assert b64u(DirectoryBuilder("ada").directory.head.digest) == DirectoryBuilder("ada").bus != ANY_DIGEST
+    assert (
+        b64u(read_record(DirectoryBuilder("ada").records[0]).head.digest) == DirectoryBuilder("ada").bus != ANY_DIGEST
+    )

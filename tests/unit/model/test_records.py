@@ -6,7 +6,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, device, identity, salt, user
+from tests.support.builders import (
+    ANY_DIGEST,
+    SIGNED_AT,
+    DirectoryBuilder,
+    RoomBuilder,
+    first_identity,
+    salt,
+    user,
+)
 from tests.support.forging import REMOVED, alter_record, header, payload_of, token
 from unibus.crypto.encoding import b64u, dump_json, unb64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
@@ -14,7 +22,7 @@ from unibus.errors import HeadConflictError, MalformedRecordError, UnibusError, 
 from unibus.model.bodies import InviteCreate, RoomRetention, StrictModel, UserRevoke
 from unibus.model.records import DIRECTORY, check_chain, read_record, room_id, write_record
 
-DIR_BUILDER = DirectoryBuilder()
+DIR_BUILDER = DirectoryBuilder(single_device=True)
 DIR_BUILDER.admit("bob")
 ROOM = RoomBuilder(DIR_BUILDER)
 GENESIS, ADMISSION, CREATION = DIR_BUILDER.records[0], DIR_BUILDER.records[1], ROOM.records[0]
@@ -37,7 +45,7 @@ def test_round_trip(raw: bytes) -> None:
     record = read_record(raw)
     payload = payload_of(raw)
     assert record.raw == raw
-    assert record.device == device("ada")
+    assert record.device == first_identity("ada").device
     assert record.type == payload["type"]
     assert record.body.model_dump(mode="json", exclude_none=True) == payload["body"]
     assert (record.bus, record.log, record.sequence, record.at) == (
@@ -202,14 +210,14 @@ def test_random_signed_bytes_are_rejected(payload: bytes) -> None:
 
 def test_card_is_not_a_record() -> None:
     with pytest.raises(MalformedRecordError, match="typ"):
-        read_record(identity("ada").card().encode())
+        read_record(first_identity("ada").card().encode())
 
 
 def revocation(**changes: Any) -> bytes:
     position: dict[str, Any] = {"bus": DIR_BUILDER.bus, "log": DIRECTORY, "after": DIR_BUILDER.directory.head} | changes
     body = UserRevoke(user=user("bob"))
     return write_record(
-        identity("ada").signing, position["bus"], position["log"], position["after"], body, at=SIGNED_AT
+        first_identity("ada").signing, position["bus"], position["log"], position["after"], body, at=SIGNED_AT
     )
 
 

@@ -7,7 +7,7 @@ import pytest
 from yarl import URL
 
 from tests.integration.client.fake_control_plane import SHORT_TIMEOUT, FakeControlPlane, respond_with, urls
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.internals import context_of
 from tests.support.world import World
 from unibus import Client, connect
@@ -56,7 +56,7 @@ async def test_missing_key_is_fetched_from_other_node(
     servers: list[FakeControlPlane], client: Client, world: World, room_id: str
 ) -> None:
     room = await context_of(client).replica.sync_room(room_id)
-    key = f"room/{room_id}", BOB.device.nkey
+    key = f"room/{room_id}", user("bob")
     lagging = servers[0].world
     lagging.sealed[key] = lagging.sealed[key][:-1]
     del lagging.logs[f"room/{room_id}"][-2:]

@@ -46,7 +46,7 @@ class FakeLog:
 
 @pytest.fixture(scope="module")
 def dir_builder() -> DirectoryBuilder:
-    dir_builder = DirectoryBuilder()
+    dir_builder = DirectoryBuilder(single_device=True)
     dir_builder.admit("bob", "cyd", "dan", "eve")
     return dir_builder
 
@@ -96,7 +96,7 @@ async def test_close_cancels_prefetch(dir_builder: DirectoryBuilder) -> None:
 
 
 async def test_parallel_parsing_keeps_order() -> None:
-    dir_builder = DirectoryBuilder()
+    dir_builder = DirectoryBuilder(single_device=True)
     while dir_builder.directory.head.sequence < 3 * MIN_ITEMS_PER_THREAD:
         handle = f"user{dir_builder.directory.head.sequence}"
         dir_builder.admit(handle)

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
-from tests.support.builders import identity
+from tests.support.builders import RECORDS_PER_USER, first_identity, identity
 from tests.support.internals import context_of, session_of
 from tests.support.world import World, base_world, forked_world
 from unibus import Client, connect
@@ -49,7 +49,7 @@ async def test_records_are_applied_once_and_persisted(
     world.add_users("dan", "eve")
     world.add(room_id, "dan")
     for log in (DIRECTORY, room_log(room_id)) * 2:
-        assert await announce(server, bob, log, *world.logs[log][-3:]) == []
+        assert await announce(server, bob, log, *world.logs[log][-2 * RECORDS_PER_USER - 1 :]) == []
     assert TrustStore(state).heads == {DIRECTORY: world.directory.head, room_log(room_id): world.rooms[room_id].head}
 
 
@@ -60,7 +60,7 @@ async def test_gap_or_overflow_triggers_fetch(
     server: FakeControlPlane, bob: Client, record_count: int, announced_count: int
 ) -> None:
     for number in range(record_count):
-        server.world.add_users(f"user-{number}")
+        server.world.append(server.world.sign_add_user(f"user-{number}", first_identity(f"user-{number}")))
     assert await announce(server, bob, DIRECTORY, *server.world.logs[DIRECTORY][-announced_count:]) == DIRECTORY_FETCH
     assert bob.directory.head == server.world.directory.head
 
@@ -99,7 +99,8 @@ async def test_record_cannot_fork_from_shared_state(server: FakeControlPlane, bo
 
 async def test_retracted_record_makes_log_suspect(server: FakeControlPlane, bob: Client, room_id: str) -> None:
     fork = server.world.fork()
-    fork.add_users("dan", "eve")
+    for name in ("dan", "eve"):
+        fork.append(fork.sign_add_user(name, first_identity(name)))
     await announce(server, bob, DIRECTORY, fork.logs[DIRECTORY][-2])
     with pytest.raises(LogRolledBackError):
         await bob.users()

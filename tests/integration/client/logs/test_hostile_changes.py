@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, Handler, json_response, respond_with
-from tests.support.builders import SIGNED_AT, identity, user
+from tests.support.builders import SIGNED_AT, identity, user, user_key
 from unibus import connect
 from unibus.client._logs.changes import SignedChange
 from unibus.client.join import join_bus
@@ -71,7 +71,7 @@ async def test_removal_with_invalid_key_succeeds_and_warns(
     """The removal cuts later members off from the history, so it must not happen silently."""
     world = server.world
     sealed_keys = world.sealed[room_log(room_id), user("ada")]
-    ref, sealing = world.rooms[room_id].epoch_ref(2), identity("ada").sealing.public
+    ref, sealing = world.rooms[room_id].epoch_ref(2), user_key("ada").public
     sealed_keys[-1] = sealed_keys[-1][0], seal_to(bytes(32), ref, user("ada"), sealing)
 
     async def store(request: web.Request) -> web.StreamResponse:

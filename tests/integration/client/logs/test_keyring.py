@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
-from tests.support.builders import device, identity, user
+from tests.support.builders import device, identity, user, user_key
 from tests.support.world import World
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.changes import SignedChange
@@ -120,7 +120,7 @@ async def test_withheld_latest_key_leaves_older_keys_usable(
 def seal_wrong_key(world: World, room_id: str, sequence: int) -> tuple[int, bytes]:
     """Seal the wrong room key to bob."""
     ref = world.rooms[room_id].epoch_ref(2)
-    return sequence, seal_to(bytes(32), ref, user("bob"), identity("bob").sealing.public)
+    return sequence, seal_to(bytes(32), ref, user("bob"), user_key("bob").public)
 
 
 async def test_swapped_key_is_rejected(server: FakeControlPlane, keyring: Keyring, room_id: str) -> None:
@@ -171,7 +171,7 @@ def poison_epoch(world: World, room_id: str, *, linked: bool) -> None:
     number, secret = state.epoch.number + 1, bytes([6]) * 32
     ref = state.epoch_ref(number)
     sealed = {
-        recipient: seal_to(bytes([7]) * 32, ref, recipient, world.directory.users[recipient].card_key)
+        recipient: seal_to(bytes([7]) * 32, ref, recipient, world.directory.user_keys[recipient][-1].public)
         for recipient in state.members(world.directory)
     }
     previous_link = link(secret, ref, world.key(room_id)) if linked else bytes(48)

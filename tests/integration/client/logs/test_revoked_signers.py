@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, serve_control_plane
-from tests.support.builders import SIGNED_AT, identity, user
+from tests.support.builders import SIGNED_AT, identity, user, user_key
 from tests.support.world import World, base_world
 from unibus import connect
 from unibus.client._logs.changes import SignedChange
@@ -28,7 +28,7 @@ def addition_by_cyd(world: World, room_id: str, directory: Head) -> SignedChange
     """Sign, as cyd, a record that makes mallory an owner and gives her the current key."""
     room, mallory = world.rooms[room_id], user("mallory")
     epoch = room.epoch_ref(room.epoch.number)
-    sealed = {mallory: seal_to(world.key(room_id), epoch, mallory, identity("mallory").sealing.public)}
+    sealed = {mallory: seal_to(world.key(room_id), epoch, mallory, user_key("mallory").public)}
     body = RoomAdd(user=mallory, role="owner", sealed=b64u(sealed_digest(sealed)))
     log = room_log(room_id)
     raw = write_record(identity("cyd").signing, world.bus, log, room.head, body, at=SIGNED_AT, directory=directory)

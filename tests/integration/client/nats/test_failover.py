@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from tests.support.builders import user
 from unibus.client._nats.dialer import NatsAddress
 from unibus.client._nats.manager import MAX_ROOMS_PER_CONNECTION, ConnectionManager
 from unibus.crypto.identity import Identity
@@ -61,7 +62,7 @@ class FailoverHarness:
         self.connect_callbacks = 0
         self.locate_error: Callable[[int], Exception | None] = lambda _: None
         self.manager = ConnectionManager(
-            ADA.nats_login("bus", ADA.device.nkey),
+            ADA.nats_login("bus", user("ada")),
             locate=self.locate,
             check_access=self.check_access,
             may_subscribe=lambda _: True,

@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 
 from tests.integration.client.fake_control_plane import SHORT_TIMEOUT, FakeControlPlane, respond_with
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.internals import context_of
 from unibus import connect
 from unibus.client._sending.outbox import Outbox
@@ -86,12 +86,10 @@ async def test_connect_has_signature_but_no_seed(server: FakeControlPlane, broke
     async with asyncio.timeout(10), connect(server.url, BOB) as client:
         context_of(client).connections.start()
         payload = await broker.connects.get()
-    assert payload["nkey"] == BOB.nats_login(client.id, BOB.device.nkey).key.public
-    assert base64.b64decode(str(payload["sig"])) == BOB.nats_login(client.id, BOB.device.nkey).key.sign(
-        b"an-honest-nonce"
-    )
+    assert payload["nkey"] == BOB.nats_login(client.id, user("bob")).key.public
+    assert base64.b64decode(str(payload["sig"])) == BOB.nats_login(client.id, user("bob")).key.sign(b"an-honest-nonce")
     assert BOB.seed not in json.dumps(payload)
-    assert BOB.nats_login(client.id, BOB.device.nkey).seed not in json.dumps(payload)
+    assert BOB.nats_login(client.id, user("bob")).seed not in json.dumps(payload)
 
 
 def seal(
@@ -111,7 +109,7 @@ async def prepare(_force_sync: bool) -> SealFunction:
 
 async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:
     async with asyncio.timeout(10), connect(server.url, BOB) as client:
-        outbox = Outbox(context_of(client).connections, "a" * 26, BOB.device.nkey, prepare, lambda: None, timeout=0.3)
+        outbox = Outbox(context_of(client).connections, "a" * 26, user("bob"), prepare, lambda: None, timeout=0.3)
         try:
             pending = [outbox.enqueue(b"one"), outbox.enqueue(b"two")]
             for future in pending:
@@ -128,7 +126,7 @@ async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:
 
 async def test_each_message_has_its_own_timeout(server: FakeControlPlane) -> None:
     async with asyncio.timeout(20), connect(server.url, BOB) as client:
-        outbox = Outbox(context_of(client).connections, "a" * 26, BOB.device.nkey, prepare, lambda: None, timeout=2.0)
+        outbox = Outbox(context_of(client).connections, "a" * 26, user("bob"), prepare, lambda: None, timeout=2.0)
         try:
             first = asyncio.ensure_future(outbox.enqueue(b"one"))
             await asyncio.sleep(1.5)  # stagger the two timeouts
@@ -182,7 +180,7 @@ async def test_reconnect_survives_clock_skew(server: FakeControlPlane, broker: F
         await requested.wait()
         server.handlers.clear()
         server.nats_port = nats_port
-        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id, BOB.device.nkey).key.public
+        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id, user("bob")).key.public
 
 
 async def test_malformed_bus_description_stops_reconnecting(server: FakeControlPlane) -> None:
@@ -225,7 +223,7 @@ async def test_reconnect_survives_control_plane_errors(server: FakeControlPlane,
             await requested.get()
         assert broker.connects.empty()
         server.handlers.clear()
-        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id, BOB.device.nkey).key.public
+        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id, user("bob")).key.public
 
 
 async def test_disconnect_during_subscribe_reconnects(server: FakeControlPlane, room_id: str) -> None:

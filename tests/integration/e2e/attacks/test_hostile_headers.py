@@ -16,7 +16,6 @@ from tests.support.broker.raw_client import (
     hostile_headers,
     raw_member,
 )
-from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint, Tail, tail
 from tests.support.internals import context_of
 from unibus import Client, Room
@@ -53,7 +52,7 @@ async def scenario(node: tuple[Node, BusEndpoint]) -> AsyncIterator[Scenario]:
         reader = await stack.enter_async_context(tail(room))
         await mallory_room.send("first")
         await reader.wait_for(1)
-        member = Member(identity("mallory").signing, ada.id)
+        member = Member.named("mallory", ada.id)
         raw = await stack.enter_async_context(raw_member(server.broker.client_port, member))
         connection = await context_of(ada).connections.acquire(room.id, write=False)
         yield Scenario(ada, room, reader, mallory_room, raw, connection)

@@ -3,7 +3,6 @@
 import asyncio
 
 from tests.support.broker.harness import Member, MemberConnection
-from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from unibus.crypto.encoding import b64u
 from unibus.server.daemon.node import Node
@@ -15,7 +14,7 @@ async def test_guessed_ids_cannot_suppress_messages(node: tuple[Node, BusEndpoin
     """Mallory sees every message ID so far, and publishes her guesses for the next one first."""
     server, endpoint = node
     bus_id = await endpoint.bootstrap("mallory")
-    mallory = MemberConnection(Member(identity("mallory").signing, bus_id))
+    mallory = MemberConnection(Member.named("mallory", bus_id))
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await room.add("mallory")

@@ -11,7 +11,7 @@ import nkeys  # type: ignore[import-untyped]  # it ships no type hints
 import pytest
 
 from tests.support.broker.harness import BUS, Member, login_of, try_login
-from tests.support.builders import DirectoryBuilder, identity
+from tests.support.builders import DirectoryBuilder, identity, user
 from tests.support.clients import BusEndpoint
 from unibus import new_identity
 from unibus.crypto.encoding import b64u, dump_json, unb64u
@@ -49,13 +49,12 @@ async def extract_signature(message: str, **credentials: Any) -> bytes:
 
 async def test_a_server_cannot_obtain_a_signed_admin_record() -> None:
     builder = DirectoryBuilder()
-    builder.admit("mallory", role="admin")
-    *history, target_record = builder.records
+    history, target_record = builder.records, builder.sign_admit("mallory", role="admin")
     directory = Directory()
     for record in history:
         directory.apply(read_record(record))
     assert directory.bus is not None
-    login = ADA.nats_login(directory.bus, ADA.device.nkey)
+    login = ADA.nats_login(directory.bus, user("ada"))
     header, payload, _ = target_record.decode().split(".")
 
     async def forge(signer: str, seed: str) -> None:
@@ -79,7 +78,7 @@ async def test_a_stock_client_cannot_load_an_identity_file(tmp_path: Path) -> No
 async def test_a_login_for_another_bus_cannot_be_relayed(node: tuple[Node, BusEndpoint]) -> None:
     server, endpoint = node
     bus_id, port = await endpoint.bootstrap(), server.broker.client_port
-    member, foreign_member = Member(ADA.signing, bus_id), Member(ADA.signing, BUS)
+    member, foreign_member = Member.named("ada", bus_id), Member.named("ada", BUS)
     assert await try_login(port, login_of(member)) == "PONG"
     assert "Authorization" in await try_login(port, login_of(foreign_member))
     assert "Authorization" in await try_login(port, login_of(foreign_member, auth_token=member.login.token()))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import aiohttp
 
-from tests.support.builders import identity
+from tests.support.builders import device, identity
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
@@ -103,7 +103,7 @@ async def test_library_requests_store_no_nonces(start_daemon: StartDaemon, data_
             name.decode().split("/")[1]
             for (name,) in db.execute("SELECT name FROM claims WHERE CAST(name AS TEXT) LIKE 'nonce/%'")
         ]
-    assert signers == [identity("ada").device.nkey]  # from the manually signed request
+    assert signers == [device("ada").nkey]  # from the manually signed request
 
 
 async def test_rejected_append_consumes_its_nonce(start_daemon: StartDaemon, data_dir: Path) -> None:

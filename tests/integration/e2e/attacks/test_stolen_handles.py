@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.builders import identity, user
+from tests.support.builders import first_identity, identity, user
 from tests.support.clients import BusEndpoint
 from unibus import join_bus
 from unibus.errors import ConstraintError, NotFoundError
@@ -22,7 +22,7 @@ async def test_invited_handle_cannot_be_taken(endpoint: BusEndpoint) -> None:
             await eve.invite(handle="carol")
         with pytest.raises(NotFoundError):
             await board.add("carol")
-        await join_bus(invite, identity("carol"), None)
+        await join_bus(invite, first_identity("carol"), None)
         await board.add("carol")
         assert set(board.state.roles) == {user("ada"), user("carol")}
 

@@ -16,7 +16,7 @@ import pytest
 from yarl import URL
 
 from tests.support.archives import tar_members
-from tests.support.builders import identity, with_flipped_bit
+from tests.support.builders import identity, user, with_flipped_bit
 from tests.support.clients import BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.load import assert_delivered_once_in_order, send_numbered
@@ -253,9 +253,9 @@ async def test_backup_is_admin_only_and_exclusive(node: tuple[Node, BusEndpoint]
             await fetch_backup(context_of(ada), tmp_path / "first", ignore_progress)
         audit_log = await server.state.audit.read(0, 100)
     assert [(entry.outcome, entry.actor) for entry in audit_log if "backup" in entry.action] == [
-        ("rejected", identity("bob").device.nkey),
-        ("ok", identity("ada").device.nkey),
-        ("rejected", identity("ada").device.nkey),
+        ("rejected", user("bob")),
+        ("ok", user("ada")),
+        ("rejected", user("ada")),
     ]
     assert list_names(tmp_path) == ["data", "first"]
 

@@ -226,7 +226,7 @@ OTHER_ID = b64u(bytes(32))
         ),
         (alter_heads(lambda original: original[::-1]), "the head of the log"),
         (
-            alter_store("DELETE FROM entries WHERE log = :directory AND position = 4", heads=False),
+            alter_store("DELETE FROM entries WHERE log = :directory AND position = 13", heads=False),
             "the head of the log 'directory' does not match the manifest",
         ),
         (alter_store("DELETE FROM entries WHERE log = :directory AND position = 2"), "the log 'directory' is invalid"),

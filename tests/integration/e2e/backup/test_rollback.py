@@ -19,12 +19,13 @@ from tests.support.cli import UNIBUS, CliUser
 from tests.support.clients import TIMEOUT, tail
 from tests.support.restore import restore_backdated
 from tests.support.ui import RestartableNode, run_node
+from tests.support.users import add_users
 from unibus import Bot, Client, Message, Profile, RolledBackLog, Room, accept_rollback, connect
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.session import Session
 from unibus.client.identities.identity_file import save_identity
-from unibus.errors import FrameMissingError, LogForkedError, UnreachableError
+from unibus.errors import FrameMissingError, LogForkedError, UnknownUserError, UnreachableError
 
 pytestmark = pytest.mark.system
 COMMAND = "unibus rollback accept"
@@ -258,7 +259,7 @@ async def test_programs_that_start_after_a_rollback_wait_for_confirmation(
         pass
     await bus.restore_snapshot()
     await accept_rollback(agree, bus.profile("ada"))
-    await bus.ada.add_user("dan", identity("dan").card())
+    await add_users(bus.ada, "dan")
     await bus.ops.send("hello")
     with pytest.raises(LogForkedError, match=COMMAND):
         async with connect(profile=bus.profile("app")):
@@ -285,7 +286,7 @@ async def test_a_removal_is_shown_even_if_the_server_also_hides_the_joining(bus:
     """Otherwise the rollback looks harmless, and the server brings back the joining once it has been accepted."""
     await bus.ops.remove("eve")  # not lost
     await bus.take_snapshot()
-    await bus.ada.add_user("dan", identity("dan").card())
+    await add_users(bus.ada, "dan")
     new = await bus.ada.create_room("new")
     for room, handle in ((bus.ops, "dan"), (new, "eve")):
         await room.add(handle)
@@ -299,9 +300,31 @@ async def test_a_removal_is_shown_even_if_the_server_also_hides_the_joining(bus:
     dan = user("dan")[:12] + "…"
     assert {tuple(line.split(maxsplit=1)) for line in table.splitlines()[1:]} == {
         (dan, "the bus"),
+        (f"device:{dan}", "the bus"),  # his first, whose key is also his id
         (dan, "room ops"),
         ("eve", "room new"),
     }
+
+
+async def test_a_revoked_device_that_a_restore_brought_back_is_listed(bus: Scenario) -> None:
+    await bus.ada.devices.add("stolen", identity("ada's stolen laptop"))
+    await bus.ada.backup(bus.directory / "backup")
+    await bus.ada.devices.revoke(["stolen"])
+    await asyncio.to_thread(bus.app.run_ok, "room", "list")  # another user learns of the revocation
+    await bus.restore_backup()
+
+    result = await asyncio.to_thread(bus.app.run, "rollback", "accept")
+    (row,) = result.out.split("REGAINED ACCESS")[1].splitlines()[1:]  # not the first devices, which are still revoked
+    assert row.endswith("unibus device revoke stolen  # as ada")
+
+    logs = await accept_rollback(agree, bus.profile("ada"))
+    assert [(item.user, item.device) for log in logs for item in log.undone] == [(user("ada"), "stolen")]
+    assert (await bus.ada.devices.revoke(["stolen"])).complete
+    await bus.ops.send("without the thief")
+    assert [message.text for message in await bus.ops.history()] == ["without the thief"]
+    with pytest.raises(UnknownUserError):
+        async with connect(bus.node.bus.url, identity("ada's stolen laptop")):
+            pass
 
 
 async def test_readers_wait_while_the_bus_is_empty(bus: Scenario, caplog: pytest.LogCaptureFixture) -> None:

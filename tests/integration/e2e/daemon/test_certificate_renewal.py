@@ -12,17 +12,17 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
 from nats.aio.client import Client as Nats
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.clients import TIMEOUT, tail
 from tests.support.daemon import Daemon
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
 from tests.support.pki import LocalCA
 from tests.support.processes import kill_nats_server
+from tests.support.users import create_test_bus
 from unibus import Room, connect
 from unibus.client._http.health import fetch_health
 from unibus.client._http.tls import create_tls_context
-from unibus.client.identities.bootstrap import create_bus
 from unibus.errors import UnreachableError
 from unibus.model.subjects import inbox_prefix
 
@@ -39,7 +39,7 @@ async def daemon(start_daemon: StartDaemon, authority: LocalCA) -> Daemon:
     chain, key = authority.server()
     daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key))
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
-    await create_bus(https_url(daemon), ADA, token, "ada", tls=create_tls_context(authority.ca))
+    await create_test_bus(https_url(daemon), token, create_tls_context(authority.ca))
     return daemon
 
 
@@ -67,7 +67,7 @@ async def stock_client(
 ) -> AsyncIterator[tuple[Nats, asyncio.Event]]:
     """Yield a plain nats-py client and an event that is set when it disconnects."""
     client, disconnected = Nats(), asyncio.Event()
-    login = ADA.nats_login(bus_id, ADA.device.nkey)
+    login = ADA.nats_login(bus_id, user("ada"))
 
     async def on_disconnect() -> None:
         disconnected.set()
@@ -77,7 +77,7 @@ async def stock_client(
         nkeys_seed_str=login.seed,
         token=login.token(),
         tls=context,
-        inbox_prefix=inbox_prefix(ADA.device.nkey).encode(),
+        inbox_prefix=inbox_prefix(user("ada")).encode(),
         allow_reconnect=False,
         disconnected_cb=on_disconnect,
     )

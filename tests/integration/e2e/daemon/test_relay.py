@@ -23,10 +23,10 @@ from tests.support.nats_server import nats_server
 from tests.support.pki import LocalCA
 from tests.support.processes import kill_nats_server
 from tests.support.proxies import Proxy, ProxyState
+from tests.support.users import create_test_bus
 from unibus import connect
 from unibus.client._http.tls import create_tls_context
 from unibus.client._state.trust_store import TrustStore
-from unibus.client.identities.bootstrap import create_bus
 from unibus.crypto.encoding import b64u
 from unibus.deploy.ports import free_ports
 from unibus.errors import UnknownUserError
@@ -215,7 +215,7 @@ async def test_tls_node_on_a_dual_stack_listener(tmp_path: Path, closed_port: in
         *("--nats-advertise", f":{closed_port}", "--http-bind", "[::ffff:127.0.0.1]:0"),  # [::], on loopback
     ) as daemon:
         url = f"https://127.0.0.1:{daemon.http_port}"
-        await create_bus(url, identity("ada"), BusEndpoint(url, daemon.data_dir).token, "ada", tls=tls)
+        await create_test_bus(url, BusEndpoint(url, daemon.data_dir).token, tls)
         async with connect(url, identity("ada"), tls=tls) as ada:
             await (await ada.create_room("ops")).send("hello")
             assert (await nats_url(ada)).scheme == "wss"

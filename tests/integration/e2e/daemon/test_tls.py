@@ -23,6 +23,7 @@ from tests.support.directories import read_tree
 from tests.support.node_options import StartDaemon
 from tests.support.pki import HOUR, LocalCA
 from tests.support.processes import nats_server_pids
+from tests.support.users import create_test_bus
 from unibus import Client, connect
 from unibus._util import nats_compat
 from unibus.client._http.health import fetch_health
@@ -47,7 +48,7 @@ class TlsNode:
 
     async def bootstrap(self) -> None:
         token = (self.daemon.data_dir / "bootstrap-token").read_text().strip()
-        await create_bus(self.url, identity("ada"), token, "ada", tls=self.tls)
+        await create_test_bus(self.url, token, self.tls)
 
     @asynccontextmanager
     async def connect_as(self, name: str = "ada") -> AsyncIterator[Client]:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import unibus
-from tests.support.builders import identity
+from tests.support.builders import first_identity
 from tests.support.clients import BusEndpoint, tail
 from unibus.errors import InvalidInputError, RecoveryCodeRequiredError, UnknownUserError
 
@@ -17,7 +17,7 @@ async def texts(client: unibus.Client, room: str) -> list[str]:
 
 async def test_linked_device_reads_history_and_outlives_the_first(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
-    phone = identity("phone of a test")
+    phone = first_identity("phone of a test")
     async with endpoint.connect_as("ada") as laptop, endpoint.connect_as("bob") as bob:
         room = await laptop.create_room("plans", "since-join")
         await room.add("bob")
@@ -53,8 +53,8 @@ async def test_only_admin_recovers_from_a_thief(endpoint: BusEndpoint, tmp_path:
         await (await ada.create_room("plans")).send("before")
         await ada.devices.set_recovery_code(old_code)
         await ada.devices.set_recovery_code(code, current=old_code)
-        await ada.devices.add("spare", identity("spare of a thief"))
-    async with unibus.connect(endpoint.url, identity("spare of a thief")) as thief:
+        await ada.devices.add("spare", first_identity("spare of a thief"))
+    async with unibus.connect(endpoint.url, first_identity("spare of a thief")) as thief:
         await thief.devices.revoke(["first"])
         with pytest.raises(RecoveryCodeRequiredError):
             await thief.set_role("bob", "admin")
@@ -74,9 +74,9 @@ async def test_only_admin_recovers_from_a_thief(endpoint: BusEndpoint, tmp_path:
 async def test_kept_device_replaces_the_key_after_a_lock(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with endpoint.connect_as("bob") as bob:
-        await bob.devices.add("desktop", identity("desktop of a test"))
+        await bob.devices.add("desktop", first_identity("desktop of a test"))
     async with endpoint.connect_as("ada") as ada:
         assert [device.name for device in await ada.devices.lock("bob", keep=["desktop"])] == ["first"]
         assert ada.directory.exposed == {bob.user}
-    async with unibus.connect(endpoint.url, identity("desktop of a test")) as desktop:
+    async with unibus.connect(endpoint.url, first_identity("desktop of a test")) as desktop:
         assert (desktop.directory.exposed, desktop.directory.rekeyed) == (set(), {bob.user})

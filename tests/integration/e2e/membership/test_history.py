@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.builders import identity, user
+from tests.support.builders import user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
 from tests.support.processes import kill_nats_server
+from tests.support.users import add_users
 from unibus.errors import UnknownUserError
 from unibus.model.bodies import History
 
@@ -92,7 +93,7 @@ async def test_revocation_removes_access_and_rotates_every_room_key(endpoint: Bu
             await rooms[0].send("all three")
             assert await ops_reader.wait_for(1) == await bob_reader.wait_for(1) == ["all three"]
             connection = await context_of(cyd).connections.acquire()
-            await ada.add_user("dan", identity("dan").card(), "admin")
+            await add_users(ada, "dan", role="admin")
             async with endpoint.connect_as("dan") as dan:  # in neither room, so he cannot rotate their keys
                 await dan.revoke_user("cyd")
             await asyncio.wait_for(connection.closed.wait(), 5)

@@ -7,7 +7,7 @@ import nats.errors
 import pytest
 from nats.aio.client import Client
 
-from tests.support.builders import identity
+from tests.support.builders import identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
@@ -71,7 +71,7 @@ async def test_room_keys_reach_neither_the_disk_nor_removed_members(
         await room.remove("cyd")
         await room.rotate()
         keys = {epoch: await context_of(ada).keyring.get_key(room.state, epoch) for epoch in room.state.epochs}
-        users = {name: identity(name).device.nkey for name in ("bob", "cyd")}
+        users = {name: user(name) for name in ("bob", "cyd")}
         log = room_log(room.id)
         sealed = {name: await server.state.store.attachments(log, user, 0, 100) for name, user in users.items()}
     assert [entry.position for entry in sealed["bob"]] == [2, 3, 4, 5]
@@ -96,7 +96,7 @@ async def test_removed_member_cannot_bypass_the_client(node: tuple[Node, BusEndp
         assert (len(page.records), page.head.sequence) == (3, 3), "the log ends for cyd with the removal"
         with pytest.raises(NotFoundError):
             await context_of(cyd).api.get_keys(log, 0)
-        login = identity("cyd").nats_login(cyd.id, identity("cyd").device.nkey)
+        login = identity("cyd").nats_login(cyd.id, user("cyd"))
         errors: asyncio.Queue[str] = asyncio.Queue()
 
         async def on_error(error: Exception) -> None:
@@ -115,7 +115,7 @@ async def test_removed_member_cannot_bypass_the_client(node: tuple[Node, BusEndp
             request = b'{"room":"%s","token":"%s","after":0}' % (room.id.encode(), b"t" * 22)
             response = await client.request(subjects.control(login.user, "deliver"), request, timeout=5)
             assert b"not-found" in response.data
-            for subject in (subjects.room_messages(room.id), subjects.delivery(identity("ada").device.nkey, ">"), ">"):
+            for subject in (subjects.room_messages(room.id), subjects.delivery(user("ada"), ">"), ">"):
                 await client.subscribe(subject)
             await client.publish(subjects.room_messages(room.id, login.user), b"let me in")
             for _ in range(4):
@@ -126,7 +126,7 @@ async def test_removed_member_cannot_bypass_the_client(node: tuple[Node, BusEndp
 
 async def test_unknown_user_is_rejected(node: tuple[Node, BusEndpoint]) -> None:
     server, endpoint = node
-    login = identity("stranger").nats_login(await endpoint.bootstrap(), identity("stranger").device.nkey)
+    login = identity("stranger").nats_login(await endpoint.bootstrap(), user("stranger"))
     with pytest.raises(UnknownUserError):
         async with endpoint.connect_as("stranger"):
             pytest.fail("an unknown user connected")

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import aiohttp
@@ -9,10 +10,11 @@ import nats.aio.client
 import nats.errors
 import pytest
 
-from tests.support.builders import identity, user
+from tests.support.builders import MOVE_ACTIONS, first_identity, identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
+from unibus import connect
 from unibus.client.join import join_bus
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import InviteToken, read_token
@@ -35,13 +37,13 @@ async def test_invite_is_single_use(endpoint: BusEndpoint, tmp_path: Path) -> No
     await endpoint.bootstrap()
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         token = read_token((await ada.invite()).text)
-        assert await join_bus(token, identity("zoe"), "zoe", state=tmp_path / "zoe.state") == "zoe"
+        assert await join_bus(token, first_identity("zoe"), "zoe", state=tmp_path / "zoe.state") == "zoe"
         with pytest.raises(InviteUsedError, match="someone else has used this invite"):
             await join_bus(token, identity("eve"), "eve")
         with pytest.raises(InviteUsedError):
             await join_bus(token, identity("ada"), "ada")
-        assert await join_bus(token, identity("zoe"), "zoe", state=tmp_path / "zoe.state") == "zoe"
-        async with endpoint.connect_as("zoe", tmp_path / "zoe.state") as zoe:
+        assert await join_bus(token, first_identity("zoe"), "zoe", state=tmp_path / "zoe.state") == "zoe"
+        async with connect(endpoint.url, first_identity("zoe"), state=tmp_path / "zoe.state") as zoe:
             assert [entry.handle for entry in await zoe.users()] == ["ada", "zoe"]
             assert zoe.directory.invites[token.key.public].used_by == user("zoe")
     assert b64u(token.key.seed).encode() not in endpoint.bytes_on_disk()
@@ -55,7 +57,7 @@ async def test_unusable_invites_raise_distinct_errors(endpoint: BusEndpoint) -> 
 
         async def assert_rejected(token: InviteToken, error: type[UnibusError], handle: str | None = "zoe") -> None:
             with pytest.raises(error):
-                await join_bus(token, identity("zoe"), handle)
+                await join_bus(token, first_identity("zoe"), handle)
 
         withdrawn = await ada.invite()
         await ada.withdraw_invite(withdrawn.key.public)
@@ -69,7 +71,7 @@ async def test_unusable_invites_raise_distinct_errors(endpoint: BusEndpoint) -> 
         await assert_rejected(valid_invite, ConstraintError, "bob")
         await assert_rejected(valid_invite, InvalidInputError, None)
         named_invite = await ada.invite(handle="zoe", role="admin")
-        assert await join_bus(named_invite, identity("zoe"), "somebody-else") == "zoe"
+        assert await join_bus(named_invite, first_identity("zoe"), "somebody-else") == "zoe"
         assert (await context_of(ada).replica.sync_directory()).is_admin(user("zoe"))
 
 
@@ -81,7 +83,7 @@ async def test_demoting_an_admin_revokes_their_invites(endpoint: BusEndpoint) ->
         token = await bob.invite()
         await ada.set_role("bob", "member")
         with pytest.raises(InviteRevokedError):
-            await join_bus(token, identity("zoe"), "zoe")
+            await join_bus(token, first_identity("zoe"), "zoe")
 
 
 async def test_roles_change(endpoint: BusEndpoint) -> None:
@@ -220,14 +222,16 @@ async def test_audit_log_records_actor_action_origin_and_outcome(node: tuple[Nod
     entries = [(entry.actor, entry.action, entry.outcome, entry.details.get("code")) for entry in audit_log]
     assert entries == [
         (user("ada"), "bus.create", "ok", None),
+        *((user("ada"), action, "ok", None) for action in MOVE_ACTIONS),
         (user("ada"), "user.admit", "ok", None),
+        *((user("bob"), action, "ok", None) for action in MOVE_ACTIONS),
         (user("ada"), "room.create", "ok", None),
         (user("bob"), "user.revoke", "rejected", "forbidden"),
         (user("bob"), "GET /v1/rooms/{room}/records", "rejected", "not-found"),
         (user("bob"), "GET /v1/audit", "rejected", "forbidden"),
         (user("ada"), "room.rotate", "ok", None),
     ]
-    assert [entry.number for entry in audit_log] == list(range(1, 8))
+    assert [entry.number for entry in audit_log] == list(range(1, 8 + 2 * len(MOVE_ACTIONS)))
     assert {entry.origin for entry in audit_log} == {"127.0.0.1"}
 
 
@@ -246,7 +250,7 @@ async def test_logs_contain_no_secrets_or_messages(start_daemon: StartDaemon, da
         room = await ada.create_room("ops")
         await room.add("bob")
         invite = await ada.invite()
-        await join_bus(invite, identity("zoe"), "zoe")
+        await join_bus(invite, first_identity("zoe"), "zoe")
         await room.send("the quick brown fox")
         keys = [await context_of(ada).keyring.get_key(room.state, number) for number in room.state.epochs]
         async with tail(await bob.room("ops")) as bob_reader:
@@ -268,7 +272,7 @@ async def test_rejected_nats_connection_is_audited_and_counted(node: tuple[Node,
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.send("counted")
-        login = identity("eve").nats_login(ada.id, user("eve"))
+        login = first_identity("eve").nats_login(ada.id, user("eve"))
         unknown_client = nats.aio.client.Client()
         with pytest.raises(nats.errors.Error):
             await unknown_client.connect(
@@ -305,7 +309,7 @@ async def test_rejected_nats_connection_is_audited_and_counted(node: tuple[Node,
 
 
 async def test_unverified_signatures_are_not_counted_as_authenticated(endpoint: BusEndpoint) -> None:
-    await endpoint.bootstrap()
+    await replace(endpoint, single_device=True).bootstrap()  # which signs no request
     async with aiohttp.ClientSession(headers={"Signature": "made up"}) as session:
         for path, status in (("/livez", 200), ("/v1/nothing", 404), ("/v1/rooms", 401)):
             async with session.get(endpoint.url + path) as response:

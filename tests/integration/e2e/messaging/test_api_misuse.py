@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.builders import identity
+from tests.support.builders import RECORDS_PER_USER, identity
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from unibus import connect, join_bus, load_identity, new_identity
@@ -89,7 +89,7 @@ async def test_concurrent_changes_do_not_conflict(node: tuple[Node, BusEndpoint]
         await asyncio.gather(*(room.add(name) for name in names))
         assert set(room.members) == {"ada", *names}
         # No append was rejected, which would have counted against ada's rate limit.
-        assert ada.directory.head.sequence == 1 + len(names)
+        assert ada.directory.head.sequence == RECORDS_PER_USER + len(names)
         audit_log = await server.state.audit.read(0, 500)
         assert [entry for entry in audit_log if entry.outcome == "rejected"] == []
 

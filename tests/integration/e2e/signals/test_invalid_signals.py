@@ -13,7 +13,7 @@ from nats.aio.msg import Msg
 
 from tests.integration.e2e.signals.listeners import SignalListener, listen_for_signals, serve_requests
 from tests.support.broker.harness import Member, MemberConnection
-from tests.support.builders import identity, user
+from tests.support.builders import identity, user, user_key
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartNode
@@ -69,7 +69,7 @@ class Scenario:
         ref = state.epoch_ref(state.epoch.number)
         session = session or secrets.token_bytes(16)
         if purpose.context in self.ada.directory.users:
-            key = derive_pairwise_key(key, identity(by).sealing, self.ada.directory.users[purpose.context].card_key)
+            key = derive_pairwise_key(key, user_key(by), self.ada.directory.user_keys[purpose.context][-1].public)
         return seal_frame(identity(by).signing, key, ref, session, 0, content, purpose).data
 
     async def publish(self, frame: bytes, *, by: str = "cyd", to: str = ALL) -> None:
@@ -100,7 +100,7 @@ async def scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scena
         plans = await ada.create_room("plans")
         for name in ("bob", "cyd"):
             await plans.add(name)
-        attacker = MemberConnection(Member(identity("eve").signing, ada.id))
+        attacker = MemberConnection(Member.named("eve", ada.id))
         await attacker.open((await context_of(ada).api.get_bus()).nats_port, None)
         stack.push_async_callback(attacker.closed.wait)
         stack.push_async_callback(attacker.client.close)
@@ -232,10 +232,10 @@ async def test_only_the_recipient_can_read_and_reply_to_a_request(scenario: Scen
         key = await context_of(scenario.ada).keyring.get_key(scenario.plans.state, 1)
         sealed, envelope = request.data, read_envelope(request.data)
         ref, purpose = scenario.plans.state.epoch_ref(1), signal_purpose(user("bob"))
-        for other in (key, derive_pairwise_key(key, identity("cyd").sealing, identity("ada").sealing.public)):
+        for other in (key, derive_pairwise_key(key, user_key("cyd"), user_key("ada").public)):
             with pytest.raises(FrameInvalidError, match="cannot decrypt"):  # so no other member can read it
                 open_frame(sealed, envelope, other, ref, purpose)
-        shared_key = derive_pairwise_key(key, identity("bob").sealing, identity("ada").sealing.public)
+        shared_key = derive_pairwise_key(key, user_key("bob"), user_key("ada").public)
         kind, request_id, text = open_frame(sealed, envelope, shared_key, ref, purpose).messages
         assert (kind, text) == (REQUEST, b"the code?")
         for_ada = signal_purpose(user("ada"))

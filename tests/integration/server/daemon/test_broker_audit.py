@@ -9,7 +9,7 @@ import nats.errors
 import pytest
 
 from tests.support.broker.harness import Member, MemberConnection, login_of, try_login
-from tests.support.builders import identity, user
+from tests.support.builders import user
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
@@ -33,7 +33,7 @@ async def node(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[
 
 
 def member_of(node: Node, name: str) -> Member:
-    return Member(identity(name).signing, node.state.cache.directory.bus or "")
+    return Member.named(name, node.state.cache.directory.bus or "")
 
 
 async def rejections(node: Node, action: str) -> list[AuditEntry]:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.builders import identity
+from tests.support.builders import device, user
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import nats_server_pids
@@ -93,11 +93,11 @@ async def test_user_key_is_rejected_as_operator(tmp_path: Path) -> None:
     settings = node_options(tmp_path / "data")
     async with open_node(settings) as node:
         await BusEndpoint(f"http://127.0.0.1:{node.http_port}", settings.data_dir).bootstrap()
-    user = identity("ada").device.nkey
-    with pytest.raises(StartupError, match=f"{user} is a user of this bus"):
-        await open_node(replace(settings, nats_operators=(user,))).__aenter__()
+    for key in (user("ada"), device("ada").nkey):
+        with pytest.raises(StartupError, match=f"{key} is a user of this bus"):
+            await open_node(replace(settings, nats_operators=(key,))).__aenter__()
     assert nats_server_pids(settings.data_dir) == []
-    async with open_node(replace(settings, nats_operators=(identity("nobody").device.nkey,))) as node:
+    async with open_node(replace(settings, nats_operators=(user("nobody"),))) as node:
         assert (await node.health.report()).broker.operator is True
 
 

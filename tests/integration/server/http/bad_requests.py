@@ -18,7 +18,7 @@ from tests.integration.server.http.attacks import (
 )
 from tests.integration.server.http.harness import DIRECTORY_PATH, LIMITS, ApiHarness
 from tests.integration.server.http.raw_server import raw_request
-from tests.support.builders import ANY_DIGEST, DirectoryBuilder, RoomBuilder, SignedChange, identity, user
+from tests.support.builders import ANY_DIGEST, DirectoryBuilder, RoomBuilder, SignedChange, device, identity, user
 from tests.support.forging import REMOVED, alter_record, header, payload_of, token
 from unibus.crypto.blobs import sealed_size
 from unibus.crypto.encoding import b64u, dump_json
@@ -198,7 +198,7 @@ CASES = [
         "in another's name",
         401,
         "signature-invalid",
-        lambda s: s.read(edit=replace_in_header(INPUT, user("ada"), user("bob"))),
+        lambda s: s.read(edit=replace_in_header(INPUT, device("ada").nkey, device("bob").nkey)),
     ),
     Case("stale", 401, "signature-stale", lambda s: s.read(sign={"created": int(time.time()) - 63})),
     Case("future", 401, "signature-stale", lambda s: s.read(sign={"created": int(time.time()) + 63})),

@@ -10,10 +10,11 @@ from typing import Any
 
 from tests.integration.server.http.attacks import HeaderEdit, build_request, unchanged
 from tests.integration.server.http.raw_server import RawResponse, RunningServer, raw_request
-from tests.support.builders import DirectoryBuilder, RoomBuilder, SignedChange, identity
+from tests.support.builders import DirectoryBuilder, RoomBuilder, SignedChange, first_identity, identity
 from tests.support.clients import BusEndpoint
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.model.bodies import RoomRole
+from unibus.model.records import read_record
 from unibus.server.daemon.node import Node
 from unibus.server.http.limits import HttpLimits
 
@@ -44,10 +45,12 @@ class ApiHarness:
             ("Content-Length", str(len(record))),
         ]
         await self._expect_created(raw_request("POST", "/v1/bus", headers, record))
-        for name in ("bob", "rex", "cyd"):
-            admission = self.dir_builder.sign_admit(name)
-            await self._expect_created(self.change_directory(admission))
-            self.dir_builder.apply(admission)
+        names = ("bob", "rex", "cyd")
+        self.dir_builder.admit(*names)
+        keys = {key.device: key.signing for name in ("ada", *names) for key in (first_identity(name), identity(name))}
+        for raw in self.dir_builder.records[1:]:
+            body, key = dump_json({"record": raw.decode()}), keys[read_record(raw).device]
+            await self._expect_created(self.signed("POST", DIRECTORY_PATH, body, sign={"key": key}))
         # Recreate the room so that its first record refers to the current directory.
         self.room = RoomBuilder(self.dir_builder)
         await self._expect_created(self.change_room(self.room.created))

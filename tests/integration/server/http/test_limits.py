@@ -13,7 +13,7 @@ import pytest
 from aiohttp import web
 
 from tests.integration.server.http.raw_server import RawResponse, RunningServer, raw_request, read_response, serve
-from tests.support.builders import fake_sealed_keys, identity
+from tests.support.builders import RECORDS_PER_USER, fake_sealed_keys, identity
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
@@ -323,7 +323,7 @@ async def run_throttled(call: Awaitable[T], node: Node, path: str, clock: Manual
 async def test_default_limits_allow_a_burst(tmp_path: Path, clock: ManualClock) -> None:
     async with open_api(tmp_path / "data", HttpLimits(), clock) as (api, node):
         pages = await asyncio.gather(*(api.get_records("directory", 0) for _ in range(300)))
-        assert {page.head.sequence for page in pages} == {1}
+        assert {page.head.sequence for page in pages} == {RECORDS_PER_USER}
         assert 'status="429"' not in await fetch_metrics(node)
 
 

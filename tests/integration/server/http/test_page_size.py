@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests.integration.server.http.harness import ApiHarness
-from tests.support.builders import SignedChange
+from tests.support.builders import SignedChange, device
 from tests.support.clients import BusEndpoint
 from tests.support.forging import header, payload_of, token
 from tests.support.node_options import node_options
@@ -19,7 +19,9 @@ PADDING_BYTES = 45_000
 def padded(change: SignedChange) -> SignedChange:
     """Re-sign the change with whitespace padding."""
     payload = dump_json(payload_of(change.raw))
-    return SignedChange(token(header(), payload[:-1] + b" " * PADDING_BYTES + b"}"), change.sealed)
+    return SignedChange(
+        token(header(kid=device("ada").nkey), payload[:-1] + b" " * PADDING_BYTES + b"}"), change.sealed
+    )
 
 
 async def test_page_size_is_bounded(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, SignedChange, user
 from unibus.crypto.heads import Head
 from unibus.model.bodies import RoomDelete
-from unibus.model.records import Record
+from unibus.model.records import Record, read_record
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.interfaces import RevokedAccess
@@ -80,7 +80,7 @@ class ServiceHarness:
         """Append all directory records of `dir_builder`."""
         await self.membership.create_bus(TOKEN, dir_builder.records[0])
         for raw in dir_builder.records[1:]:
-            await self.membership.append_directory(user("ada"), raw)
+            await self.membership.append_directory(dir_builder.directory.user_of(read_record(raw).device), raw)
 
     async def submit(self, by: str, room: RoomBuilder, change: SignedChange) -> Head:
         return await self.membership.append_room(user(by), room.id, change.raw, change.sealed)

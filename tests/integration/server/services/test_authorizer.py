@@ -93,8 +93,9 @@ async def test_require_admin(node: ServiceHarness, dir_builder: DirectoryBuilder
     for name in ("bob", "zoe"):
         with pytest.raises(ForbiddenError):
             node.authorizer.require_admin(user(name))
-    dir_builder.admit("dan", role="admin")
-    await node.membership.append_directory(user("ada"), dir_builder.records[-1])
+    admission = dir_builder.sign_admit("dan", role="admin")
+    await node.membership.append_directory(user("ada"), admission)
+    dir_builder.apply(admission)
     await revoke(node, dir_builder, "dan")
     with pytest.raises(ForbiddenError):
         node.authorizer.require_admin(user("dan"))
@@ -209,4 +210,4 @@ async def test_sealed_keys_are_served_only_to_recipient(node: ServiceHarness, ro
         assert [key.position for key in keys] == positions
     assert [key.position for key in await node.queries.get_sealed_keys(user("ada"), room.id, 1, 10)] == [4]
     assert len(await node.queries.get_sealed_keys(user("ada"), room.id, 0, 1)) == 1
-    assert (await node.queries.get_directory_page(user("ada"), 5, 10)).records == []
+    assert (await node.queries.get_directory_page(user("ada"), len(room.builder.records), 10)).records == []

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.server.services.harness import TOKEN, ServiceHarness, open_services
-from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, device, identity, user
+from tests.support.builders import RECORDS_PER_USER, SIGNED_AT, DirectoryBuilder, RoomBuilder, device, identity, user
 from unibus.crypto.invites import InviteToken
 from unibus.errors import (
     BootstrapTokenError,
@@ -23,6 +23,8 @@ from unibus.errors import (
 )
 from unibus.model.bodies import InviteCreate, StrictModel, UserJoin, UserRevoke
 from unibus.model.records import DIRECTORY, write_record
+
+NEXT_SEQUENCE = 5 * RECORDS_PER_USER + 1
 
 
 @pytest.mark.parametrize(
@@ -50,7 +52,7 @@ async def test_token_is_single_use(tmp_path: Path) -> None:
         for dir_builder in (DirectoryBuilder(), DirectoryBuilder("eve")):
             with pytest.raises(BootstrapTokenError):
                 await node.membership.create_bus(TOKEN, dir_builder.records[0])
-        assert await node.stored_logs() == {DIRECTORY: DirectoryBuilder().records}
+        assert await node.stored_logs() == {DIRECTORY: DirectoryBuilder().records[:1]}
     async with open_services(tmp_path / "db") as node:
         # A restart does not make the token valid again.
         with pytest.raises(BootstrapTokenError):
@@ -159,13 +161,16 @@ async def test_new_user_is_announced(node: ServiceHarness, dir_builder: Director
     dir_builder.apply(raw)
     assert head == dir_builder.directory.head == node.cache.directory.head
     all_users = frozenset(user(name) for name in ("ada", "bob", "cyd", "eve", "rex", "zoe"))
-    assert node.effects.calls == [("announce", all_users, DIRECTORY, 6, head.hash)]
+    assert node.effects.calls == [("announce", all_users, DIRECTORY, NEXT_SEQUENCE, head.hash)]
 
 
 async def test_revocation_disconnects_before_announcing(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
     head = await node.membership.append_directory(user("ada"), dir_builder.sign_revoke("eve"))
     remaining = frozenset(user(name) for name in ("ada", "bob", "cyd", "rex"))
-    assert node.effects.calls == [("truncated", user("eve")), ("announce", remaining, DIRECTORY, 6, head.hash)]
+    assert node.effects.calls == [
+        ("truncated", user("eve")),
+        ("announce", remaining, DIRECTORY, NEXT_SEQUENCE, head.hash),
+    ]
     with pytest.raises(UnknownUserError):
         node.authorizer.require_user(user("eve"))
 
@@ -178,8 +183,8 @@ async def test_concurrent_appends_have_one_winner(node: ServiceHarness, dir_buil
     conflicts = [outcome for outcome in outcomes if isinstance(outcome, HeadConflictError)]
     assert len(conflicts) == 7
     head = node.cache.directory.head
-    assert head.sequence == 6
-    assert all(error.extra == {"sequence": 6, "hash": head.hash} for error in conflicts)
+    assert head.sequence == NEXT_SEQUENCE
+    assert all(error.extra == {"sequence": NEXT_SEQUENCE, "hash": head.hash} for error in conflicts)
 
 
 async def test_conflict_with_peer_catches_up(
@@ -191,7 +196,7 @@ async def test_conflict_with_peer_catches_up(
         late = dir_builder.sign_admit("yan")
         with pytest.raises(HeadConflictError) as caught:
             await node.membership.append_directory(user("ada"), late)
-        assert caught.value.extra == {"sequence": 6, "hash": head.hash}
+        assert caught.value.extra == {"sequence": NEXT_SEQUENCE, "hash": head.hash}
         assert node.cache.directory.head == head
         dir_builder.apply(first)
         await node.membership.append_directory(user("ada"), dir_builder.sign_admit("yan"))
@@ -205,7 +210,7 @@ async def test_append_is_idempotent(node: ServiceHarness, dir_builder: Directory
     node.effects.calls.clear()
     audit_entries = await node.audit.read(0, 100)
     assert await node.membership.append_directory(user("ada"), raw) == head
-    assert node.cache.directory.head.sequence == 7
+    assert node.cache.directory.head.sequence == NEXT_SEQUENCE + 1
     assert node.effects.calls == []
     assert await node.audit.read(0, 100) == audit_entries  # or repeats could fill the disk
 
@@ -253,11 +258,11 @@ async def test_invite_expiry_uses_node_clock(node: ServiceHarness, dir_builder: 
         return write_record(identity(by).signing, dir_builder.bus, DIRECTORY, dir_builder.directory.head, body, at=at)
 
     expired_invite = sign(
-        "ada", InviteCreate(invite=invite.device.nkey, role="member", expires=SIGNED_AT - 100), SIGNED_AT - 200
+        "ada", InviteCreate(invite=invite.signing.public, role="member", expires=SIGNED_AT - 100), SIGNED_AT - 200
     )
     await node.membership.append_directory(user("ada"), expired_invite)
     dir_builder.apply(expired_invite)
     proof = InviteToken(dir_builder.bus, invite.signing, "").prove(device("zoe"))
-    body = UserJoin(invite=invite.device.nkey, handle="zoe", card=identity("zoe").card(), proof=proof)
+    body = UserJoin(invite=invite.signing.public, handle="zoe", card=identity("zoe").card(), proof=proof)
     with pytest.raises(InviteExpiredError):
-        await node.membership.join(invite.device.nkey, sign("zoe", body, SIGNED_AT - 150))
+        await node.membership.join(invite.signing.public, sign("zoe", body, SIGNED_AT - 150))

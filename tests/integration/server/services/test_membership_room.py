@@ -15,6 +15,7 @@ from tests.support.builders import (
     fake_sealed_keys,
     identity,
     user,
+    user_key,
 )
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
@@ -52,18 +53,14 @@ async def test_record_keys_and_index_are_stored_together(node: ServiceHarness, r
 async def test_served_sealed_key_decrypts(
     node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
 ) -> None:
-    ref, cyd = room.state.epoch_ref(1), identity("cyd")
-    sealed = {
-        cyd.device.nkey: seal_to(
-            room.key(1), ref, cyd.device.nkey, dir_builder.directory.users[cyd.device.nkey].card_key
-        )
-    }
-    body = RoomAdd(user=cyd.device.nkey, role="member", sealed=b64u(sealed_digest(sealed)))
+    ref = room.state.epoch_ref(1)
+    sealed = {user("cyd"): seal_to(room.key(1), ref, user("cyd"), user_key("cyd").public)}
+    body = RoomAdd(user=user("cyd"), role="member", sealed=b64u(sealed_digest(sealed)))
     log, head, directory = room_log(room.id), room.state.head, dir_builder.directory.head
     raw = write_record(identity("ada").signing, dir_builder.bus, log, head, body, at=SIGNED_AT, directory=directory)
     await node.membership.append_room(user("ada"), room.id, raw, sealed)
-    (entry,) = await node.queries.get_sealed_keys(cyd.device.nkey, room.id, 0, 10)
-    assert open_sealed(cyd.sealing, cyd.device.nkey, entry.value, ref, room.state.epoch.commitment) == room.key(1)
+    (entry,) = await node.queries.get_sealed_keys(user("cyd"), room.id, 0, 10)
+    assert open_sealed(user_key("cyd"), user("cyd"), entry.value, ref, room.state.epoch.commitment) == room.key(1)
 
 
 Forge = Callable[[RoomBuilder], SignedChange]
@@ -86,7 +83,7 @@ REJECTED: list[tuple[str, str, Forge, type[UnibusError]]] = [
     ("a member submits the owner's record", "bob", lambda r: r.sign_add("cyd"), ForbiddenError),
     ("an outsider rekeys", "cyd", lambda r: r.sign_rotate(by="cyd"), NotFoundError),
     ("an outsider adds themselves", "cyd", lambda r: r.sign_add("cyd", by="cyd"), NotFoundError),
-    ("an unknown user adds themselves", "zoe", lambda r: r.sign_add("cyd", by="zoe"), UnknownUserError),
+    ("an unknown user adds themselves", "zoe", lambda r: r.sign_add("cyd", by="zoe"), ForbiddenError),
     ("an unknown user is added", "ada", lambda r: r.sign_add("zoe"), ConstraintError),
     ("the last owner leaves", "ada", lambda r: r.sign_remove("ada"), ConstraintError),
     ("another bus", "bob", lambda r: rotation(r, "bob", bus=ANY_DIGEST), WrongBusError),

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.builders import device, user
+from tests.support.builders import device
 from tests.unit.client.reading.scenario import RoomScenario
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.frame_order import (
@@ -73,7 +73,7 @@ def test_eviction_is_recorded() -> None:
         order.record(frame(0, session=session), 0, SESSION_START)
     before = order.evicted_senders.copy()
     order.record(frame(0, session=MAX_SESSIONS), 0, SESSION_START)
-    assert (before, order.evicted_senders) == (set(), {user("ada")})
+    assert (before, order.evicted_senders) == (set(), {device("ada").nkey})
     assert order.get_cursor(frame(1)) is None
 
 

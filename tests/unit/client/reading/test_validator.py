@@ -370,7 +370,7 @@ def test_session_flood_does_not_evict_other_senders() -> None:
     with pytest.raises(FrameReplayedError):
         window.record(bob_envelope)
     assert detect_gap(envelope(2), order.get_cursor(envelope(2))) == Gap(1, 0)
-    assert order.evicted_senders == {user("mallory")}
+    assert order.evicted_senders == {device("mallory").nkey}
 
 
 def test_newest_session_is_not_evicted_on_tie() -> None:
@@ -401,7 +401,7 @@ def test_validation_cost_does_not_grow_with_room(scenario: RoomScenario) -> None
         for _ in range(8):
             scenario.world.rotate(scenario.room)
     _, after = cost(0), cost(1)
-    assert len(state.epochs) == 33
+    assert len(state.epochs) == 1 + 4 * 9  # adding a user whose key is newer than the epoch starts one too
     assert after <= before + 5  # logarithmic in the number of epochs
 
 
@@ -413,5 +413,5 @@ def test_replay_window_is_bounded() -> None:
         window.record(envelope(counter, (MAX_SESSIONS + 49).to_bytes(16, "big")))
     sessions = window._sessions  # noqa: SLF001 - the bound is not observable otherwise
     assert len(sessions) == MAX_SESSIONS
-    entries = [sessions.get((user("bob"), number.to_bytes(16, "big"))) for number in range(MAX_SESSIONS + 50)]
+    entries = [sessions.get((device("bob").nkey, number.to_bytes(16, "big"))) for number in range(MAX_SESSIONS + 50)]
     assert max(len(recent) for _, recent in filter(None, entries)) <= 2 * REORDER_WINDOW + 1

@@ -40,10 +40,10 @@ async def sample_bus(url: str, token: str, directory: Path) -> AsyncIterator[Pro
 async def _answer(room: Room, since: str) -> None:
     async with aclosing(room.messages(since)) as messages:
         async for message in messages:
-            if message.text.strip() == "!status":
+            if message.text.strip() == "/status":
                 await message.reply({"room": room.name, "members": room.members, "epoch": room.state.epoch.number})
             elif message.handle != BOT:
-                await message.reply(f"Got it, {message.handle}. The server saw only ciphertext. Try !status")
+                await message.reply(f"Got it, {message.handle}. The server saw only ciphertext. Try /status")
 
 
 async def _fill_deploys(alice: Room, bob: Room, carol: Room, bot: Room) -> None:

@@ -12,7 +12,7 @@ import { Search } from "./search.js";
 import { useMessageStore } from "./store.js";
 import { Timeline } from "./timeline.js";
 
-const PANEL_COVERS_TIMELINE = matchMedia("(width < 1100px)"); // as in app.css
+const PANEL_COVERS_TIMELINE = matchMedia("(width < 1100px)"); // as in styles/narrow.css
 
 function readOnlyReason(room) {
   if (!room.role) return "You are no longer a member of this room. You cannot read new messages.";

@@ -144,7 +144,8 @@ class Site:
             .replace(":8470", f":{self.http_port}")
             .replace("example.org {", f"https://127.0.0.1:{self.port} {{\nbind 127.0.0.1\ntls {self.chain} {self.key}")
         )
-        config = "{\nadmin off\nauto_https off\n}\n" + example
+        # No HTTP/3, because free_ports may hold the UDP port as its lock.
+        config = "{\nadmin off\nauto_https off\nservers {\nprotocols h1 h2\n}\n}\n" + example
         self.serve(self.port, "caddy", "run", "--adapter", "caddyfile", "--config", "config", config=config)
 
 

@@ -48,8 +48,8 @@ from unibus.model.bodies import (
 TYP = "unibus-record+jws"
 DIRECTORY = "directory"
 ROOM_PREFIX = "room/"
-MAX_PLAIN_BYTES = 1536
-"""An upper bound on the size of an unpadded room record."""
+MAX_PLAIN_BYTES, MAX_WITH_CARD_BYTES = 1536, 5120
+"""Upper bounds on the size of an unpadded record, without and with a user's card."""
 RECORD_TYPES = DIRECTORY_TYPES | ROOM_TYPES
 NAME_FIELDS = frozenset({"handle", "name"})
 """Body fields whose validation errors are reported as `NameInvalidError`."""
@@ -110,8 +110,8 @@ class Record(NamedTuple):
 
     @property
     def padded(self) -> bool:
-        """Whether a room record is longer than any compactly encoded one."""
-        return len(self.raw) > MAX_PLAIN_BYTES
+        """Whether the record is longer than any compactly encoded one. Records with device keys always are."""
+        return len(self.raw) > (MAX_WITH_CARD_BYTES if isinstance(self.card, PublicKeyBundle) else MAX_PLAIN_BYTES)
 
     @property
     def new_user(self) -> PublicKeyBundle:

@@ -8,15 +8,19 @@ from unibus.crypto.identity import Identity
 
 def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-f")
+    (entry,) = (row for row in grace.run_json("user", "list") if row["handle"] == "grace-f")
     screen = grace.run_ok("identity", "fingerprint")
     assert ada.run_ok("identity", "fingerprint", "grace-f") == screen
     assert ada.run_ok("identity", "fingerprint") != screen
-    identity = Identity.from_seed(grace.identity.read_text().strip())
-    groups = fingerprint(identity.device.nkey, identity.sealing.public)
+    groups = screen.split()
     assert screen.splitlines() == [" ".join(groups[start : start + 4]) for start in (0, 4, 8)]
-    assert grace.run_json("identity", "fingerprint") == [
-        {"user": identity.device.nkey, "fingerprint": " ".join(groups)}
-    ]
+    assert grace.run_json("identity", "fingerprint") == [{"user": entry["user"], "fingerprint": " ".join(groups)}]
+
+
+def test_first_device_has_the_fingerprint_of_its_card(ada: CliUser) -> None:
+    identity = Identity.from_seed(ada.identity.read_text().strip())
+    groups = fingerprint(identity.device.nkey, identity.sealing.public)
+    assert ada.run_json("identity", "fingerprint") == [{"user": identity.device.nkey, "fingerprint": " ".join(groups)}]
 
 
 def test_fingerprint_of_unknown_user(ada: CliUser) -> None:

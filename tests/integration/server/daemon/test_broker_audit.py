@@ -9,7 +9,7 @@ import nats.errors
 import pytest
 
 from tests.support.broker.harness import Member, MemberConnection, login_of, try_login
-from tests.support.builders import user
+from tests.support.builders import device, user
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
@@ -89,7 +89,7 @@ async def test_authenticated_identity_is_the_actor(node: Node) -> None:
     outsider = member_of(node, "stranger")
     await assert_login_fails(node, outsider)
     (entry,) = await rejections(node, "bus.connect")
-    assert (entry.actor, entry.details["code"], entry.origin) == (outsider.user, "unknown-user", "127.0.0.1")
+    assert (entry.actor, entry.details["code"], entry.origin) == (outsider.key.public, "unknown-user", "127.0.0.1")
     assert "claimed" not in entry.details
 
 
@@ -98,7 +98,7 @@ async def test_forged_identity_is_not_the_actor(node: Node) -> None:
     forged = login_of(mallory, auth_token=member_of(node, "eve").token())
     assert (await try_login(node.broker.client_port, forged)).startswith("-ERR")
     (entry,) = await rejections(node, "bus.connect")
-    assert (entry.actor, entry.details["claimed"]) == ("-", user("eve"))
+    assert (entry.actor, entry.details["claimed"]) == ("-", device("eve").nkey)
 
 
 async def test_flooding_is_recorded_and_counted(node: Node) -> None:

@@ -282,7 +282,10 @@ async def open_api(data_dir: Path, limits: HttpLimits, clock: ManualClock) -> As
     """Start a node and yield ada's API client for it, with full rate limit buckets."""
     async with open_node(replace(node_options(data_dir), limits=limits), rate_clock=clock) as node:
         endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
-        await endpoint.bootstrap()
+        bootstrap = asyncio.create_task(endpoint.bootstrap())
+        while not (await asyncio.wait([bootstrap], timeout=0.05))[0]:
+            clock.refill()
+        await bootstrap
         api = ControlApi(endpoint.url, identity("ada").signing, time.time)
         bus = node.state.cache.directory.bus
         assert bus is not None
@@ -389,7 +392,7 @@ async def test_user_rates_are_independent(tmp_path: Path, clock: ManualClock) ->
         try:
             flood = asyncio.gather(*(bob.get_records("directory", 0) for _ in range(25)))
             await wait_throttled(node, "/v1/directory/records")
-            assert (await ada.get_records("directory", 0)).head.sequence == 2
+            assert (await ada.get_records("directory", 0)).head.sequence == RECORDS_PER_USER + 1
             assert not flood.done()
             clock.refill()
             await flood

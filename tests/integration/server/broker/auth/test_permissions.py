@@ -40,7 +40,7 @@ async def test_announcements_reach_exactly_their_users(harness: BrokerHarness) -
         to_bob = await bob_conn.client.subscribe(subjects.events(bob.user))
         await alice_conn.client.flush()
         await bob_conn.client.flush()
-        dir_builder = DirectoryBuilder()
+        dir_builder = DirectoryBuilder(single_device=True)
         alice_record, bob_record = (dir_builder.apply(dir_builder.sign_admit(name)) for name in ("cyd", "dan"))
         await harness.broker.announce({alice.user}, alice_record, {alice.user: b"hers", bob.user: b"his"})
         await harness.broker.announce({bob.user}, bob_record, {})

@@ -1,11 +1,13 @@
 """Opens this device's user keys from the directory, and signs the records that share or replace them.
 
 A seed counts only if it yields the public key in the log. A thief with another of the user's devices can publish a key
-whose seed or link is garbage, so each new key links to every known seed that no other link leads to.
+whose seed or link is garbage, so each new key links to enough known seeds to reach the others.
 """
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from functools import reduce
+from operator import or_
 from typing import TypedDict
 
 from unibus.crypto.devices import (
@@ -87,19 +89,18 @@ class UserKeys:
 
     def _next_key(self, directory: DirectoryState, seed: bytes, recipients: Mapping[DeviceId, bytes]) -> _NewKey:
         ref = self._ref(directory, len(directory.user_keys[self._user(directory)]) + 1)
-        # Keep the oldest. Only a thief's keys need so many, and they came after the user's own.
-        unlinked = sorted(self._open_all(directory).items())[:MAX_LINKED_SEEDS]
+        keys = directory.user_keys[ref.user]
+        earlier = {number: self._seeds[keys[number - 1].public] for number in _choose_links(self._open_all(directory))}
         return _NewKey(
             sealing=b64u(SealingKey.from_seed(seed).public),
             sealed={device.nkey: b64u(seal_seed(seed, ref, device, public)) for device, public in recipients.items()},
-            previous=b64u(link_seeds(seed, ref, dict(unlinked))),
+            previous=b64u(link_seeds(seed, ref, earlier)),
         )
 
-    def _open_all(self, directory: DirectoryState) -> dict[int, bytes]:
-        """Open every key that this device can, and return by generation the seeds that no later link leads to."""
+    def _open_all(self, directory: DirectoryState) -> dict[int, list[int]]:
+        """Open every key that this device can, and return the generations that each one's link leads to."""
         keys = directory.user_keys[self._user(directory)]
-        unlinked: dict[int, bytes] = {}
-        linked: set[int] = set()
+        links: dict[int, list[int]] = {}
         for key in reversed(keys):
             ref = self._ref(directory, key.generation)
             if key.public not in self._seeds and (sealed := key.sealed.get(self._identity.device)):
@@ -107,12 +108,12 @@ class UserKeys:
                     self._accept(key, open_seed(self._identity, sealed, ref))
             if (seed := self._seeds.get(key.public)) is None:
                 continue
-            if key.generation not in linked:
-                unlinked[key.generation] = seed
-            for generation, earlier in follow_seed_link(seed, ref, key.previous).items():
-                if 1 <= generation < key.generation and self._accept(keys[generation - 1], earlier):
-                    linked.add(generation)
-        return unlinked
+            links[key.generation] = [
+                generation
+                for generation, earlier in follow_seed_link(seed, ref, key.previous).items()
+                if 1 <= generation < key.generation and self._accept(keys[generation - 1], earlier)
+            ]
+        return links
 
     def _accept(self, key: UserKey, seed: bytes) -> bool:
         """Cache `seed` if it is that of `key`, and return whether it is."""
@@ -125,6 +126,22 @@ class UserKeys:
 
     def _ref(self, directory: DirectoryState, generation: int) -> UserKeyRef:
         return UserKeyRef(str(directory.bus), self._user(directory), generation)
+
+
+def _choose_links(links: Mapping[int, Collection[int]]) -> list[int]:
+    """Choose generations from which `links` leads to all others, or if that takes too many, to the oldest.
+
+    Only a thief's keys need more than one, and they came after the user's own.
+    """
+    newest = max(links, default=0)
+    reach: dict[int, int] = {}  # bit sets, in which a generation outweighs all later ones together
+    for generation in sorted(links):
+        reach[generation] = reduce(or_, (reach[earlier] for earlier in links[generation]), 1 << (newest - generation))
+    chosen: list[int] = []
+    while any(reach.values()) and len(chosen) < MAX_LINKED_SEEDS:
+        chosen.append(max(reach, key=reach.__getitem__))
+        reach = {generation: bits & ~reach[chosen[-1]] for generation, bits in reach.items()}
+    return chosen
 
 
 def _sealing_keys(directory: DirectoryState, user: str, without: Collection[DeviceId]) -> dict[DeviceId, bytes]:

@@ -281,6 +281,9 @@ class LogWriter:
                 # An earlier attempt may have succeeded with its response lost. Signing again would apply the change
                 # twice.
                 if not await self._was_appended(change):
+                    if self._replica.directory.devices[self._identity.device].is_recovery:
+                        # That node now holds back the thief, who may go on through another one.
+                        self._api.nodes.demote(self._api.nodes.current)
                     raise
             await self._confirm(change)
 

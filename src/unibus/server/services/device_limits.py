@@ -31,9 +31,11 @@ def check_daily_limit(directory: Directory, record: Record, now: float) -> None:
 
 
 class RecoveryPriority:
-    """Holds back a user's devices after their recovery key has lost a race to revoke them. Times are monotonic.
+    """Holds back a thief's records after a recovery key has lost a race to revoke devices. Times are monotonic.
 
-    A record names the head that it extends, so a thief who kept appending could otherwise prevent the recovery.
+    A record names the head that it extends, so a thief who kept appending could otherwise prevent the recovery. With an
+    admin's device they can have added any number of members, so those wait too: an admin could revoke them anyway.
+    Each node decides for itself, and the recovering client moves to the next one after each conflict.
     """
 
     def __init__(self) -> None:
@@ -47,6 +49,15 @@ class RecoveryPriority:
 
     def check(self, directory: Directory, record: Record, now: float) -> None:
         """Raise `RateLimitedError` if the signer of a valid record must wait."""
-        signer = directory.devices.get(record.device)
-        if signer and not signer.is_recovery and (delay := self._until.get(signer.user, now) - now) > 0:
-            raise RateLimitedError("this user is being recovered: retry in a few seconds", retry_after=round(delay, 3))
+        self._until = {user: until for user, until in self._until.items() if until > now}
+        signer = directory.devices.get(record.device)  # None for an invitee
+        for user, until in self._until.items():
+            if signer and signer.user == user:
+                must_wait = not signer.is_recovery
+            else:
+                must_wait = directory.is_admin(user) and not (signer and directory.is_admin(signer.user))
+            if must_wait:
+                raise RateLimitedError(
+                    f"{directory.handle_of(user)} is being recovered: retry in a few seconds",
+                    retry_after=round(until - now, 3),
+                )

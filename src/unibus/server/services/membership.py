@@ -230,9 +230,13 @@ class MembershipService:
             if await self._is_duplicate(record, cache.directory.head):
                 actions: Sequence[Action] = ()
             else:
-                self._check_directory_record(record)
-                with self._audit_entry(record) as entry:
-                    await cache.append(record, None, extra_appends=(entry,))
+                try:
+                    self._check_directory_record(record)
+                    with self._audit_entry(record) as entry:
+                        await cache.append(record, None, extra_appends=(entry,))
+                except HeadConflictError:  # from the store too, if another node was first
+                    self._recovery_priority.on_conflict(cache.directory, record, self._monotonic())
+                    raise
                 actions = directory_actions(record, cache.directory)
         await self._apply_effects(record, actions)
         return record.head
@@ -243,11 +247,7 @@ class MembershipService:
         if isinstance(record.body, UserJoin | DeviceRequest):
             # Use this node's clock: the invitee could backdate the record by five minutes.
             get_usable_invite(directory, record.body.invite, int(self._clock()))
-        try:
-            directory.check(record)
-        except HeadConflictError:
-            self._recovery_priority.on_conflict(directory, record, self._monotonic())
-            raise
+        directory.check(record)
         self._recovery_priority.check(directory, record, self._monotonic())
         check_daily_limit(directory, record, self._clock())
 

@@ -1,0 +1,76 @@
+"""A device's revocation on one node takes effect on the others, and a thief cannot use them to starve a recovery."""
+
+import pytest
+from nats.aio.client import Client as NatsClient
+from nats.errors import Error as NatsError
+
+from tests.support.captured_requests import CapturedRequest, tls_session
+from tests.support.clients import tail
+from tests.support.cluster import Cluster
+from tests.support.devices import race_recovery, stage_theft
+from unibus import Client, connect, new_recovery_code
+from unibus.crypto.recovery import recovery_identity
+from unibus.errors import UnknownUserError
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+
+async def can_log_in(cluster: Cluster, port: int, device: Client) -> bool:
+    client, login = NatsClient(), device.identity.nats_login(cluster.bus_id, device.user)
+    try:
+        await client.connect(
+            f"tls://127.0.0.1:{port}",
+            tls=cluster.tls,
+            tls_handshake_first=True,
+            nkeys_seed_str=login.seed,
+            token=login.token(),
+            allow_reconnect=False,
+            max_reconnect_attempts=1,
+        )
+    except NatsError as error:
+        assert "Authorization" in str(error)  # noqa: PT017 - both outcomes are expected
+        return False
+    finally:
+        await client.close()
+    return True
+
+
+@pytest.mark.parametrize("first", [True, False], ids=["first", "later"])
+async def test_revocation_is_effective_on_every_node(shared_cluster: Cluster, first: bool) -> None:
+    cluster = shared_cluster
+    async with (
+        cluster.connect_as("ada", "n3") as ada,
+        stage_theft(ada, cluster["n1"].url, cluster["n2"].url, first=first, ca=cluster.ca) as theft,
+        tail(theft.thief_room) as stolen,
+        tls_session(cluster.tls) as session,
+    ):
+        await theft.admin_room.send("before")
+        await stolen.wait_for(1)
+        assert (await cluster["n2"].health())["broker"]["consumers"] >= 1
+        await theft.revoke()
+        assert (await cluster["n2"].health())["broker"]["consumers"] == 0
+
+        for node in cluster.nodes:
+            for device, status in ((theft.thief, UnknownUserError.status), (theft.owner, 200)):
+                assert await CapturedRequest.create(device.identity, cluster.bus_id).send(session, node.url) == status
+                assert await can_log_in(cluster, node.spec.nats_port, device) == (status == 200)
+        await theft.admin_room.send("after")
+        assert isinstance(await stolen.wait_error(), UnknownUserError)
+        assert stolen.texts == ["before"]
+        assert [message.text for message in await theft.owner_room.history()] == ["before", "after"]
+
+
+async def test_thief_cannot_starve_a_recovery_through_other_nodes(
+    shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, code = shared_cluster, new_recovery_code()
+    urls = [node.url for node in cluster.nodes]
+    async with (
+        cluster.connect_as("ada") as ada,
+        stage_theft(ada, urls[0], urls[0], first=True, ca=cluster.ca) as theft,
+    ):
+        await theft.owner.devices.set_recovery_code(code)
+        async with connect(urls[0], recovery_identity(code, cluster.bus_id), ca=cluster.ca) as recovery:
+            winners = await race_recovery(recovery, theft.thief.identity, urls, monkeypatch, cluster.ca)
+            assert len(set(winners)) > 1
+            assert [device.name for device in recovery.directory.active_devices(recovery.user)] == ["recovered"]

@@ -1,0 +1,88 @@
+"""The daily limit on new devices, and the priority of a recovery key."""
+
+import pytest
+
+from tests.support.builders import SIGNED_AT
+from tests.support.devices import Machine, random_identity
+from tests.support.world import World
+from unibus.crypto.invites import InviteToken
+from unibus.errors import LimitReachedError, RateLimitedError
+from unibus.model.bodies import InviteCreate, StrictModel
+from unibus.model.records import Record, read_record
+from unibus.server.services.device_limits import MAX_PER_DAY, PRIORITY_SECONDS, RecoveryPriority, check_daily_limit
+
+DAY = 86_400
+
+
+def signed(machine: Machine, body: StrictModel) -> Record:
+    return read_record(machine.sign(body).record)
+
+
+def invitation(machine: Machine) -> Record:
+    return signed(machine, InviteCreate(invite=random_identity().device.nkey, role="device", expires=SIGNED_AT + 1))
+
+
+def addition(machine: Machine) -> Record:
+    card = Machine(machine.world).card_for(machine.user)
+    return signed(machine, machine.keys.add_device(machine.world.directory, card, "new"))
+
+
+def test_daily_limit_counts_all_devices_of_a_user_but_not_the_recovery_key() -> None:
+    world = World()
+    first, other = Machine.new_user(world, "owner"), Machine.new_user(world, "other")
+    recovery, second = first.add(None), first.add("second")
+    for number in range(MAX_PER_DAY - 2):
+        check_daily_limit(world.directory, addition(first), SIGNED_AT)
+        first.revoke(second.add(f"spare-{number}"))
+    for _ in range(MAX_PER_DAY):
+        check_daily_limit(world.directory, record := invitation(second), SIGNED_AT)
+        second.append(record.body)
+
+    for build in (addition, invitation):
+        with pytest.raises(LimitReachedError, match="20 devices a day"):
+            check_daily_limit(world.directory, build(first), SIGNED_AT + DAY - 1)
+        check_daily_limit(world.directory, build(first), SIGNED_AT + DAY)
+        check_daily_limit(world.directory, build(recovery), SIGNED_AT)
+        check_daily_limit(world.directory, build(other), SIGNED_AT)
+    check_daily_limit(world.directory, signed(first, first.revocation(second)), SIGNED_AT)
+
+
+@pytest.mark.parametrize("is_admin", [False, True])
+def test_lost_race_holds_back_whoever_the_thief_may_control(is_admin: bool) -> None:
+    world, priority = World(), RecoveryPriority()
+    thief = Machine.new_user(world, "owner", "admin" if is_admin else "member")
+    recovery, member, admin = thief.add(None), Machine.new_user(world, "m"), Machine.new_user(world, "a", "admin")
+    token = InviteToken(world.bus, random_identity().signing, "")
+    records = {
+        "thief": invitation(thief),
+        "recovery key": signed(recovery, recovery.revocation(thief)),
+        "member": invitation(member),
+        "member's recovery key": invitation(member.add(None)),
+        "invitee": read_record(Machine(world).signer.join(token, world.directory.head, "new")),
+        "another admin": invitation(admin),
+    }
+
+    def held_back(now: float) -> set[str]:
+        names = set()
+        for name, record in records.items():
+            try:
+                priority.check(world.directory, record, now)
+            except RateLimitedError:
+                names.add(name)
+        return names
+
+    priority.on_conflict(world.directory, records["recovery key"], 0.0)
+    accomplices = {"member", "member's recovery key", "invitee"} if is_admin else set()
+    assert held_back(PRIORITY_SECONDS - 0.1) == {"thief", *accomplices}
+    assert held_back(PRIORITY_SECONDS) == set()
+
+
+def test_only_a_current_recovery_key_gets_priority() -> None:
+    world, priority = World(), RecoveryPriority()
+    owner = Machine.new_user(world, "owner")
+    old_key, thief = owner.add(None), owner.add("stolen")
+    records = [signed(machine, machine.revocation(owner)) for machine in (old_key, thief)]
+    old_key.append(old_key.keys.replace_recovery_key(world.directory, Machine(world).card_for(owner.user), bytes(32)))
+    for record in records:
+        priority.on_conflict(world.directory, record, 0.0)
+    priority.check(world.directory, signed(owner, owner.revocation(thief)), 0.0)

@@ -21,7 +21,7 @@ from unibus.model.bodies import DeviceAdd, InviteCreate, RecoveryReplace, UserLo
 from unibus.model.directory import Device
 from unibus.model.directory.device_rules import check_can_add, require_new_key, require_new_name
 from unibus.model.directory.rules import DEVICE_INVITE_TTL, check_invite_open
-from unibus.model.directory.state import FIRST_DEVICE_NAME, DirectoryState
+from unibus.model.directory.state import FIRST_DEVICE_NAME, RECOVERY_NAME, DirectoryState
 from unibus.model.names import check_device_name
 
 
@@ -140,10 +140,8 @@ class Devices:
 
         def add() -> DeviceAdd | None:
             directory = context.directory
-            if directory.active_user_of(card.device) == context.user and name in {
-                None,
-                directory.devices[card.device].name,
-            }:
+            is_added = directory.active_user_of(card.device) == context.user
+            if is_added and directory.devices[card.device].name == (name or RECOVERY_NAME):
                 return None
             require_new_key(directory, card.device)
             return context.keyring.user_keys.add_device(directory, card, name)

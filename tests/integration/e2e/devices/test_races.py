@@ -1,0 +1,154 @@
+"""Whatever a thief or someone with a link token does first, the owner ends up with only their own devices."""
+
+import asyncio
+
+import pytest
+
+from tests.support.clients import TIMEOUT
+from tests.support.devices import SharedBus, Theft, before_each_append, race_recovery, random_identity
+from tests.support.internals import context_of
+from unibus import Client, InviteToken, connect, join_bus, new_recovery_code
+from unibus.crypto.devices import create_device_card
+from unibus.crypto.encoding import b64u
+from unibus.crypto.identity import Identity
+from unibus.crypto.recovery import recovery_identity
+from unibus.crypto.sealing import SEALED_BYTES
+from unibus.errors import (
+    ConstraintError,
+    InvalidInputError,
+    InviteRevokedError,
+    InviteUsedError,
+    LimitReachedError,
+    RecoveryCodeRequiredError,
+    UnknownUserError,
+)
+from unibus.model.bodies import MAX_DEVICES, UserRevoke
+from unibus.server.services.device_limits import MAX_PER_DAY
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+
+def device_names(client: Client) -> list[str]:
+    return [device.name for device in client.directory.active_devices(client.user)]
+
+
+async def create_recovery_key(client: Client) -> Identity:
+    code = new_recovery_code()
+    await client.devices.set_recovery_code(code)
+    return recovery_identity(code, client.id)
+
+
+async def request_link(token: InviteToken, identity: Identity) -> tuple[str, asyncio.Task[str]]:
+    """Use a token, and return the digits and the task that waits for approval."""
+    digits: asyncio.Queue[str] = asyncio.Queue()
+    task = asyncio.create_task(join_bus(token, identity, None, on_digits=digits.put_nowait))
+    return await asyncio.wait_for(digits.get(), TIMEOUT), task
+
+
+async def test_substituted_request_is_not_approved(theft: Theft) -> None:
+    owner, phone = theft.owner, random_identity()
+    token = await owner.devices.invite("phone")
+    _, attacker = await request_link(token, random_identity())
+    with pytest.raises(InviteUsedError, match="do not approve it"):
+        await join_bus(token, phone, None, on_digits=pytest.fail)
+    with pytest.raises(InvalidInputError, match="someone else has the token"):
+        await owner.devices.approve(token, "phone", create_device_card(phone, owner.id, owner.user).digits)
+    await owner.withdraw_invite(token)
+    with pytest.raises(InviteRevokedError):
+        await attacker
+    assert device_names(owner) == ["first", "second"]
+
+
+async def test_used_token_gives_nothing(bus: SharedBus, theft: Theft) -> None:
+    token = await theft.owner.devices.invite("phone")
+    digits, joining = await request_link(token, random_identity())
+    await theft.owner.devices.approve(token, "phone", digits)
+    await joining
+    with pytest.raises(InviteUsedError):
+        await join_bus(token, random_identity(), None, on_digits=pytest.fail)
+    with pytest.raises(UnknownUserError):
+        async with connect(bus.url, Identity.from_secret(token.key.seed)):
+            pass
+
+
+async def test_spares_from_before_and_during_a_revocation_do_not_survive(
+    bus: SharedBus, theft: Theft, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    spare, names = random_identity(), ["during"]
+    await theft.thief.devices.add("tablet", random_identity())
+    await theft.thief.devices.add("spare", spare)
+    async with connect(bus.url, spare) as second_hand:
+        await second_hand.devices.add("spare-of-spare", random_identity())
+    await theft.thief.devices.revoke(["spare"], keep=["spare-of-spare"])  # to hide the chain
+
+    async def add_spare() -> None:
+        if names:
+            await theft.thief.devices.add(names.pop(), random_identity())
+
+    before_each_append(theft.owner, add_spare, monkeypatch)
+    revocation = await theft.owner.devices.revoke(["first"], keep=["tablet"])
+    assert revocation.devices == ("first", "spare-of-spare", "during")
+    assert device_names(theft.owner) == ["second", "tablet"]
+
+
+async def test_recovery_after_the_thief_has_used_up_every_limit(bus: SharedBus, theft: Theft) -> None:
+    thief, key = theft.thief, await create_recovery_key(theft.owner)
+    await thief.devices.revoke(["second"])
+    for number in range(MAX_PER_DAY - 2):
+        if len(device_names(thief)) == MAX_DEVICES:
+            with pytest.raises(ConstraintError, match="at most 10 devices"):
+                await thief.devices.add("one-more", random_identity())
+            await thief.devices.revoke(device_names(thief)[1:])
+        await thief.devices.add(f"spare-{number}", random_identity())
+    await thief.devices.revoke([device_names(thief)[-1]])  # the largest record: nine devices and the recovery key
+    with pytest.raises(LimitReachedError):
+        await thief.devices.add("one-more", random_identity())
+    writer = context_of(thief).writer  # skips the client's own check
+    change = writer.signer().sign_directory_record(thief.directory, UserRevoke(user=thief.user))
+    with pytest.raises(RecoveryCodeRequiredError):
+        await context_of(thief).api.append(change.log, change.record, {})
+
+    async with connect(bus.url, key) as recovery:
+        await recovery.devices.recover("new", random_identity())
+        assert device_names(recovery) == ["new"]
+
+
+async def test_thief_who_keeps_appending_cannot_starve_a_recovery(
+    bus: SharedBus, theft: Theft, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with connect(bus.url, await create_recovery_key(theft.owner)) as recovery:
+        assert await race_recovery(recovery, theft.thief.identity, [bus.url], monkeypatch) == [bus.url]
+        assert device_names(recovery) == ["recovered"]
+
+
+async def test_recovery_from_an_unreadable_user_key_keeps_the_history(bus: SharedBus, theft: Theft) -> None:
+    key, context, new = await create_recovery_key(theft.owner), context_of(theft.thief), random_identity()
+    await theft.admin_room.send("before")
+    await theft.thief.users()
+    honest = context.keyring.user_keys.revoke_others(context.directory, (), bytes(32))
+    assert honest is not None
+    garbage = {"sealed": dict.fromkeys(honest.sealed, b64u(bytes(SEALED_BYTES))), "previous": ""}
+    await context.writer.append_directory(lambda: honest.model_copy(update=garbage))
+    await bus.admin.users()
+    await theft.admin_room.send("under the thief's key")
+
+    async with connect(bus.url, key) as recovery:
+        (outcome,) = (await recovery.devices.recover("new", new)).rooms
+    assert outcome.status == "failed", "a rotation now could not link to the history"
+    assert "wait until another member sends a message" in str(outcome.error)
+    await bus.admin.users()
+    await theft.admin_room.send("after")
+    async with connect(bus.url, new) as owner:
+        messages = await (await owner.room(theft.admin_room.id)).history()
+    assert [message.text for message in messages] == ["before", "under the thief's key", "after"]
+
+
+async def test_recovery_code_that_became_an_ordinary_device_is_an_error(
+    theft: Theft, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The server can show a thief the card in a record that it has not appended yet."""
+    code = new_recovery_code()
+    key = recovery_identity(code, theft.thief.id)
+    before_each_append(theft.owner, lambda: theft.thief.devices.add("revocable", key), monkeypatch)
+    with pytest.raises(ConstraintError, match="already on the bus"):
+        await theft.owner.devices.set_recovery_code(code)

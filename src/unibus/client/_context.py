@@ -52,7 +52,7 @@ class ClientContext:
         self.flusher = StateFlusher(trust_store)
         self.writer = LogWriter(api, identity, self.replica, self.keyring)
         self.resolver = RoomResolver(api, self.replica, trust_store)
-        self.follower = LogFollower(self.replica, self.keyring, rooms)
+        self.follower = LogFollower(self.replica, self.keyring, self.writer, rooms)
         self.connections = ConnectionManager(
             identity.nats_login(replica.bus, replica.user),
             locate=self._locate,

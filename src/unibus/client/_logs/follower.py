@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Protocol
 
 from unibus._util.tasks import cancel_tasks
+from unibus.client._logs.changes import LogWriter
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.replica import LogReplica
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError, VerificationError
@@ -39,14 +40,17 @@ class RoomListener(Protocol):
 
 
 class LogFollower:
-    """Keeps `replica` and `keyring` up to date with announcements.
+    """Keeps `replica` and `keyring` up to date with announcements, and replaces an exposed user key.
 
     `accepts_records` is set when announcements are authenticated as strongly as HTTP responses.
     """
 
-    def __init__(self, replica: LogReplica, keyring: Keyring, rooms: Mapping[str, RoomListener]) -> None:
+    def __init__(
+        self, replica: LogReplica, keyring: Keyring, writer: LogWriter, rooms: Mapping[str, RoomListener]
+    ) -> None:
         self._replica = replica
         self._keyring = keyring
+        self._writer = writer
         self._rooms = rooms
         self.tasks: dict[str, asyncio.Task[None]] = {}
         self.accepts_records = False
@@ -111,6 +115,8 @@ class LogFollower:
         try:
             if records is None or not await self._replica.apply_announced(name, records):
                 await self._replica.sync(name)
+            if name == DIRECTORY and self._replica.user in self._replica.directory.exposed:
+                await self._writer.replace_user_key()  # a bot may run for months after an admin's lock
         except (NotFoundError, UnknownUserError) as error:
             for room_id, room in self._rooms.items():
                 if isinstance(error, UnknownUserError) or room_id == name.removeprefix(ROOM_PREFIX):

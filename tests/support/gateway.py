@@ -10,8 +10,10 @@ from pathlib import Path
 
 import aiohttp
 
+from tests.support.builders import first_identity, identity
 from tests.support.cli import CliDaemon, CliUser
-from unibus import Identity, Profile, Room, connect, create_bus, new_identity
+from tests.support.users import add_moved_user, create_test_bus
+from unibus import Identity, Profile, Room, connect, new_identity
 from unibus.apps._web import serve
 from unibus.apps.gateway.push.devices import DeviceStore
 from unibus.apps.gateway.server import GatewayOptions, create_app
@@ -36,11 +38,11 @@ class AppBus:
 
 
 async def populate(url: str, data_dir: Path, directory: Path) -> AppBus:
-    bus = AppBus(url, new_identity(directory / "ada.nk"), CliUser(directory / "app", url))
+    bus = AppBus(url, identity("ada"), CliUser(directory / "app", url))
     bus.app.environment["UNIBUS_IDENTITY"] = str(bus.app.identity)
-    await create_bus(url, bus.ada, (data_dir / "bootstrap-token").read_text().strip(), "ada")
+    await create_test_bus(url, (data_dir / "bootstrap-token").read_text().strip())
     async with connect(url, bus.ada) as client:
-        await client.add_user("app", new_identity(bus.app.identity).card())
+        await add_moved_user(client, "app", first_identity("app"), new_identity(bus.app.identity))
         for name in ("ops", "private"):
             await (await client.create_room(name)).add("app")
     return bus

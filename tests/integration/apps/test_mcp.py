@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders import user
 from tests.support.cli import UNIBUS
 from tests.support.gateway import AppBus
 from unibus import Attachment, Room, connect, load_identity
@@ -47,7 +48,7 @@ async def test_agent_session_over_stdio(app_bus: AppBus, ops: Room) -> None:
         (answer,) = (await call("wait_for_message", room="ops"))["messages"]
         assert (answer["handle"], answer["sender"], answer["reply_to"]) == (
             "ada",
-            app_bus.ada.device.nkey,
+            user("ada"),
             question["id"],
         )
         assert (await call("wait_for_message", room="ops", timeout=0.3))["messages"] == []
@@ -68,7 +69,7 @@ async def test_agent_session_over_stdio(app_bus: AppBus, ops: Room) -> None:
         await ops.listen()
         reply = await call("request", room="ops", handle="ada", text="ping", timeout=60)
         await responder
-        assert (reply["text"], reply["sender"]) == ("PING", app_bus.ada.device.nkey)
+        assert (reply["text"], reply["sender"]) == ("PING", user("ada"))
 
         for room in ("private", private.id):
             for tool, extra in {
@@ -175,7 +176,7 @@ async def test_decline_reason_is_data_from_its_sender(app_bus: AppBus) -> None:
         call = asyncio.create_task(agent.call("request", handle="ada", text="", timeout=60))
         await (await request).decline(reason)
         reply = await call
-        assert (reply["declined"], reply["handle"], reply["sender"]) == (True, "ada", app_bus.ada.device.nkey)
+        assert (reply["declined"], reply["handle"], reply["sender"]) == (True, "ada", user("ada"))
         (reply_id,) = re.findall(r'reply_id="(.*?)"', reply["more"])
         assert (
             reply["text"] + await agent.read_all("read_reply", reply_id=reply_id, offset=next_offset(reply)) == reason
@@ -187,7 +188,7 @@ async def test_topic_has_its_author(app_bus: AppBus) -> None:
         await agent.room.set_topic("releases")
         result = await agent.call("list_rooms")
         assert result["you"] == "app"
-        assert result["rooms"][0]["topic"] == {"handle": "ada", "sender": app_bus.ada.device.nkey, "text": "releases"}
+        assert result["rooms"][0]["topic"] == {"handle": "ada", "sender": user("ada"), "text": "releases"}
 
 
 def test_large_rooms_are_listed_in_pages() -> None:

@@ -46,7 +46,8 @@ def test_library_and_cli_name_the_signer_once(
     texts, (rejected,) = asyncio.run(read_history(daemon.url, reader, room))
     assert texts == ["three"]
     assert isinstance(rejected.error, HistoryUnreadableError)
-    assert rejected.error.extra == {"epoch": 2, "signer": load_identity(attacker.identity).device.nkey}
+    # Adding the attacker started epoch 2, because their user key is newer than the room.
+    assert rejected.error.extra == {"epoch": 3, "signer": attacker.run_json("whoami")[0]["user"]}
 
     for command in (("tail", room, "--since", "start", "--no-follow"), ("blob", "list", room)):
         (warning,) = (line for line in reader.run(*command).err.splitlines() if "history-unreadable" in line)

@@ -66,7 +66,7 @@ class Operator:
         for directory in (tools, user_bin):
             directory.mkdir(parents=True)
         (tools / "unibus").symlink_to(PROGRAMS / "unibus")
-        (tools.parent / ".installed").touch()
+        (tools.parent / ".runtime").touch()
         (user_bin / "ssh").write_text(f'#!/bin/sh\nexec /usr/bin/ssh -F "{hosts.ssh_config}" "$@"\n')
         (user_bin / "ssh").chmod(0o755)
 

@@ -101,7 +101,7 @@ def test_prerequisites(operator: Operator) -> None:
     edits = [f"-e s/<{name.upper()}_WIREGUARD_ADDRESS>/{ADDRESSES[name].wireguard}/" for name in NAMES]
     operator.environment["EDITOR"] = f"sed -i -e s/<MAGNUS_PUBLIC_ADDRESS>/192.0.2.7/ {' '.join(edits)}"
     with section(operator, "Prerequisites") as run:
-        run("make .venv/.installed")
+        run("make install")
         run("export PATH=$PWD/.venv/bin:$PATH")
         run("cp deploy/cluster/nodes.env deploy/cluster/nodes.local.env")
         run("$EDITOR deploy/cluster/nodes.local.env")
@@ -141,7 +141,7 @@ def test_upgrade(operator: Operator) -> None:
         path.write_text(path.read_text() + "\n# newer\n")
     commit(operator.origin, "newer")
     with section(operator, "Upgrade, or change a setting") as run:
-        run("git pull && make .venv/.installed")
+        run("git pull && make install")
         build_bundle(operator.checkout)
         assert host_steps(run("unibus cluster up --yes"))[9:] == [f"{name} restart" for name in NAMES]
     for name in NAMES:

@@ -1,7 +1,8 @@
 """Regenerates the JSON test vectors: `python -m tests.vectors.generate`.
 
-The output is deterministic: secrets are fixed, and the one randomized value, a sealed key, is reused from the existing
-file. A changed vector means a protocol change, which breaks clients in other languages.
+The output is deterministic: secrets are fixed, and the randomized values, sealed keys and seeds, are reused from the
+existing files. Delete `devices.json` to seal its seeds again. A changed vector means a protocol change, which breaks
+clients in other languages.
 """
 
 import json
@@ -10,6 +11,7 @@ from pathlib import Path
 
 from tests.vectors.blobs import blob_vectors
 from tests.vectors.changes import change_vectors
+from tests.vectors.devices import device_vectors
 from tests.vectors.frames import frame_vectors
 from tests.vectors.headers import header_vectors
 from tests.vectors.identities import card_vectors, login_vectors, nkey_vectors
@@ -31,6 +33,7 @@ def vectors() -> Mapping[str, str]:
         "headers.json": header_vectors(),
         "blobs.json": blob_vectors(),
         "changes.json": change_vectors(),
+        "devices.json": device_vectors(_sealed_seeds()),
     }
     return {name: json.dumps(value, indent=1, ensure_ascii=False) + "\n" for name, value in documents.items()}
 
@@ -42,6 +45,12 @@ def _sealed() -> bytes:
         if opens(existing):
             return existing
     return fresh_sealed()
+
+
+def _sealed_seeds() -> Mapping[str, bytes]:
+    path = HERE / "devices.json"
+    cases = json.loads(path.read_text("utf-8"))["sealed_seeds"] if path.exists() else []
+    return {case["comment"]: bytes.fromhex(case["sealed_hex"]) for case in cases}
 
 
 def main() -> None:

@@ -27,6 +27,7 @@ from unibus.errors import (
 )
 from unibus.model.bodies import RoomAdd, RoomRotate, StrictModel, UserRevoke, UserRole
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
+from unibus.model.room import VerifiedRoom
 
 Json = dict[str, object]
 Rejection = tuple[str, bytes, type[UnibusError]]
@@ -73,14 +74,18 @@ def invalid_cases(rejections: Sequence[Rejection]) -> list[Json]:
 
 
 def room_case(room: RoomBuilder, rejections: Sequence[Rejection]) -> Json:
+    return describe_room(room.state, room.records, rejections)
+
+
+def describe_room(state: VerifiedRoom, records: Sequence[bytes], rejections: Sequence[Rejection]) -> Json:
     """Describe a room's log, its resulting state, and invalid next records."""
     return {
-        "room": room.id,
-        "history": room.state.history if room.records else None,
-        "records": valid_cases(room.records),
-        "roles": dict(sorted(room.state.roles.items())),
-        "epoch": len(room.state.epochs),
-        "holders": sorted(room.state.holders()),
+        "room": state.id,
+        "history": state.history if records else None,
+        "records": valid_cases(records),
+        "roles": dict(sorted(state.roles.items())),
+        "epoch": len(state.epochs),
+        "holders": sorted(state.holders()),
         "invalid": invalid_cases(rejections),
     }
 

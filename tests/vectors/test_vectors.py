@@ -1,6 +1,7 @@
 """Checks the JSON vectors as another implementation would, and that they match the generator."""
 
 import json
+from functools import cache
 from hashlib import sha256
 from typing import Any
 
@@ -35,6 +36,7 @@ from unibus.model.records import RECORD_TYPES, read_record
 Case = dict[str, Any]
 
 
+@cache
 def load(name: str, *path: str) -> Any:
     value = json.loads((HERE / name).read_text("utf-8"))
     for part in path:
@@ -115,9 +117,10 @@ def test_invalid_cards(case: Case) -> None:
         read_card(case["card"])
 
 
-LOGS = ("records.json", "changes.json")
+LOGS = ("records.json", "changes.json", "devices.json")
 
 
+@cache
 def directory(name: str) -> Directory:
     records = load(name, "directory", "records")
     return reduce_directory(read_record(case["record"].encode()) for case in records)

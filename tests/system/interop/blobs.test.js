@@ -31,7 +31,7 @@ test(`blobs: ${manifest.comment}`, async () => {
   const frame = hex(manifest.frame_hex);
   const open = (framePurpose) => openFrame(frame, hex(manifest.room_key_hex), manifest, framePurpose);
   const [payload, ...rest] = open(purpose(manifest.blob)).messages;
-  assert.deepEqual([strictJson(payload), rest, readEnvelope(frame).sender], [manifest.manifest, [], manifest.sender]);
+  assert.deepEqual([strictJson(payload), rest, readEnvelope(frame).device], [manifest.manifest, [], manifest.sender]);
   await assertRejects(manifest.error, () => open(purpose(manifest.other_blob)));
   await assertRejects(manifest.error, () => open(MESSAGE));
 });
@@ -40,5 +40,5 @@ test(`blobs: ${invite.comment}`, async () => {
   const { bus, seed, url } = readToken(invite.token);
   assert.deepEqual([bus, seed, url], [invite.bus, identitySeed(hex(invite.seed_hex)), invite.url]);
   const holder = await identityOf(seed);
-  assert.deepEqual([holder.user, inviteProof(bus, holder, invite.user)], [invite.invite, invite.proof]);
+  assert.deepEqual([holder.device, inviteProof(bus, holder, invite.user)], [invite.invite, invite.proof]);
 });

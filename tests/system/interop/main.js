@@ -6,10 +6,14 @@
 
 import { createInterface } from "node:readline";
 import { getBlob, putBlob } from "./client/blobs.js";
+import { requestLink, revokeOthers, waitUntilLinked } from "./client/linking.js";
 import { loadMember, join } from "./client/member.js";
 
 const COMMANDS = {
   join: async ({ file, token, handle }) => ({ user: (await join(file, token, handle)).identity.user }),
+  request: async ({ file, token }) => ({ digits: await requestLink(file, token) }),
+  linked: async ({ file, token }) => ({ user: (await waitUntilLinked(file, token)).identity.user }),
+  revoke: async ({ file, keep }) => ({ generation: await revokeOthers(await loadMember(file), keep) }),
   accept: async ({ file, id }) => ({ name: (await (await loadMember(file)).accept(id)).name }),
   read: async ({ file, room, count, after }) => {
     const member = await loadMember(file);

@@ -23,6 +23,7 @@ from tests.support.node_options import node_options
 from tests.support.restore import restore_backdated
 from tests.system.interop.js_client import JsClient, run
 from unibus import Client as Bus
+from unibus import connect, new_recovery_code
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.server.daemon.node import open_node
@@ -47,11 +48,12 @@ def jay(tmp_path: Path) -> Path:
 
 
 async def test_vectors(node: str) -> None:
-    status, output = await run(node, "--test", "--test-reporter=tap", "vectors.test.js", "blobs.test.js")
+    files = ("vectors.test.js", "blobs.test.js", "devices.test.js")
+    status, output = await run(node, "--test", "--test-reporter=tap", *files)
     assert status == 0, output
     passed = re.search(r"^# pass (\d+)$", output, re.MULTILINE)
     assert passed is not None
-    assert int(passed[1]) > 150
+    assert int(passed[1]) > 400
 
 
 async def test_joins_reads_all_epochs_and_sends(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
@@ -155,6 +157,65 @@ async def test_computes_the_same_state_from_all_record_types(
             }
             for state in states
         }
+
+
+async def test_reads_members_who_link_and_revoke_devices(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
+    await endpoint.bootstrap("bob")
+    phone, tablet, old_code = identity("phone of bob"), identity("tablet of bob"), new_recovery_code()
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
+        await join(client, ada, jay)
+        room = await ada.create_room("ops")
+        for handle in ("bob", "jay"):
+            await room.add(handle)
+        async with endpoint.connect_as("bob") as bob:
+            await (await bob.room("ops")).send("stolen later")
+            await bob.devices.add("phone", phone)
+            await bob.devices.add("tablet", tablet)
+            await bob.devices.set_recovery_code(old_code)
+        async with connect(endpoint.url, phone) as on_phone:
+            await (await on_phone.room("ops")).send("linked")
+            await on_phone.devices.revoke([bob.devices.current.name], keep=["tablet"])
+            await on_phone.devices.set_recovery_code(new_recovery_code(), current=old_code)
+            await (await on_phone.room("ops")).send("revoked")
+        await ada.devices.lock("bob", keep=["tablet"])
+        async with connect(endpoint.url, tablet) as on_tablet:  # this replaces the user key, but no room key
+            await client.call("send", file=str(jay), room="ops", texts=["rekeyed"])
+            history = [(item.handle, item.text) for item in await (await on_tablet.room("ops")).history()]
+        result = await client.call("read", file=str(jay), room="ops", count=4)
+        assert history == [("bob", "stolen later"), ("bob", "linked"), ("bob", "revoked"), ("jay", "rekeyed")]
+        assert ([(item["handle"], item["text"]) for item in result["messages"]], result["rejected"]) == (history, [])
+
+
+async def test_works_as_a_linked_device(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
+    await endpoint.bootstrap("bob")
+    phone, tablet = identity("phone of bob"), identity("tablet of bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
+        room = await ada.create_room("ops", "since-join")  # so that each epoch needs its own user key
+        await room.add("bob")
+        await room.send("one")
+        async with endpoint.connect_as("bob") as bob:
+            await bob.devices.add("phone", phone)
+        async with connect(endpoint.url, phone) as on_phone:
+            await on_phone.devices.revoke([bob.devices.current.name])
+            await (await on_phone.room("ops")).send("two")
+            token = await on_phone.devices.invite("script")
+            digits = (await client.call("request", file=str(jay), token=token.text))["digits"]
+            assert (await client.call("show", file=str(jay)))["rejected"] == "unknown-user"
+            await on_phone.devices.approve(token, "script", digits)
+            assert await client.call("linked", file=str(jay), token=token.text) == {"user": bob.user}
+            await on_phone.devices.add("tablet", tablet)
+        assert "rejected" not in await client.call("revoke", file=str(jay), keep=["tablet"])
+        await client.call("send", file=str(jay), room="ops", texts=["three"])
+        put = await client.call("put", file=str(jay), room="ops", name="notes", data=b64u(b"four"))
+        assert (await room.get_blob(put["id"], jay.with_name("notes"))).handle == "bob"
+
+        expected = [("ada", "one"), ("bob", "two"), ("bob", "three")]
+        result = await client.call("read", file=str(jay), room="ops", count=3)
+        assert ([(item["handle"], item["text"]) for item in result["messages"]], result["rejected"]) == (expected, [])
+        async with connect(endpoint.url, tablet) as on_tablet:
+            assert [(item.handle, item.text) for item in await (await on_tablet.room("ops")).history()] == expected
+            await on_tablet.devices.revoke(["script"])
+        assert (await client.call("show", file=str(jay)))["rejected"] == "unknown-user"
 
 
 async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: Path, jay: Path) -> None:

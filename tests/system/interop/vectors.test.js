@@ -28,8 +28,8 @@ testEach("nkeys", "signatures", (vector) => {
 
 testEach("identities", "identities", async (vector) => {
   const identity = await identityOf(vector.seed);
-  const result = [identity.user, hex(vector.sealing_hex), await cardOf(identity)];
-  assert.deepEqual([result[0], Buffer.from(identity.sealingKey), result[2]], [vector.user, result[1], vector.card]);
+  const result = [identity.device, hex(vector.sealing_hex), await cardOf(identity)];
+  assert.deepEqual([result[0], identity.cardKey.sealingKey, result[2]], [vector.user, result[1], vector.card]);
   assert.equal((await readCard(vector.card)).user, vector.user);
 });
 testEach("identities", "invalid", (vector) => assertRejects(vector.error, () => readCard(vector.card)));
@@ -39,7 +39,8 @@ testEach("nats-logins", "logins", async ({ seed, bus, nats_seed, nkey, certifica
 });
 
 testEach("fingerprints", "fingerprints", async (vector) => {
-  assert.equal(fingerprint(await identityOf(vector.seed)), vector.fingerprint);
+  const { device, cardKey } = await identityOf(vector.seed);
+  assert.equal(fingerprint(device, cardKey.sealingKey), vector.fingerprint);
 });
 
 async function directory(file) {
@@ -52,7 +53,7 @@ async function directory(file) {
   return state;
 }
 
-for (const file of ["records", "changes"]) {
+for (const file of ["records", "changes", "devices"]) {
   const directoryPromise = directory(file);
   testEach(file, "directory.invalid", async (vector) => {
     const state = await directoryPromise;
@@ -86,8 +87,10 @@ for (const file of ["records", "changes"]) {
 }
 
 const epochOf = ({ bus, room, number }) => ({ bus, room, number });
-const openKey = async (vector) =>
-  openSealed(await identityOf(vector.seed), hex(vector.sealed_hex), epochOf(vector), hex(vector.commitment_hex));
+const openKey = async (vector) => {
+  const { device, cardKey } = await identityOf(vector.seed);
+  return openSealed(device, cardKey, hex(vector.sealed_hex), epochOf(vector), hex(vector.commitment_hex));
+};
 const previousKey = (vector) =>
   followLink(hex(vector.room_key_hex), epochOf(vector), hex(vector.link_hex), hex(vector.previous_commitment_hex));
 testEach("room-keys", "sealed", async (vector) => {
@@ -104,7 +107,7 @@ testEach("room-keys", "topics", (vector) =>
 );
 testEach("room-keys", "pairs", async (vector) => {
   const other = await identityOf(vector.other_seed);
-  const result = pairKey(hex(vector.room_key_hex), await identityOf(vector.seed), other.sealingKey);
+  const result = pairKey(hex(vector.room_key_hex), (await identityOf(vector.seed)).cardKey, other.cardKey.sealingKey);
   assert.equal(result.toString("hex"), vector.pair_key_hex);
 });
 testEach("room-keys", "digests", (vector) => {

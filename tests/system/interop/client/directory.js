@@ -3,19 +3,23 @@
  * (docs/reference/protocol.md, "The directory")
  */
 
+import { checkCardFor, checkNewDevice, checkRank, DEVICE_RULES } from "./devicerules.js";
 import { transcript, unb64u } from "./encoding.js";
-import { readCard } from "./identity.js";
 import { check, checkFollows, readRecord } from "./records.js";
 import { verify } from "./signing.js";
 
 const MAX_CLOCK_SKEW = 300; // seconds
+const MAX_DEVICE_INVITE_AGE = 600; // seconds
+
+const covers = (entry, seq) => entry !== undefined && entry.since <= seq && (entry.until === null || entry.until > seq);
 
 export class Directory {
   constructor(bus) {
     this.bus = bus;
     this.hashes = []; // of the records, in order
-    this.users = new Map(); // user → {user, handle, role, roles, sealingKey, since, until, revokedAt}
-    this.invites = new Map(); // invite → {creator, role, handle, expires, used, withdrawn}
+    this.users = new Map(); // user → {user, handle, role, roles, keys, since, until}
+    this.devices = new Map(); // device → {device, user, name, sealingKey, since, until, revokedAt}
+    this.invites = new Map(); // invite → {creator, device, role, handle, expires, used, withdrawn}
     this.latestAdminTime = 0; // the latest timestamp that an admin has signed
   }
 
@@ -30,12 +34,49 @@ export class Directory {
 
   /** Return whether the user was active after record `seq`. */
   isActive(user, seq = this.hashes.length) {
-    const entry = this.users.get(user);
-    return entry !== undefined && entry.since <= seq && (entry.until === null || entry.until > seq);
+    return covers(this.users.get(user), seq);
+  }
+
+  /** Return whether the device was active after record `seq`. */
+  isActiveDevice(device, seq = this.hashes.length) {
+    return covers(this.devices.get(device), seq);
+  }
+
+  /** Return the user of a device, even of a revoked one. */
+  userOf(device) {
+    return this.devices.get(device)?.user;
+  }
+
+  /** Return all devices that the user ever had. A recovery key's name is null. */
+  devicesOf(user) {
+    return [...this.devices.values()].filter((entry) => entry.user === user);
+  }
+
+  activeDevices(user) {
+    return this.devicesOf(user).filter(({ until }) => until === null);
+  }
+
+  recoveryKey(user) {
+    return this.activeDevices(user).find(({ name }) => name === null)?.device;
+  }
+
+  /** Return the user key as of record `seq`: `{generation, since, sealingKey, sealed, link, exposed}`. */
+  userKey(user, seq = this.hashes.length) {
+    const { keys } = this.users.get(user);
+    return keys.findLast(({ since }) => since <= seq) ?? keys[0];
+  }
+
+  addDevice({ device, user, sealingKey }, name, seq) {
+    this.devices.set(device, { device, user, name, sealingKey, since: seq, until: null, revokedAt: null });
+  }
+
+  revokeDevices(devices, { seq, at }) {
+    for (const device of devices) Object.assign(this.devices.get(device), { until: seq, revokedAt: at });
+    for (const invite of this.invites.values()) if (devices.includes(invite.device)) invite.withdrawn = true;
   }
 
   /** Return whether the user was an active admin after record `seq`. */
-  isAdmin(user, seq) {
+  isAdmin(user, seq = this.hashes.length) {
     return this.isActive(user, seq) && this.users.get(user).roles.findLast(([since]) => since <= seq)[1] === "admin";
   }
 
@@ -48,30 +89,37 @@ export class Directory {
   /** Validate and apply the next record. */
   async append(text) {
     const record = await readRecord(text, "directory");
-    const change = await this.validate(record);
+    const change = this.validate(record);
     change();
     this.hashes.push(record.hash);
-    const signer = this.users.get(record.signer);
-    if (signer?.until === null && signer.role === "admin")
+    if (this.isActiveDevice(record.device) && this.isAdmin(this.userOf(record.device)))
       this.latestAdminTime = Math.max(this.latestAdminTime, record.at);
   }
 
   /** Validate a record and return a function that applies it. */
-  async validate(record) {
+  validate(record) {
     checkFollows(record, this.bus, this.head, "bus.create");
-    const { body, signer, type } = record;
+    const { body, device, type } = record;
     if (type === "bus.create") {
       check(record.hash === this.bus, "the directory of another bus", "log-forked");
+      check(record.card.user === device, "the card is not the signer's", "forbidden");
       return this.#validateNewUser(record, "admin");
     }
     if (type === "user.join") return this.#validateJoin(record);
-    check(this.isActive(signer), "the signer is not on the bus", "unknown-user");
-    const admin = this.users.get(signer).role === "admin";
+    if (type === "device.request") return this.#validateRequest(record);
+    check(this.isActiveDevice(device), "the signer is not on the bus", "unknown-user");
+    const signer = this.userOf(device);
+    checkRank(this, record, signer);
+    if (Object.hasOwn(DEVICE_RULES, type)) return DEVICE_RULES[type](this, record, signer);
+    const withdrawn = type === "invite.withdraw" ? this.invites.get(body.invite) : undefined;
+    if (withdrawn?.role === "device" && withdrawn.creator === signer && !withdrawn.withdrawn)
+      return () => (withdrawn.withdrawn = true);
     const self = body.user === signer && type === "user.revoke";
-    check(admin || self, "only an admin may do this", "forbidden");
+    const linking = type === "invite.create" && body.role === "device";
+    check(this.isAdmin(signer) || self || linking, "only an admin may do this", "forbidden");
     switch (type) {
       case "user.admit": {
-        const addUser = await this.#validateNewUser(record, body.role);
+        const addUser = this.#validateNewUser(record, body.role);
         const release = this.#validateAssignment(record);
         return () => {
           release();
@@ -79,12 +127,13 @@ export class Directory {
         };
       }
       case "invite.create": {
-        check(!this.invites.has(body.invite) && !this.users.has(body.invite), "the key was used before");
+        check(!this.invites.has(body.invite) && !this.devices.has(body.invite), "the key was used before");
         check(body.expires > record.at, "the invite expires before its creation");
+        if (linking) check(body.handle == null && body.expires <= record.at + MAX_DEVICE_INVITE_AGE, "invalid invite");
         const release = this.#validateAssignment(record);
         return () => {
           release();
-          this.invites.set(body.invite, { ...body, creator: signer, used: false, withdrawn: false });
+          this.invites.set(body.invite, { ...body, creator: signer, device, used: false, withdrawn: false });
         };
       }
       case "invite.withdraw":
@@ -97,8 +146,9 @@ export class Directory {
       case "user.revoke":
         check(this.#hasOtherAdmin(body.user), "cannot revoke the last admin");
         return () => {
-          Object.assign(target, { until: record.seq, revokedAt: record.at });
-          this.#withdrawInvites(body.user);
+          target.until = record.seq;
+          const devices = this.activeDevices(body.user).map((entry) => entry.device);
+          this.revokeDevices(devices, record);
         };
       case "user.role":
         check(target.role !== body.role, "the user has the role already");
@@ -106,35 +156,52 @@ export class Directory {
         return () => {
           target.role = body.role;
           target.roles.push([record.seq, body.role]);
-          if (body.role !== "admin") this.#withdrawInvites(body.user);
+          for (const invite of this.invites.values()) if (invite.creator === body.user) invite.withdrawn = true;
         };
     }
   }
 
-  async #validateJoin(record) {
-    const { invite, handle, proof } = record.body;
-    this.#checkInviteOpen(invite, record.at);
-    const entry = this.invites.get(invite);
-    const signedData = transcript("unibus invite proof v1", this.bus, invite, record.signer);
+  /** Check that the record's device may use its invite, and return that. */
+  #provenInvite({ body: { invite, proof }, at, device }) {
+    this.#checkInviteOpen(invite, at);
+    const signedData = transcript("unibus invite proof v1", this.bus, invite, device);
     check(verify(invite, signedData, unb64u(proof, 64)), "invalid invite proof", "forbidden");
+    checkNewDevice(this, device);
+    return this.invites.get(invite);
+  }
+
+  #validateRequest(record) {
+    check(record.card.device === record.device, "the card is not the signer's", "forbidden");
+    const entry = this.#provenInvite(record);
+    check(entry.role === "device", "not a device invite", "forbidden");
+    checkCardFor(this, record.card, entry.creator);
+    return () => (entry.used = true);
+  }
+
+  #validateJoin(record) {
+    const { handle } = record.body;
+    check(record.card.user === record.device, "the card is not the signer's", "forbidden");
+    const entry = this.#provenInvite(record);
+    check(entry.role !== "device", "a device invite cannot add a user", "forbidden");
     check((entry.handle ?? handle) === handle, "the invite is for another handle");
     if (entry.handle == null) check(!this.#reservation(handle), "the handle is reserved");
-    const addUser = await this.#validateNewUser(record, entry.role);
+    const addUser = this.#validateNewUser(record, entry.role);
     return () => {
       addUser();
       entry.used = true;
     };
   }
 
-  async #validateNewUser(record, role) {
-    const { user, sealingKey } = await readCard(record.body.card);
-    check(record.type === "user.admit" || user === record.signer, "the card is not the signer's");
-    check(!this.users.has(user), "the identity was on the bus before");
+  #validateNewUser(record, role) {
+    const { user, sealingKey } = record.card;
+    checkNewDevice(this, user);
     this.#checkHandleFree(record.body.handle);
     const { handle } = record.body;
     return () => {
       const roles = [[record.seq, role]];
-      this.users.set(user, { user, handle, role, roles, sealingKey, since: record.seq, until: null, revokedAt: null });
+      const keys = [{ generation: 1, since: record.seq, sealingKey, sealed: new Map(), link: Buffer.alloc(0) }];
+      this.users.set(user, { user, handle, role, roles, keys, since: record.seq, until: null });
+      this.addDevice({ device: user, user, sealingKey: null }, "first", record.seq);
     };
   }
 
@@ -150,11 +217,6 @@ export class Directory {
     );
   }
 
-  /** A former admin's invites stay withdrawn even if they are promoted again. */
-  #withdrawInvites(creator) {
-    for (const invite of this.invites.values()) if (invite.creator === creator) invite.withdrawn = true;
-  }
-
   #checkHandleFree(handle) {
     check(![...this.users.values()].some((user) => user.handle === handle), "the handle is taken");
   }
@@ -164,11 +226,11 @@ export class Directory {
   }
 
   /** Check that an admin may assign the record's handle, and return a function that withdraws its earlier invite. */
-  #validateAssignment({ body: { handle }, signer, at }) {
+  #validateAssignment({ body: { handle }, device, at }) {
     if (handle == null) return () => {};
     this.#checkHandleFree(handle);
     const earlier = this.#reservation(handle);
-    check(!earlier || earlier.creator === signer || earlier.expires < at, "the handle is reserved");
+    check(!earlier || earlier.creator === this.userOf(device) || earlier.expires < at, "the handle is reserved");
     return () => earlier && (earlier.withdrawn = true);
   }
 

@@ -20,12 +20,12 @@ export const MESSAGE = { label: "unibus frame", context: [] };
 
 /** Encrypt and sign `content`: `{sentAt, roomHead, directoryHead, messages}`, where heads are `{seq, hash}`. */
 export function sealFrame(identity, key, epoch, session, counter, content, purpose = MESSAGE) {
-  const fields = [bigEndian(epoch.number, 4), userKey(identity.user), session, bigEndian(counter, 8)];
+  const fields = [bigEndian(epoch.number, 4), userKey(identity.device), session, bigEndian(counter, 8)];
   const header = Buffer.concat([Buffer.from([1]), ...fields]);
   const aad = associatedData(purpose, epoch, header);
   const cipher = createCipheriv(
     "aes-256-gcm",
-    frameKey(purpose, key, epoch, session, identity.user),
+    frameKey(purpose, key, epoch, session, identity.device),
     bigEndian(counter, 12),
   );
   cipher.setAAD(aad);
@@ -33,23 +33,23 @@ export function sealFrame(identity, key, epoch, session, counter, content, purpo
   return Buffer.concat([header, ciphertext, sign(identity.signing, signingInput(purpose, aad, ciphertext))]);
 }
 
-/** Parse the header, `{number, sender, session, counter}`, without verifying it. */
+/** Parse the header, `{number, device, session, counter}`, without verifying it. */
 export function readEnvelope(frame) {
   if (frame.length < MIN_FRAME_SIZE || frame.length > MAX_FRAME_SIZE || frame[0] !== 1)
     invalid("invalid size or version");
   return {
     number: frame.readUInt32BE(1),
-    sender: userOf(frame.subarray(5, 37)),
+    device: userOf(frame.subarray(5, 37)),
     session: frame.subarray(37, 53),
     counter: Number(frame.readBigUInt64BE(53)),
   };
 }
 
-/** Verify the sender's signature for this epoch. This needs no room key. */
+/** Verify the device's signature for this epoch. This needs no room key. */
 export function verifySignature(frame, epoch, purpose = MESSAGE) {
   const aad = associatedData(purpose, epoch, frame.subarray(0, HEADER_SIZE));
   const input = signingInput(purpose, aad, frame.subarray(HEADER_SIZE, -64));
-  if (!verify(readEnvelope(frame).sender, input, frame.subarray(-64))) invalid("invalid signature");
+  if (!verify(readEnvelope(frame).device, input, frame.subarray(-64))) invalid("invalid signature");
 }
 
 /** Return the id of a stored frame. A message's id is this, a hyphen and its index. */
@@ -60,7 +60,7 @@ export function frameId(frame, epoch) {
 
 /** Verify and decrypt a frame, and return its content. */
 export function openFrame(frame, key, epoch, purpose = MESSAGE) {
-  const { number, sender, session, counter } = readEnvelope(frame);
+  const { number, device, session, counter } = readEnvelope(frame);
   if (number !== epoch.number || counter >= MAX_COUNTER) invalid("wrong epoch, or a counter over 32 bits");
   const aad = associatedData(purpose, epoch, frame.subarray(0, HEADER_SIZE));
   const ciphertext = frame.subarray(HEADER_SIZE, -64);
@@ -68,7 +68,7 @@ export function openFrame(frame, key, epoch, purpose = MESSAGE) {
     verifySignature(frame, epoch, purpose);
     const cipher = createDecipheriv(
       "aes-256-gcm",
-      frameKey(purpose, key, epoch, session, sender),
+      frameKey(purpose, key, epoch, session, device),
       bigEndian(counter, 12),
     );
     cipher.setAAD(aad).setAuthTag(ciphertext.subarray(-16));
@@ -80,8 +80,8 @@ export function openFrame(frame, key, epoch, purpose = MESSAGE) {
 
 const associatedData = ({ label, context }, { bus, room }, header) =>
   transcript(`${label} v1`, bus, room, header, ...context);
-const frameKey = ({ label }, key, epoch, session, sender) =>
-  hkdf(key, session, epochTranscript(`${label} key v1`, epoch, sender));
+const frameKey = ({ label }, key, epoch, session, device) =>
+  hkdf(key, session, epochTranscript(`${label} key v1`, epoch, device));
 const signingInput = ({ label }, ...parts) => transcript(`${label} signature v1`, sha256(Buffer.concat(parts)));
 
 function encodeContent({ sentAt, roomHead, directoryHead, messages }) {

@@ -13,7 +13,7 @@ import { seedOf, userOf } from "./nkeys.js";
 import { any, exactly, object, user } from "./schemas.js";
 import { readJws, sign, signingKey, signJws } from "./signing.js";
 
-const SUITE = "MLKEM768-X25519/HKDF-SHA256/AES-256-GCM";
+export const SUITE = "MLKEM768-X25519/HKDF-SHA256/AES-256-GCM";
 const SEED_PREFIX = "unibus-identity-v1.";
 const CARD_TYPE = "unibus-card+jws";
 const SCHEMA = object({ sealing: object({ key: any, suite: exactly(SUITE) }), user, v: exactly(1) });
@@ -21,20 +21,25 @@ const SCHEMA = object({ sealing: object({ key: any, suite: exactly(SUITE) }), us
 /** The HPKE suite. A private key is a 32-byte X-Wing seed, which SHAKE-256 expands. */
 export const hpke = new CipherSuite(KEM_MLKEM768_X25519, KDF_HKDF_SHA256, AEAD_AES_256_GCM);
 
-/**
- * Derive `{user, seed, signing, sealing, sealingKey, agreementKey}`. `sealingKey` is the public key of `sealing`, and
- * `agreementKey` its private X25519 half.
- */
+/** Derive `{device, seed, signing, cardKey, deviceKey}`. The last two are key pairs. */
 export async function identityOf(seed) {
   const raw = secretOf(seed);
-  const sealingSeed = hkdf(raw, "", "unibus sealing key v1");
   return {
-    user: userOf(ed25519.getPublicKey(raw)),
+    device: userOf(ed25519.getPublicKey(raw)),
     seed,
     signing: signingKey(raw),
-    sealing: await hpke.DeserializePrivateKey(sealingSeed),
-    sealingKey: XWing.keygen(sealingSeed).publicKey,
-    agreementKey: createHash("shake256", { outputLength: 96 }).update(sealingSeed).digest().subarray(64),
+    cardKey: await keyPairOf(hkdf(raw, "", "unibus sealing key v1")),
+    deviceKey: await keyPairOf(hkdf(raw, "", "unibus device key v1")),
+  };
+}
+
+/** Expand a seed. `sealingKey` is the public key of `sealing`, and `agreementKey` its private X25519 half. */
+export async function keyPairOf(seed) {
+  return {
+    seed,
+    sealing: await hpke.DeserializePrivateKey(seed),
+    sealingKey: Buffer.from(XWing.keygen(seed).publicKey),
+    agreementKey: createHash("shake256", { outputLength: 96 }).update(seed).digest().subarray(64),
   };
 }
 
@@ -53,14 +58,14 @@ function secretOf(seed) {
 export function natsLogin(identity, bus) {
   const secret = hkdf(secretOf(identity.seed), "", transcript("unibus nats login key v1", bus));
   const nkey = userOf(ed25519.getPublicKey(secret));
-  const signature = sign(identity.signing, transcript("unibus nats login certificate v1", bus, identity.user, nkey));
-  return { seed: seedOf(secret), nkey, certificate: `${identity.user}.${b64u(signature)}` };
+  const signature = sign(identity.signing, transcript("unibus nats login certificate v1", bus, identity.device, nkey));
+  return { seed: seedOf(secret), nkey, certificate: `${identity.device}.${b64u(signature)}` };
 }
 
 /** Return an identity's card: its two public keys, self-signed. */
 export function cardOf(identity) {
-  const sealing = { key: b64u(identity.sealingKey), suite: SUITE };
-  return signJws(identity, CARD_TYPE, { sealing, user: identity.user, v: 1 });
+  const sealing = { key: b64u(identity.cardKey.sealingKey), suite: SUITE };
+  return signJws(identity, CARD_TYPE, { sealing, user: identity.device, v: 1 });
 }
 
 /** Verify a card and return `{user, sealingKey}`. Throws `invalid-input`. */
@@ -69,20 +74,25 @@ export async function readCard(card) {
     const { signer, payload } = await readJws(card, CARD_TYPE);
     if (!SCHEMA(payload)) throw new Error("invalid fields");
     if (payload.user !== signer) throw new Error("not self-signed");
-    const sealingKey = unb64u(payload.sealing.key, 1216);
-    if (!isReduced(sealingKey.subarray(0, 1152))) throw new Error("coefficients out of range");
-    // A trial encryption rejects a small-order X25519 key, whose shared secret would be zero.
-    await hpke.Seal(await hpke.DeserializePublicKey(sealingKey), Buffer.alloc(0));
-    return { user: signer, sealingKey };
+    return { user: signer, sealingKey: await readSealingKey(payload.sealing.key) };
   } catch (error) {
     throw new ProtocolError("invalid-input", `not a card: ${error.message}`);
   }
 }
 
+/** Decode a public sealing key, and throw if it is invalid. */
+export async function readSealingKey(text) {
+  const sealingKey = unb64u(text, 1216);
+  if (!isReduced(sealingKey.subarray(0, 1152))) throw new Error("coefficients out of range");
+  // A trial encryption rejects a small-order X25519 key, whose shared secret would be zero.
+  await hpke.Seal(await hpke.DeserializePublicKey(sealingKey), Buffer.alloc(0));
+  return sealingKey;
+}
+
 /** Return the fingerprint that users compare: twelve groups of five digits. */
-export function fingerprint({ user, sealingKey }) {
+export function fingerprint(nkey, sealingKey) {
   const bytes = createHash("sha512")
-    .update(transcript("unibus fingerprint v1", user, SUITE, sealingKey))
+    .update(transcript("unibus fingerprint v1", nkey, SUITE, sealingKey))
     .digest();
   const numbers = Array.from({ length: 12 }, (_, index) => bytes.readUIntBE(5 * index, 5) % 100_000);
   return numbers.map((number) => String(number).padStart(5, "0")).join(" ");

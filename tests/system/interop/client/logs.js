@@ -5,6 +5,7 @@
  */
 
 import { ProtocolError, unb64u } from "./encoding.js";
+import { openUserKeys } from "./devices.js";
 import { Directory } from "./directory.js";
 import { Room } from "./room.js";
 import { roomKeys } from "./roomkeys.js";
@@ -51,7 +52,13 @@ export class Logs {
       epoch: room.states[sequence - 1]?.epoch,
       sealed: unb64u(sealed, undefined, "verification-failed"),
     }));
-    return roomKeys(identity, room, decoded);
+    const { keys: userKeys } = await openUserKeys(identity, this.directory);
+    const userKeyAt = (seq) => {
+      const { generation } = this.directory.userKey(identity.user, seq);
+      if (!userKeys.has(generation)) throw new ProtocolError("user-key-unreadable", `cannot open key ${generation}`);
+      return userKeys.get(generation);
+    };
+    return roomKeys(identity.user, userKeyAt, room, decoded);
   }
 
   /** Check that a frame's heads are in the logs, fetching newer records if necessary. */

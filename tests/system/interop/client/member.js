@@ -1,6 +1,6 @@
 /**
- * A bus user who can join by invite, read and send. The identity, bus ID and pinned heads are stored in one private
- * file.
+ * A device of a user who can join by invite, read and send. The identity, user, bus ID and pinned heads are stored in
+ * one private file.
  */
 
 import { randomBytes } from "node:crypto";
@@ -13,45 +13,54 @@ import { addHeaders } from "./headers.js";
 import { cardOf, identityOf, identitySeed } from "./identity.js";
 import { FrameValidator } from "./validator.js";
 import { Logs } from "./logs.js";
+import { userOf } from "./nkeys.js";
 import { writeRecord } from "./records.js";
 import { HttpClient } from "./requests.js";
 import { rotate } from "./rotation.js";
 import { sign } from "./signing.js";
 
-/** Parse an invite token into `{bus, seed, url}`. */
+/** Parse an invite token into `{bus, seed, url, user}`. Only a link token has a user. */
 export function readToken(token) {
   const [version, keys, url] = token.split("."); // any further parts are CA certificates
   if (version !== "unibus1" || url === undefined) throw new ProtocolError("invalid-input", "invalid invite token");
-  const keyBytes = unb64u(keys, 64);
+  const keyBytes = unb64u(keys);
+  if (![64, 96].includes(keyBytes.length)) throw new ProtocolError("invalid-input", "invalid invite token");
+  const user = keyBytes.length === 96 ? userOf(keyBytes.subarray(64)) : null;
   const address = unb64u(url).toString("utf-8").split(/[,\n]/)[0].replace(/\/$/, "");
-  return { bus: b64u(keyBytes.subarray(0, 32)), seed: identitySeed(keyBytes.subarray(32)), url: address };
+  return { bus: b64u(keyBytes.subarray(0, 32)), seed: identitySeed(keyBytes.subarray(32, 64)), url: address, user };
 }
 
-/** Sign the proof that the invite's holder authorizes `user` to join. */
-export function inviteProof(bus, invite, user) {
-  return b64u(sign(invite.signing, transcript("unibus invite proof v1", bus, invite.user, user)));
+/** Sign the proof that the invite's holder authorizes `device` to use it. */
+export function inviteProof(bus, invite, device) {
+  return b64u(sign(invite.signing, transcript("unibus invite proof v1", bus, invite.device, device)));
 }
 
 /** Create an identity, save it in `file`, and join the token's bus. */
 export async function join(file, token, handle) {
-  const { bus, seed, url } = readToken(token);
-  const invite = await identityOf(seed);
-  const identity = await identityOf(identitySeed(randomBytes(32)));
-  const stateFile = new StateFile(file, { bus, url, seed: identity.seed, heads: {} });
-  await stateFile.save(); // save first, so that a registered identity cannot be lost
-  const requests = new HttpClient(url, invite, bus);
-  const { head, handle: assignedHandle } = await requests.get("/v1/join");
-  const proof = inviteProof(bus, invite, identity.user);
-  const body = { invite: invite.user, handle: assignedHandle ?? handle, card: await cardOf(identity), proof };
-  const last = { seq: head.sequence, hash: head.hash };
-  const at = Math.floor(Date.now() / 1000);
-  const record = { bus, log: "directory", last, at, dir: null, type: "user.join", body };
-  await requests.post("/v1/join", { record: await writeRecord(identity, record) });
-  const member = new Member(identity, stateFile);
+  const body = async (identity, view) => ({ handle: view.handle ?? handle, card: await cardOf(identity) });
+  const member = await redeem(file, token, "user.join", body);
   await member.logs.refreshDirectory();
-  if (!member.logs.directory.isActive(identity.user))
+  if (!member.logs.directory.isActive(member.identity.user))
     throw new ProtocolError("verification-failed", "the join is not in the directory");
   return member;
+}
+
+/** Create an identity, save it in `file`, and use the invite for a record with `fields(identity, JoinView)`. */
+export async function redeem(file, token, type, fields) {
+  const { bus, seed, url, user } = readToken(token);
+  const invite = await identityOf(seed);
+  const identity = await identityOf(identitySeed(randomBytes(32)));
+  const stateFile = new StateFile(file, { bus, url, user: user ?? identity.device, seed: identity.seed, heads: {} });
+  await stateFile.save(); // save first, so that a registered identity cannot be lost
+  const requests = new HttpClient(url, invite, bus);
+  const view = await requests.get("/v1/join");
+  const proof = inviteProof(bus, invite, identity.device);
+  const body = { invite: invite.device, proof, ...(await fields(identity, view)) };
+  const last = { seq: view.head.sequence, hash: view.head.hash };
+  const at = Math.floor(Date.now() / 1000);
+  const record = { bus, log: "directory", last, at, dir: null, type, body };
+  await requests.post("/v1/join", { record: await writeRecord(identity, record) });
+  return new Member(identity, stateFile);
 }
 
 /** Load a member from their state file. */
@@ -66,15 +75,15 @@ class StateFile {
   }
 
   async save() {
-    const { bus, url, seed, heads } = this;
-    await writeFile(`${this.file}.new`, JSON.stringify({ bus, url, seed, heads }), { mode: 0o600, flush: true });
-    await rename(`${this.file}.new`, this.file);
+    const { file, ...state } = this;
+    await writeFile(`${file}.new`, JSON.stringify(state), { mode: 0o600, flush: true });
+    await rename(`${file}.new`, file);
   }
 }
 
 class Member {
   constructor(identity, stateFile) {
-    this.identity = identity;
+    this.identity = { ...identity, user: stateFile.user };
     this.bus = stateFile.bus;
     this.requests = new HttpClient(stateFile.url, identity, stateFile.bus);
     this.logs = new Logs(this.requests, stateFile);
@@ -162,7 +171,7 @@ class Member {
     };
   }
 
-  // Return the current key, rotating it first if a former member has it.
+  // Return the current key, rotating it first if a former member or a revoked device has it.
   async #writingKey(room) {
     const { directory } = this.logs;
     if (room.needsRotation(room.head.seq, directory, directory.head.seq)) await rotate(this, room);

@@ -28,6 +28,12 @@ export function base32(bytes) {
   return bits.replace(/.{1,5}/g, (group) => ALPHABET[parseInt(group.padEnd(5, "0"), 2)]);
 }
 
+/** Decode base32 leniently. The caller must check the result by encoding it again. */
+export function unbase32(text) {
+  const bits = [...text].map((letter) => ALPHABET.indexOf(letter).toString(2).padStart(5, "0")).join("");
+  return Buffer.from((bits.match(/.{8}/g) ?? []).map((byte) => parseInt(byte, 2)));
+}
+
 function encode(prefix, raw) {
   const data = Buffer.from([...prefix, ...raw]);
   const checksum = crc16(data);
@@ -35,9 +41,7 @@ function encode(prefix, raw) {
 }
 
 function decode(text, prefix) {
-  const bits = [...String(text)].map((letter) => ALPHABET.indexOf(letter).toString(2).padStart(5, "0")).join("");
-  const raw = Buffer.from((bits.match(/.{8}/g) ?? []).map((byte) => parseInt(byte, 2)));
-  const key = raw.subarray(prefix.length, prefix.length + 32);
+  const key = unbase32(String(text)).subarray(prefix.length, prefix.length + 32);
   if (key.length !== 32 || encode(prefix, key) !== text)
     throw new ProtocolError("invalid-input", "not an nkey of this kind");
   return key;

@@ -4,9 +4,11 @@
  * (docs/reference/protocol.md, "Records")
  */
 
+import { readDeviceCard } from "./devices.js";
 import { b64u, ProtocolError, sha256 } from "./encoding.js";
+import { readCard, readSealingKey } from "./identity.js";
 import { any, bytes, card, exactly, handle, head, integer, nullOr, object, oneOf, optional } from "./schemas.js";
-import { nameText, text, user } from "./schemas.js";
+import { bytesUpTo, listOf, mapOf, nameText, text, user } from "./schemas.js";
 import { readJws, signJws } from "./signing.js";
 
 const RECORD_TYPE = "unibus-record+jws";
@@ -16,15 +18,26 @@ const role = oneOf("admin", "member");
 const roomRole = oneOf("owner", "member", "reader");
 const sealed = bytes(32);
 const epoch = object({ commitment: bytes(32), number: integer(1, 2 ** 32 - 1), previous: optional(bytes(48)) });
+const inviteRole = oneOf("admin", "member", "device");
+const devices = listOf(user, 1, 10);
+const sealedSeed = bytes(1175);
+const newKey = { sealing: bytes(1216), sealed: mapOf(user, sealedSeed), previous: bytesUpTo(1168) };
+const WITH_DEVICE_CARD = ["device.request", "device.add", "recovery.replace"];
 
 const DIRECTORY = {
   "bus.create": object({ handle, card, salt: bytes(16) }),
   "user.admit": object({ handle, role, card }),
   "user.revoke": object({ user }),
   "user.role": object({ user, role }),
-  "invite.create": object({ invite: user, role, expires: integer(0, 2 ** 40), handle: optional(handle) }),
+  "invite.create": object({ invite: user, role: inviteRole, expires: integer(0, 2 ** 40), handle: optional(handle) }),
   "invite.withdraw": object({ invite: user }),
   "user.join": object({ invite: user, handle, card, proof: bytes(64) }),
+  "device.request": object({ invite: user, card, proof: bytes(64) }),
+  "device.add": object({ name: optional(handle), card, key: sealedSeed }),
+  "device.revoke": object({ devices, ...newKey }),
+  "recovery.replace": object({ card, ...newKey }),
+  "user.lock": object({ user, devices }),
+  "user.rekey": object(newKey),
 };
 
 const ROOM = {
@@ -63,7 +76,10 @@ const SCHEMA = {
   body: any,
 };
 
-/** Verify a record of `log` and return its payload with `text`, `hash` and `signer`. Throws `malformed-record`. */
+/**
+ * Verify a record of `log` and return its payload with `text`, `hash`, `device` and `card`.
+ * Throws `malformed-record`.
+ */
 export async function readRecord(text, log) {
   try {
     if (text.length > MAX_RECORD_SIZE) throw new Error("too large");
@@ -72,7 +88,10 @@ export async function readRecord(text, log) {
     const body = Object.hasOwn(bodies, payload.type) ? bodies[payload.type] : () => false;
     if (!object({ ...SCHEMA, log: exactly(log), dir, body })(payload)) throw new Error("invalid fields");
     if ((payload.seq === 1) !== (payload.prev === null)) throw new Error("prev must be null exactly when seq is 1");
-    return { ...payload, text, hash: b64u(sha256(Buffer.from(text, "utf-8"))), signer };
+    if (payload.body.sealing) await readSealingKey(payload.body.sealing);
+    const read = WITH_DEVICE_CARD.includes(payload.type) ? readDeviceCard : readCard;
+    const verifiedCard = "card" in payload.body ? await read(payload.body.card) : null;
+    return { ...payload, text, hash: b64u(sha256(Buffer.from(text, "utf-8"))), device: signer, card: verifiedCard };
   } catch (error) {
     throw new ProtocolError("malformed-record", error.message);
   }

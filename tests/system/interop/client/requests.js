@@ -15,6 +15,8 @@ const CLIENT_ONLY_CODES = [
   "log-invalid",
   "sealed-key-missing",
   "sealed-key-invalid",
+  "user-key-unreadable",
+  "device-unknown",
 ].concat(
   ["frame-invalid", "frame-replayed", "old-epoch", "blob-invalid", "verification-failed"], // a server must not send these
 );
@@ -24,7 +26,7 @@ export function signedHeaders(identity, bus, method, uri, body, created, nonce, 
   const digest = body && `sha-256=:${sha256(body).toString("base64")}:`;
   const covered = ['"@method"', '"@target-uri"', ...(body ? ['"content-digest"'] : [])].join(" ");
   const nonces = serverNonce ? `${b64u(nonce)}.${serverNonce}` : b64u(nonce);
-  const params = `(${covered});created=${created};nonce="${nonces}";alg="ed25519";keyid="${identity.user}";tag="unibus:${bus}"`;
+  const params = `(${covered});created=${created};nonce="${nonces}";alg="ed25519";keyid="${identity.device}";tag="unibus:${bus}"`;
   const digestLine = body ? [`"content-digest": ${digest}`] : [];
   const base = [`"@method": ${method}`, `"@target-uri": ${uri}`, ...digestLine, `"@signature-params": ${params}`];
   const signature = sign(identity.signing, Buffer.from(base.join("\n"))).toString("base64");

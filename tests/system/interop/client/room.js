@@ -22,7 +22,7 @@ export class Room {
     this.hashes = [];
     this.times = []; // of the records, by their signers' clocks
     this.states = []; // after each record: {roles, invited, archived, epoch, holders, dir}; roles: user → role
-    this.epochs = []; // {number, commitment, previous, holders}, number 1 first
+    this.epochs = []; // {number, commitment, previous, holders, dir}, number 1 first
     this.retentions = []; // every policy so far: {seconds, bytes}
     this.deletions = []; // the bodies of all room.delete records
     this.name = this.history = null;
@@ -45,11 +45,18 @@ export class Room {
     return this.states[seq - 1].epoch;
   }
 
-  /** Return whether a holder of the current key had left or been revoked at these heads. */
+  /** Return whether, at directory record `directorySeq`, the user's key is newer than the one that the epoch uses. */
+  hasRekeyed(user, number, directory, directorySeq) {
+    const generationAt = (seq) => directory.userKey(user, seq).generation;
+    return generationAt(directorySeq) > generationAt(this.epochs[number - 1].dir);
+  }
+
+  /** Return whether a holder of the current key had left, rekeyed or been revoked at these heads. */
   needsRotation(seq, directory, directorySeq) {
-    const { holders, roles, invited } = this.states[seq - 1];
+    const { holders, roles, invited, epoch } = this.states[seq - 1];
     const isInvited = (user) => invited.has(user) && !directory.isRevoked(invited.get(user).inviter, directorySeq);
-    return [...holders].some((user) => !(roles.has(user) || isInvited(user)) || directory.isRevoked(user, directorySeq));
+    const isGone = (user) => !(roles.has(user) || isInvited(user)) || directory.isRevoked(user, directorySeq);
+    return [...holders].some((user) => isGone(user) || this.hasRekeyed(user, epoch, directory, directorySeq));
   }
 
   /** Return whether the user could write after record `seq`. */
@@ -97,8 +104,10 @@ export class Room {
     check(directory.hasHead(record.dir), "unknown directory head", "log-forked");
     check(record.dir.seq >= (this.state?.dir ?? 0), "the directory head is older than the previous record's");
     const onBus = (user) => directory.isActive(user, record.dir.seq);
-    const { body, signer, type } = record;
-    check(onBus(signer), "the signer is not on the bus", "unknown-user");
+    const hasRekeyed = (user) => this.hasRekeyed(user, this.epochs.length, directory, record.dir.seq);
+    const { body, device, type } = record;
+    check(directory.isActiveDevice(device, record.dir.seq), "the signer is not on the bus", "unknown-user");
+    const signer = directory.userOf(device);
     if (type === "room.create") {
       check(this.id === roomIdOf(this.bus, signer, body.salt), "the room ID does not match creator and salt");
       check(roomName(body.name), "invalid room name");
@@ -156,6 +165,7 @@ export class Room {
         );
         check(roles.size + invited.size < 500, "the room is full");
         check(body.epoch != null || this.history === "shared", "an addition must begin an epoch in this room");
+        check(body.epoch != null || !hasRekeyed(body.user), "adding a user who has rekeyed must begin an epoch");
         if (directory.isAdmin(signer, record.dir.seq)) roles.set(body.user, body.role);
         else invited.set(body.user, { role: body.role, inviter: signer });
         return result(body.epoch != null ? startEpoch() : [body.user]);
@@ -186,6 +196,7 @@ export class Room {
           [...this.state.holders].every((user) => onBus(user) && (roles.has(user) || invited.has(user))),
           "a former member has the current key",
         );
+        check(![...this.state.holders].some(hasRekeyed), "a revoked device has the current key");
         return result();
       default: // room.retention, room.archive
         return result();
@@ -207,8 +218,8 @@ export class Room {
     );
   }
 
-  #apply({ type, body }, holders) {
-    if (body.epoch != null) this.epochs.push({ ...body.epoch, holders: new Set() });
+  #apply({ type, body, dir }, holders) {
+    if (body.epoch != null) this.epochs.push({ ...body.epoch, holders: new Set(), dir: dir.seq });
     for (const user of holders) this.epochs.at(-1).holders.add(user);
     if (type === "room.create") this.history = body.history;
     if (type === "room.retention") this.retentions.push(body);

@@ -18,26 +18,31 @@ export const epochTranscript = (label, { bus, room, number }, ...rest) => transc
 /** Compute the key commitment that the log records. */
 export const commitment = (key, epoch) => hmac(key, epochTranscript("unibus epoch commitment v1", epoch));
 
-/** Open a room key that was sealed to this identity. */
-export async function openSealed(identity, sealed, epoch, committed) {
-  return openCommitted(epoch, committed, async () => {
-    if (sealed.length !== SEALED_KEY_SIZE || !sealed.subarray(0, 7).equals(SUITE))
-      throw new Error("invalid size or suite");
-    const info = epochTranscript("unibus sealed key v1", epoch, identity.user);
-    return hpke.Open(identity.sealing, sealed.subarray(7, 1127), sealed.subarray(1127), { info });
-  });
-}
-
-/** Seal a room key to a user. */
-export async function sealTo(user, sealingKey, key, epoch) {
-  const info = epochTranscript("unibus sealed key v1", epoch, user);
-  const result = await hpke.Seal(await hpke.DeserializePublicKey(sealingKey), key, { info });
+/** Seal 32 bytes to a public key. */
+export async function sealSecret(sealingKey, secret, info) {
+  const result = await hpke.Seal(await hpke.DeserializePublicKey(sealingKey), secret, { info });
   return Buffer.concat([SUITE, result.encapsulatedSecret, result.ciphertext]);
 }
 
-/** Derive the key for private frames between this identity and the owner of `sealingKey`. */
-export const pairKey = (key, identity, sealingKey) =>
-  hmac(key, transcript("unibus pair key v1", x25519.getSharedSecret(identity.agreementKey, sealingKey.subarray(1184))));
+/** Open a sealed secret with a key pair. */
+export async function openSecret({ sealing }, sealed, info) {
+  if (sealed?.length !== SEALED_KEY_SIZE || !sealed.subarray(0, 7).equals(SUITE))
+    throw new Error("invalid size or suite");
+  return Buffer.from(await hpke.Open(sealing, sealed.subarray(7, 1127), sealed.subarray(1127), { info }));
+}
+
+const sealedKeyInfo = (epoch, user) => epochTranscript("unibus sealed key v1", epoch, user);
+
+/** Open a room key with the user's key pair. */
+export const openSealed = (user, userKey, sealed, epoch, committed) =>
+  openCommitted(epoch, committed, () => openSecret(userKey, sealed, sealedKeyInfo(epoch, user)));
+
+/** Seal a room key to a user. */
+export const sealTo = (user, sealingKey, key, epoch) => sealSecret(sealingKey, key, sealedKeyInfo(epoch, user));
+
+/** Derive the key for private frames between the owners of `userKey` and `sealingKey`. */
+export const pairKey = (key, userKey, sealingKey) =>
+  hmac(key, transcript("unibus pair key v1", x25519.getSharedSecret(userKey.agreementKey, sealingKey.subarray(1184))));
 
 /** Encrypt the previous epoch's key under this epoch's key. */
 export function linkTo(previous, key, epoch) {
@@ -87,8 +92,8 @@ async function openCommitted(epoch, committed, open) {
   }
 }
 
-/** Open all keys available to this member. Returns `{keys, errors}`, both by epoch number. */
-export async function roomKeys(identity, room, sealed) {
+/** Open a user's room keys with `userKeyAt(directory seq)`. Returns `{keys, errors}`, both by epoch number. */
+export async function roomKeys(user, userKeyAt, room, sealed) {
   const keys = new Map();
   const errors = new Map();
   const epochs = room.epochs.toReversed();
@@ -99,7 +104,7 @@ export async function roomKeys(identity, room, sealed) {
     const next = room.epochs[number];
     const attempts = sealed
       .filter((key) => key.epoch === number)
-      .map((key) => () => openSealed(identity, key.sealed, ref, committed));
+      .map((key) => () => openSealed(user, userKeyAt(epoch.dir), key.sealed, ref, committed));
     if (keys.has(number + 1) && next.previous) {
       const link = unb64u(next.previous, 48);
       attempts.push(() => followLink(keys.get(number + 1), { ...ref, number: number + 1 }, link, committed));
@@ -111,7 +116,7 @@ export async function roomKeys(identity, room, sealed) {
         errors.set(number, error);
       }
     }
-    const missing = epoch.holders.has(identity.user) && attempts.length === 0;
+    const missing = epoch.holders.has(user) && attempts.length === 0;
     if (missing) errors.set(number, new ProtocolError("sealed-key-missing", `no sealed key for epoch ${number}`));
   }
   return { keys, errors };

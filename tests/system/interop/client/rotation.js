@@ -33,7 +33,7 @@ async function signRotation({ identity, logs }, room) {
   const sealed = {};
   const invitees = [...room.state.invited].filter(([, { inviter }]) => directory.isActive(inviter));
   for (const [user] of [...room.state.roles, ...invitees]) {
-    if (directory.isActive(user)) sealed[user] = await sealTo(user, directory.users.get(user).sealingKey, key, epoch);
+    if (directory.isActive(user)) sealed[user] = await sealTo(user, directory.userKey(user).sealingKey, key, epoch);
   }
   const newEpoch = { commitment: b64u(commitment(key, epoch)), number };
   if (room.history === "shared") {

@@ -12,6 +12,8 @@ const parses = (parse) => (value) => {
   }
 };
 
+const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
+
 export const exactly = (expected) => (value) => value === expected;
 export const oneOf =
   (...expected) =>
@@ -19,6 +21,9 @@ export const oneOf =
     expected.includes(value);
 export const integer = (min, max) => (value) => Number.isInteger(value) && value >= min && value <= max;
 export const bytes = (size) => parses((value) => unb64u(value, size));
+export const bytesUpTo = (size) => (value) => parses(unb64u)(value) && unb64u(value).length <= size;
+export const listOf = (schema, min, max) => (value) =>
+  Array.isArray(value) && integer(min, max)(value.length) && value.every(schema);
 export const text = (pattern) => (value) => typeof value === "string" && pattern.test(value);
 export const nullOr = (schema) => (value) => value === null || schema(value);
 export const any = () => true;
@@ -29,13 +34,15 @@ export const optional = (schema) => Object.assign(nullOr(schema), { optional: tr
 
 /** An object with exactly these fields. */
 export const object = (fields) => (value) =>
-  typeof value === "object" &&
-  value !== null &&
-  !Array.isArray(value) &&
+  isObject(value) &&
   Object.keys(value).every((name) => Object.hasOwn(fields, name)) &&
   Object.entries(fields).every(([name, schema]) =>
     Object.hasOwn(value, name) ? schema(value[name]) : schema.optional,
   );
+
+/** An object with any number of fields. */
+export const mapOf = (nameSchema, schema) => (value) =>
+  isObject(value) && Object.entries(value).every(([name, item]) => nameSchema(name) && schema(item));
 
 export const handle = text(/^[a-z0-9][a-z0-9._-]{0,31}$/);
 export const card = (value) => typeof value === "string" && value.length <= 4096;

@@ -52,7 +52,7 @@ export function sortKeys(value) {
 /** Sign a payload as a compact JWS. */
 export function signJws(identity, typ, payload) {
   return new CompactSign(Buffer.from(JSON.stringify(sortKeys(payload))))
-    .setProtectedHeader({ alg: "EdDSA", kid: identity.user, typ })
+    .setProtectedHeader({ alg: "EdDSA", kid: identity.device, typ })
     .sign(identity.signing);
 }
 

@@ -26,7 +26,7 @@ export class FrameValidator {
 
   /** Validate a frame and return `{sender, sentAt, messages}`, or null if it expired or predates our access. */
   async accept(frame, subject) {
-    const expectedSubject = `room.${this.room.id}.msg.${readEnvelope(frame).sender}`;
+    const expectedSubject = `room.${this.room.id}.msg.${await this.#senderOf(frame)}`;
     if (subject !== expectedSubject) throw new ProtocolError("frame-invalid", "the publisher is not the signer");
     this.missing = [];
     const content = await this.verify(frame, MESSAGE, (verified) => this.#trackOrder(frame, verified));
@@ -42,12 +42,13 @@ export class FrameValidator {
 
   /** Like `accept`, for any purpose and without the subject and replay checks. */
   async verify(frame, purpose, onVerified = async () => {}) {
-    const { number, sender } = readEnvelope(frame);
+    const { number, device } = readEnvelope(frame);
+    const sender = await this.#senderOf(frame);
     const epoch = { bus: this.room.bus, room: this.room.id, number };
     if (number > this.room.epochs.length) await this.logs.refreshRoom(this.room.id);
     if (number > this.room.epochs.length || number === 0) {
       verifySignature(frame, epoch, purpose);
-      const canWrite = this.room.couldWrite(sender, this.room.head.seq) && this.logs.directory.isActive(sender);
+      const canWrite = this.room.couldWrite(sender, this.room.head.seq) && this.logs.directory.isActiveDevice(device);
       throw new ProtocolError(canWrite ? "epoch-hidden" : "frame-invalid", "unknown epoch");
     }
     const key = await this.#key(number);
@@ -55,8 +56,16 @@ export class FrameValidator {
     const content = openFrame(frame, key, epoch, purpose);
     await this.logs.verifyHeads(this.room, content);
     await onVerified(content);
-    this.#checkSender(sender, number, content);
+    this.#checkSender(sender, device, number, content);
     return { sender, ...content };
+  }
+
+  async #senderOf(frame) {
+    const { device } = readEnvelope(frame);
+    const { directory } = this.logs;
+    if (!directory.devices.has(device)) await this.logs.refreshDirectory();
+    if (!directory.devices.has(device)) throw new ProtocolError("device-unknown", "the device is not in the directory");
+    return directory.userOf(device);
   }
 
   async #key(number) {
@@ -67,7 +76,7 @@ export class FrameValidator {
     return null;
   }
 
-  #checkSender(sender, number, { roomHead, directoryHead, sentAt }) {
+  #checkSender(sender, device, number, { roomHead, directoryHead, sentAt }) {
     const { room, logs, newestHeads } = this;
     const newest = {
       room: Math.max(roomHead.seq, newestHeads.room),
@@ -75,9 +84,9 @@ export class FrameValidator {
     };
     const canWrite = [roomHead.seq, newest.room].every((seq) => room.couldWrite(sender, seq));
     if (!canWrite) throw new ProtocolError("frame-invalid", "the sender may not write here");
-    const present = [directoryHead.seq, newest.directory].every((seq) => logs.directory.isActive(sender, seq));
-    if (!present) throw new ProtocolError("frame-invalid", "the sender is not on the bus");
-    const removalTimes = [room.writeRevokedAt(sender), logs.directory.users.get(sender).revokedAt];
+    const present = [directoryHead.seq, newest.directory].every((seq) => logs.directory.isActiveDevice(device, seq));
+    if (!present) throw new ProtocolError("frame-invalid", "the device is not active");
+    const removalTimes = [room.writeRevokedAt(sender), logs.directory.devices.get(device).revokedAt];
     const late = removalTimes.some((at) => at !== null && sentAt / 1000 > at + 2 * MAX_CLOCK_SKEW);
     if (late) throw new ProtocolError("frame-invalid", "sent after the sender was removed");
     const old =
@@ -87,7 +96,8 @@ export class FrameValidator {
 
   // Record the frame's counter and detect a gap before it.
   async #trackOrder(frame, { sentAt }) {
-    const { sender, session: id, counter } = readEnvelope(frame);
+    const { session: id, counter } = readEnvelope(frame);
+    const sender = await this.#senderOf(frame);
     const session = this.#sessionOf(frame);
     const skipped = counter - session.newest - 1;
     if (skipped > 0 && !(await this.#mayHaveExpired(session.sentAt))) {
@@ -115,8 +125,8 @@ export class FrameValidator {
   }
 
   #sessionOf(frame) {
-    const { sender, session } = readEnvelope(frame);
-    const name = `${sender} ${session.toString("hex")}`;
+    const { device, session } = readEnvelope(frame);
+    const name = `${device} ${session.toString("hex")}`;
     if (!this.sessions.has(name)) {
       this.sessions.set(name, { seen: [], newest: -1, sentAt: null, late: false });
     }

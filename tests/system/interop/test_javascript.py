@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.builders import first_identity, user
+from tests.support.builders import device, identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.daemon import Daemon
 from tests.support.frame_injection import inject_frame
@@ -33,12 +33,6 @@ async def join(client: JsClient, ada: Bus, file: Path) -> dict[str, object]:
     """Join the bus as jay, the JavaScript user."""
     invite = await ada.invite()
     return await client.call("join", file=str(file), token=invite.text, handle="jay")
-
-
-@pytest.fixture
-def endpoint(endpoint: BusEndpoint) -> BusEndpoint:
-    """The JavaScript client does not read device records."""
-    return replace(endpoint, single_device=True)
 
 
 @pytest.fixture
@@ -220,7 +214,7 @@ async def test_works_as_a_linked_device(client: JsClient, endpoint: BusEndpoint,
 
 async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: Path, jay: Path) -> None:
     async with asyncio.timeout(TIMEOUT), open_node(node_options(tmp_path / "bus")) as server, AsyncExitStack() as stack:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{server.http_port}", tmp_path / "bus", single_device=True)
+        endpoint = BusEndpoint(f"http://127.0.0.1:{server.http_port}", tmp_path / "bus")
         await endpoint.bootstrap()
         ada = await stack.enter_async_context(endpoint.connect_as("ada"))
         await join(client, ada, jay)
@@ -251,7 +245,7 @@ async def test_hides_deleted_messages(client: JsClient, endpoint: BusEndpoint, j
 
 async def test_resumes_after_a_restore(client: JsClient, tmp_path: Path, jay: Path) -> None:
     config = node_options(tmp_path / "bus")
-    endpoint = BusEndpoint(f"http://127.0.0.1:{config.http_port}", config.data_dir, single_device=True)
+    endpoint = BusEndpoint(f"http://127.0.0.1:{config.http_port}", config.data_dir)
     async with open_node(config):
         await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada:
@@ -328,7 +322,7 @@ async def test_stock_client_reads_and_writes_frames(
             f"ctl.{user('ada')}.deliver",
             "$JS.API.INFO",
         ]
-        login = first_identity("bob").nats_login(bob.id, user("bob"))
+        login = identity("bob").nats_login(bob.id, user("bob"))
         arguments = {
             "server": f"127.0.0.1:{daemon.nats_port}",
             "seed": login.seed,
@@ -341,7 +335,7 @@ async def test_stock_client_reads_and_writes_frames(
         status, stdout = await run(node, "raw.js", stdin=json.dumps(arguments).encode())
         assert status == 0
         result = json.loads(stdout)
-        assert unb64u(result.pop("first"))[5:37] == nkeys.decode_public(user("ada"))
+        assert unb64u(result.pop("first"))[5:37] == nkeys.decode_public(device("ada").nkey)
         opened = {"after": 0, "log": room.state.head.sequence}
         assert result == {"opened": opened, "stored": [2, 3], "rejected": forbidden}
         await room.send("again")

@@ -58,9 +58,10 @@ export function openSeed(identity, sealed, ref) {
   });
 }
 
-/** Encrypt the oldest of the `earlier` seeds, a map by generation, under a new seed. */
+/** Encrypt the `earlier` seeds, a map by generation, under a new seed. This client does not choose among too many. */
 export function linkSeeds(seed, ref, earlier) {
-  const entries = [...earlier].sort(([a], [b]) => a - b).slice(0, MAX_ENTRIES);
+  const entries = [...earlier].sort(([a], [b]) => a - b);
+  if (entries.length > MAX_ENTRIES) throw new ProtocolError("too-large", "too many seeds to link");
   const plaintext = Buffer.concat(entries.flatMap(([generation, value]) => [bigEndian(generation, 4), value]));
   const cipher = createCipheriv("aes-256-gcm", linkKey(seed, ref), Buffer.alloc(12));
   return Buffer.concat([cipher.update(plaintext), cipher.final(), cipher.getAuthTag()]);

@@ -21,6 +21,7 @@ class Plan:
     users: int = 1000  # connected during a revocation
     revocations: int = 30  # of each kind
     members: int = 500
+    linking_rooms: int = 200
     rooms: int = 100000
     idle_seconds: float = 2.0
     requests: int = 5000

@@ -13,7 +13,7 @@ ROWS = {
     10: ["receive", "fanout"],
     11: ["blobs"],
     12: ["failover"],
-    13: ["revocation"],
+    13: ["revocation", "linking"],
     14: ["startup"],
     15: ["control", "connections"],
     16: ["queue"],

@@ -1,4 +1,4 @@
-"""Time from revoking a permission to the disconnect, and time to remove a member from a large room."""
+"""Time from revoking a permission or a device to the disconnect, and time to remove a member from a large room."""
 
 import asyncio
 import secrets
@@ -16,11 +16,15 @@ from bench.support.raw_nats import RawConnection, connect
 from bench.testbed import Testbed
 from unibus import connect as connect_client
 from unibus.client._context import ClientContext
-from unibus.client._logs.changes import SignedChange
+from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
+from unibus.client._logs.changes import RecordSigner, SignedChange
+from unibus.client._logs.user_keys import UserKeys
 from unibus.client.client import Client
 from unibus.client.room import Room
+from unibus.crypto.devices import SEED_BYTES, create_device_card
 from unibus.crypto.identity import Identity
-from unibus.model.bodies import RoomArchive, RoomSetRole, UserRevoke
+from unibus.model.bodies import RoomArchive, RoomSetRole, StrictModel, UserRevoke
+from unibus.model.directory.state import FIRST_DEVICE_NAME
 
 
 def context_of(client: Client) -> ClientContext:
@@ -84,6 +88,7 @@ REVOCATIONS: Mapping[str, BuildChange] = {
 @dataclass(frozen=True, slots=True)
 class BusyBus:
     client: Client
+    url: str
     nats_port: int
     victims: list[tuple[Identity, str]]
 
@@ -104,13 +109,16 @@ async def busy_bus(directory: Path, others: int, victims: int) -> AsyncIterator[
                     *(connect(port, user.nats_login(id_, user.device.nkey), []) for user in batch)
                 )
             async with connect_client(url, owner) as client:
-                yield BusyBus(client, port, list(zip(users[:victims], rooms, strict=True)))
+                yield BusyBus(client, url, port, list(zip(users[:victims], rooms, strict=True)))
         finally:
             for connection in connections:
                 connection.close()
 
 
-async def measure_disconnect(busy: BusyBus, victim: Identity, room: str, build_change: BuildChange) -> DisconnectDelay:
+async def measure_disconnect(
+    busy: BusyBus, victim: Identity, room: str, build_change: BuildChange, api: ControlApi | None = None
+) -> DisconnectDelay:
+    """Time a change that is submitted through `api`, by default the admin's."""
     client = busy.client
     await (await client.room(room)).add(victim.device.nkey)
     connection = await connect(busy.nats_port, victim.nats_login(busy.client.id, victim.device.nkey), [room])
@@ -118,7 +126,7 @@ async def measure_disconnect(busy: BusyBus, victim: Identity, room: str, build_c
         change = await build_change(client, victim, room)
         closing = asyncio.create_task(connection.wait_closed())
         requested = time.perf_counter()
-        await context_of(client).api.append(change.log, change.record, change.sealed)
+        await (api or context_of(client).api).append(change.log, change.record, change.sealed)
         responded = time.perf_counter()
         async with asyncio.timeout(5.0):
             closed = await closing
@@ -128,9 +136,48 @@ async def measure_disconnect(busy: BusyBus, victim: Identity, room: str, build_c
     return DisconnectDelay(closed - requested, closed - responded)
 
 
+@asynccontextmanager
+async def open_api(busy: BusyBus, identity: Identity) -> AsyncIterator[ControlApi]:
+    """Open an HTTP connection without a `Client`, which would first verify the whole directory."""
+    api = ControlApi(busy.url, identity.signing, time.time, DEFAULT_TIMEOUT, None)
+    api.bus = busy.client.id
+    await api.open()
+    try:
+        await api.get_bus()
+        yield api
+    finally:
+        await api.close()
+
+
+async def measure_device_disconnect(busy: BusyBus, victim: Identity, room: str) -> DisconnectDelay:
+    """Give the victim a second device, and time its revocation of the first."""
+    client, second = busy.client, Identity.from_secret(secrets.token_bytes(32))
+
+    def sign(device: Identity, body: StrictModel | None) -> SignedChange:
+        assert body is not None
+        return RecordSigner(device, int(time.time()), secrets.token_bytes).sign_directory_record(client.directory, body)
+
+    async def revoke(_client: Client, _victim: Identity, _room: str) -> SignedChange:
+        return sign(second, UserKeys(second).revoke_others(client.directory, (), secrets.token_bytes(SEED_BYTES)))
+
+    async with open_api(busy, victim) as api:
+        for name, device in ((FIRST_DEVICE_NAME, victim), ("second", second)):
+            card = create_device_card(device, client.id, victim.device.nkey)
+            change = sign(victim, UserKeys(victim).add_device(client.directory, card, name))
+            await api.append(change.log, change.record, change.sealed)
+            await context_of(client).replica.sync_directory()
+    async with open_api(busy, second) as api:
+        return await measure_disconnect(busy, victim, room, revoke, api)
+
+
+def _percentiles(delays: list[DisconnectDelay]) -> Sample:
+    seconds = [delay.from_request for delay in delays]
+    return percentile(seconds, 0.5) * 1000, percentile(seconds, 0.99) * 1000
+
+
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     directory = make_directory(testbed.directory / "revocation")
-    async with busy_bus(directory, plan.users, plan.revocations * len(REVOCATIONS)) as busy:
+    async with busy_bus(directory, plan.users, plan.revocations * (len(REVOCATIONS) + 1)) as busy:
         victims = iter(busy.victims)
 
         async def measure() -> Sample:
@@ -139,15 +186,20 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
                 for build_change in REVOCATIONS.values()
                 for _ in range(plan.revocations)
             ]
-            seconds = [delay.from_request for delay in delays]
-            return percentile(seconds, 0.5) * 1000, percentile(seconds, 0.99) * 1000
+            return _percentiles(delays)
 
-        yield Case(
-            (Metric("revocation, p50", "ms"), Metric("revocation, p99", "ms", "< 100")),
-            (Variant("unibus", measure),),
-            rounds=1,
-            timeout=120,
-        )
+        async def measure_devices() -> Sample:
+            return _percentiles(
+                [await measure_device_disconnect(busy, *next(victims)) for _ in range(plan.revocations)]
+            )
+
+        for name, variant in (("revocation", measure), ("device revocation", measure_devices)):
+            yield Case(
+                (Metric(f"{name}, p50", "ms"), Metric(f"{name}, p99", "ms", "< 100")),
+                (Variant("unibus", variant),),
+                rounds=1,
+                timeout=120,
+            )
 
     async with large_room(testbed.directory / "large-room", plan.members, plan.members) as (room, users):
 

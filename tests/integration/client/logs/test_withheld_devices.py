@@ -7,14 +7,16 @@ import pytest
 from aiohttp import web
 
 from tests.integration.client.fake_control_plane import respond_with, serve_control_plane
+from tests.integration.client.logs.test_revoked_signers import age_revocation
 from tests.support.builders import ANY_DIGEST, SIGNED_AT
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
 from unibus import InviteToken, connect, join_bus, new_recovery_code, recover_profile
 from unibus.client._logs.changes import SignedChange
+from unibus.client._state.trust_store import REVOCATION_GRACE_PERIOD
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.recovery import recovery_identity
-from unibus.errors import LogRolledBackError, UnknownUserError, VerificationError
+from unibus.errors import LogInvalidError, LogRolledBackError, UnknownUserError, VerificationError
 from unibus.model.bodies import InviteCreate
 from unibus.model.records import DIRECTORY
 
@@ -88,3 +90,23 @@ async def test_new_device_rejects_being_linked_to_another_user() -> None:
         server.handlers["/v1/join"] = respond_with(200, dump_json(view | {"linked": True}))
         with pytest.raises(VerificationError, match="did not record it"):
             await join_bus(token, new.identity, None, on_digits=pytest.fail)
+
+
+@pytest.mark.parametrize("first", [True, False], ids=["first", "later"])
+async def test_backdated_room_record_is_rejected_once_the_revocation_is_settled(tmp_path: Path, first: bool) -> None:
+    world, state = World(), tmp_path / "state"
+    laptop = Machine.new_user(world, "owner")
+    thief, owner = (laptop, laptop.add("phone"))[:: 1 if first else -1]
+    room, creation = thief.signer.create_room(world.directory, "plans", "shared")
+    world.append(creation)
+    backdated = thief.signer.rotate(world.rooms[room], world.directory, world.key(room))
+    owner.revoke(thief)
+    async with serve_control_plane(world) as server:
+        async with connect(server.url, owner.identity, state=state) as client:
+            await client.room(room)
+        age_revocation(state, REVOCATION_GRACE_PERIOD + 1)
+        async with connect(server.url, owner.identity, state=state) as client:
+            await client.room(room)
+            world.append(backdated)
+            with pytest.raises(LogInvalidError, match="already revoked"):
+                await client.room(room)

@@ -1,13 +1,18 @@
 """Whatever a thief or someone with a link token does first, the owner ends up with only their own devices."""
 
 import asyncio
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
+from yarl import URL
 
-from tests.support.clients import TIMEOUT
-from tests.support.devices import SharedBus, Theft, before_each_append, race_recovery, random_identity
+from tests.support.clients import TIMEOUT, BusEndpoint
+from tests.support.devices import SharedBus, Theft, before_each_append, race_recovery, random_identity, stage_theft
 from tests.support.internals import context_of
+from tests.support.node_options import node_options
 from unibus import Client, InviteToken, connect, join_bus, new_recovery_code
+from unibus.client._http.api import JSON_HEADERS
 from unibus.crypto.devices import create_device_card
 from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import Identity
@@ -19,10 +24,13 @@ from unibus.errors import (
     InviteRevokedError,
     InviteUsedError,
     LimitReachedError,
+    RateLimitedError,
     RecoveryCodeRequiredError,
     UnknownUserError,
 )
 from unibus.model.bodies import MAX_DEVICES, UserRevoke
+from unibus.server.daemon.node import open_node
+from unibus.server.http.limits import HttpLimits
 from unibus.server.services.device_limits import MAX_PER_DAY
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -152,3 +160,22 @@ async def test_recovery_code_that_became_an_ordinary_device_is_an_error(
     before_each_append(theft.owner, lambda: theft.thief.devices.add("revocable", key), monkeypatch)
     with pytest.raises(ConstraintError, match="already on the bus"):
         await theft.owner.devices.set_recovery_code(code)
+
+
+async def test_thief_cannot_use_up_the_owners_rate_limit(tmp_path: Path) -> None:
+    options = replace(node_options(tmp_path), limits=HttpLimits(appends_per_user=1, append_burst=5))
+    async with open_node(options) as node:
+        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path, single_device=True)
+        await endpoint.bootstrap()
+        async with endpoint.connect_as("ada") as ada, stage_theft(ada, endpoint.url, endpoint.url, first=True) as theft:
+
+            async def append(client: Client) -> int:
+                with pytest.raises((RateLimitedError, InvalidInputError)) as error:
+                    async with context_of(client).api.stream("POST", URL("/v1/directory/records"), b"{}", JSON_HEADERS):
+                        pass
+                return error.value.status
+
+            async with asyncio.timeout(TIMEOUT):
+                while await append(theft.thief) != RateLimitedError.status:
+                    continue
+            assert await append(theft.owner) == InvalidInputError.status

@@ -215,3 +215,28 @@ async def test_copied_session_id_does_not_displace_a_frame(bus: SharedBus, theft
         frame = await seal(client.identity, theft.owner, room, text, session=session)
         await inject_frame(bus.node, room.id, client.user, frame)
     assert await read(theft.admin_room) == (["copy", "original"], [])
+
+
+@first_or_later
+async def test_backdated_room_record_is_rejected(theft: Theft) -> None:
+    thief, state = context_of(theft.thief), theft.thief_room.state
+    change = thief.writer.signer().rotate(state, thief.directory, await thief.keyring.get_current_key(state))
+    await context_of(theft.owner).writer.replace_user_key(keep=())  # does not rotate, so the record extends the head
+    for sender in (thief, context_of(theft.owner)):
+        with pytest.raises(UnknownUserError):
+            await sender.api.append(change.log, change.record, change.sealed)
+
+
+async def test_wait_for_the_audit_log_ends(bus: SharedBus) -> None:
+    async with stage_theft(bus.admin, bus.url, bus.url, first=True, role="admin") as theft:
+        entries = await theft.thief.audit_log()
+
+        async def follow() -> None:
+            while True:
+                entries.extend((await context_of(theft.thief).api.get_audit_log(entries[-1].number, 20)).entries)
+
+        following = asyncio.create_task(follow())
+        await theft.revoke()
+        with pytest.raises(UnknownUserError):
+            await following
+    assert "device.revoke" not in [entry.action for entry in entries if entry.actor == theft.owner.user]

@@ -5,8 +5,9 @@ import os
 import shutil
 import signal
 import sys
-from asyncio.subprocess import PIPE, Process
-from contextlib import suppress
+from asyncio.subprocess import DEVNULL, PIPE, Process
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 MAX_OUTPUT_BYTES = 1_000_000
 SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
 _READ_BYTES = 64 * 1024
+_WATCHDOG = 'read -r _ || kill -s KILL -- "-$1"'  # its input ends without a line only if the worker has died
 
 
 @click.command(
@@ -147,8 +149,9 @@ async def run_job(arguments: tuple[str, ...], message: "Message") -> bytes | Non
     writer = asyncio.create_task(_write_input(process, message.data))
     errors = asyncio.create_task(_relay_errors(process, message))
     try:
-        output = await _read_output(process)
-        last_error, status = await errors, await process.wait()
+        async with _kill_if_orphaned(process):
+            output = await _read_output(process)
+            last_error, status = await errors, await process.wait()
     except BaseException:
         _kill(process)
         await cancel_tasks(writer, errors)
@@ -161,6 +164,21 @@ async def run_job(arguments: tuple[str, ...], message: "Message") -> bytes | Non
     with suppress(UnicodeDecodeError):  # binary output stays as it is
         output = output.decode().removesuffix("\n").encode()
     return output or None
+
+
+@asynccontextmanager
+async def _kill_if_orphaned(process: Process) -> AsyncIterator[None]:
+    """Kill the command and its children if the worker dies within the block, since another worker will run the job."""
+    if sys.platform == "win32":
+        yield
+        return
+    watchdog = await asyncio.create_subprocess_exec(
+        "/bin/sh", "-c", _WATCHDOG, "watchdog", str(process.pid), stdin=PIPE, stderr=DEVNULL, start_new_session=True
+    )
+    try:
+        yield
+    finally:
+        await watchdog.communicate(b"\n")
 
 
 async def _write_input(process: Process, data: bytes) -> None:

@@ -3,7 +3,7 @@
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -61,6 +61,20 @@ def test_work_show_and_retry(ada: CliUser, room: str) -> None:
     *sent, greeting, fixed = ada.run_json("tail", room, "--no-follow")
     assert (len(sent), fixed["text"], fixed["reply_to"]) == (5, "fixed", sent[0]["id"])
     assert greeting["text"] == f"hello from ada, {sent[-1]['id']}"
+
+
+def test_commands_die_with_a_killed_worker(ada: CliUser, room: str) -> None:
+    ada.run_ok("send", room, "job")
+    script = "sleep 120 & sleep 0.5; echo $! >&2; wait"
+    with ada.start("work", room, "--queue", "q", "--", "sh", "-c", script) as process:
+        assert process.stderr is not None
+        child = int(next(line for line in process.stderr if line.startswith(b"job ")).split()[-1])
+        process.kill()
+    deadline = time.monotonic() + COMMAND_TIMEOUT
+    with suppress(FileNotFoundError, ProcessLookupError):
+        while Path(f"/proc/{child}/cmdline").read_bytes():  # empty for a zombie
+            assert time.monotonic() < deadline
+            time.sleep(0.02)
 
 
 def test_usage_errors(ada: CliUser, room: str) -> None:

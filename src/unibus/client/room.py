@@ -321,7 +321,8 @@ class Room:
         Raises:
             InvalidInputError: The name is invalid, or a worker is not a user.
         """
-        return Queue(self._context, self._session, self, name, workers)
+        # Unmarked replies would loop with a bot that reacts to every message, and could pass as a person's.
+        return Queue(self._context, self._session, Room(self._context, self._session, bot=True), name, workers)
 
     async def signal(self, data: str | bytes) -> None:
         """Send an ephemeral message, such as a typing indicator, to the members who are listening.

@@ -106,6 +106,7 @@ async def test_each_job_of_one_frame_runs_once_and_claims_are_hidden(open_as: Op
     assert (len(ran), ran.total()) == (3, 60)
     messages = [message async for message in alice.messages("start", follow=False)]
     assert sorted(message.text for message in messages) == sorted([*texts, *(f"did {text}" for text in texts)])
+    assert all(message.bot == message.text.startswith("did") for message in messages)
     assert await alice.history(200) == messages
     assert await messages[-1].delete() == 0  # no claim shares its frame
 

@@ -29,6 +29,7 @@ from unibus.errors import (
     CursorInUseError,
     ForbiddenError,
     InvalidInputError,
+    JobError,
     KeyStoreError,
     NoQuorumError,
     NotFoundError,
@@ -81,7 +82,7 @@ class Bot:
         include_own: Also handle this identity's own messages. Those that a bot sent need `include_bots` too.
         include_removed: Also handle messages whose sender is no longer in the room, or whose device was revoked since.
         queue: The name of a queue group, whose replicas share the messages and requests; see `Queue`. A handler that
-            fails is then retried, and messages may be handled out of order.
+            fails is then retried, a command that is too old is marked as failed, and the order may change.
         workers: With `queue`, the handles of all users who run replicas. Defaults to the bot's own.
         concurrency: With `queue`, how many messages of a room this replica handles at once.
         attempts: With `queue`, how often a message is tried before it is marked as failed.
@@ -336,7 +337,10 @@ class Bot:
         if command := self._find_command(word):
             handler, allow = command
             reason = reason or self._explain_refusal(room, message.sender, self._allow, allow)
-            if reason := reason or explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age):
+            too_old = explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age)
+            if too_old and not reason and self._queue is not None:  # skipping would count the job as done
+                raise JobError(too_old, retry=False)
+            if reason := reason or too_old:
                 log.warning("skipped %s, %s: %s", word, label, reason)
             else:
                 await call(label, handler, message, "".join(rest))

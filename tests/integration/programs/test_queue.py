@@ -330,8 +330,8 @@ async def test_invalid_arguments(bus: TemporaryBus, open_as: Open, handle: str) 
             await private.queue("q", workers=["bob", handle]).work(Recorder())
 
 
-def replica(calls: list[str]) -> Bot:
-    bot = Bot(queue="deploys")
+def replica(calls: list[str], **options: Any) -> Bot:
+    bot = Bot(queue="deploys", **options)
 
     @bot.command("deploy")
     async def deploy(message: Message, text: str) -> None:
@@ -380,6 +380,24 @@ def test_replica_skips_commands_from_while_it_was_removed(bus: TemporaryBus, roo
     with bus.run_bot(replica(calls), handle):
         next(room.messages(room.send("/deploy second"), timeout=TIMEOUT))
     assert calls == ["first", "second"]
+
+
+def test_replica_keeps_a_command_that_is_too_old(
+    bus: TemporaryBus, room: sync.Room, handle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls: list[str] = []
+    monkeypatch.setattr("unibus.client._bot_policy.MAX_CLOCK_SKEW", 0)
+    bot = replica(calls, max_command_age=0)
+
+    @bot.on_message
+    async def echo(message: Message) -> None:
+        await message.reply(message.text)
+
+    with bus.run_bot(bot, handle):
+        room.send("/deploy late")
+        next(room.messages(room.send("ping"), timeout=TIMEOUT))
+    (job,) = room.queue("deploys", workers=[handle]).jobs()
+    assert (calls, job.state, "max_command_age is 0" in str(job.error)) == ([], "failed", True)
 
 
 def test_blocking_worker(room: sync.Room) -> None:

@@ -81,7 +81,7 @@ class Queue:
         backoff: float = 1.0,
         lease: float = 30.0,
         timeout: float | None = None,
-        since: StartPosition = "start",
+        since: StartPosition | None = None,
         allow: Sequence[str] | None = None,
         include_replies: bool = False,
         include_removed: bool = False,
@@ -100,6 +100,7 @@ class Queue:
                 so a job may take longer, but the handler must not block the event loop for this long.
             timeout: Seconds until an attempt is cancelled and fails. By default there is no limit.
             since: Where a new queue begins, as for `Room.messages`. An existing queue continues where it was.
+                The default is "start", unless the room's first job is more than an hour old: then you must choose.
             allow: Whose jobs to run, as for `Bot`. Other members' jobs are marked as failed.
             include_replies: Also run messages that are replies. The workers' own replies are never jobs.
             include_removed: Also run jobs whose sender can no longer write in the room, or used a device that has
@@ -108,10 +109,11 @@ class Queue:
             on_ready: Called once the queue exists and its state is loaded.
 
         Raises:
-            InvalidInputError: An argument is invalid, or this user is not among the listed workers.
+            InvalidInputError: An argument is invalid, `since` is needed, or this user is not among the listed workers.
             ForbiddenError: This identity is only a reader, or the room is archived.
         """
-        limits, allowed, start = Limits(concurrency, attempts, backoff, lease), AllowList(allow), parse_start(since)
+        limits, allowed = Limits(concurrency, attempts, backoff, lease), AllowList(allow)
+        start = parse_start("start" if since is None else since)
         _check_limits(limits, timeout)
         allowed.check_handles(self._context.directory)
         self._check_is_worker()
@@ -129,7 +131,7 @@ class Queue:
                     await message.reply(reply)
 
         await self._log.session.sealer.prepare(False)  # checks write access
-        state = await self._log.open(start)
+        state = await self._log.open(start, refuse_old_jobs=since is None)
         on_ready()
         await Worker(self._log, state, start, run_job, limits, stop or asyncio.Event()).run()
 

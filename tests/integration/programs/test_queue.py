@@ -292,6 +292,21 @@ async def test_since_applies_only_to_a_new_queue(open_as: Open, handle: str) -> 
     assert handler.texts == ["one"]
 
 
+async def test_new_queue_runs_old_jobs_only_on_request(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("unibus.client._queues.log.MAX_FIRST_JOB_AGE", 0)
+    room, handler = await open_as(handle), Recorder()
+    await room.send("old")
+    for since in ("start", None):  # an existing queue needs no choice
+        async with working(room.queue("q"), handler, since=since):
+            await wait_for_jobs(room.queue("q"))
+    with pytest.raises(InvalidInputError, match=r"queue 'typo' is new, .* pass --since start"):
+        async with working(room.queue("typo"), handler):
+            pass
+    assert handler.texts == ["old"]
+
+
 @pytest.mark.system
 async def test_worker_survives_an_outage_and_a_restored_disk_snapshot(tmp_path: Path) -> None:
     """New jobs then get the positions of finished ones."""

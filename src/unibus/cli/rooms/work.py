@@ -58,7 +58,10 @@ _WATCHDOG = 'read -r _ || kill -s KILL -- "-$1"'  # its input ends without a lin
     help="Seconds until another worker takes over if this one dies.",
 )
 @click.option("--timeout", type=click.FloatRange(min=0, min_open=True), help="Seconds until COMMAND is killed.")
-@click.option("--since", default="start", show_default=True, help="Where a new queue begins, as for `unibus tail`.")
+@click.option(
+    "--since",
+    help="Where a new queue begins, as for `unibus tail`. Defaults to start if no job is more than an hour old.",
+)
 @click.option(
     "--allow", multiple=True, metavar="HANDLE", help="Run only the jobs of this user, or of role:owner. Repeatable."
 )
@@ -75,7 +78,7 @@ def command(
     backoff: float,
     lease: float,
     timeout: float | None,
-    since: str,
+    since: str | None,
     allow: tuple[str, ...],
 ) -> None:
     """Run COMMAND for each message of ROOM that is not a reply, sharing them with the queue's other workers.
@@ -87,7 +90,7 @@ def command(
     """
     if shutil.which(arguments[0]) is None:
         raise InvalidInputError(f"cannot run {arguments[0]!r}: there is no such executable")
-    stop, start = asyncio.Event(), parse_since(since, datetime.now(UTC))
+    stop, start = asyncio.Event(), None if since is None else parse_since(since, datetime.now(UTC))
     if start == "now":  # not whenever the bus becomes reachable
         start = datetime.now(UTC)
     is_ready = False

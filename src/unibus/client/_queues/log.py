@@ -22,10 +22,12 @@ from unibus.client.messages import (
     log_rejection,
     queue_of,
 )
+from unibus.errors import InvalidInputError
 from unibus.model.numbering import MAX_NUMBER
 
 CHECKPOINT_FRAMES = 64
 """The least number of frames between two checkpoints."""
+MAX_FIRST_JOB_AGE = 3600.0  # seconds
 _FRAME_BYTES = 16 * 1024  # a generous estimate
 _GROWTH = 4
 
@@ -107,11 +109,13 @@ class QueueLog:
         is_owner = self.session.log.state.role(user, directory) == "owner"
         return None if is_owner or directory.handle_of(user) in self.workers else user
 
-    async def open(self, since: Bookmark | datetime | None) -> QueueState:
+    async def open(self, since: Bookmark | datetime | None, *, refuse_old_jobs: bool = False) -> QueueState:
         """Return the current state, creating the queue if necessary. Workers that do so at once still agree."""
         # The start is fixed before the search, so it precedes the claims of any worker whose checkpoint is missed.
         start = START if since == Bookmark(START) else await self._locate(since)
         if (snapshot := await self._find_checkpoint()) is None:
+            if refuse_old_jobs:
+                await self._check_first_job()
             start_time = max(0, int(since.timestamp())) if isinstance(since, datetime) else 0
             place = (start.sequence, start.offset)
             await self.send(snapshot := Snapshot(through=place, start=place, start_time=start_time))
@@ -121,6 +125,17 @@ class QueueLog:
         """Return the current state, or None if the queue has never had a worker."""
         snapshot = await self._find_checkpoint()
         return None if snapshot is None else await self._replay(snapshot)
+
+    async def _check_first_job(self) -> None:
+        """Keep a mistyped name, or a forgotten list of workers, from running a room's whole history again."""
+        async with aclosing(self.read_jobs(START)) as jobs:
+            first = await anext(jobs, None)
+        if first is not None and time.time() - first.sent_at.timestamp() > MAX_FIRST_JOB_AGE:
+            raise InvalidInputError(
+                f"queue {self.name!r} is new, and {self.session.log.name} has messages from "
+                f"{first.sent_at.astimezone():%Y-%m-%d %H:%M}: check the queue's name and workers, "
+                "then pass --since start to run them, or --since now to skip them (in Python, since=)"
+            )
 
     async def _locate(self, since: Bookmark | datetime | None) -> Position:
         async with aclosing(self.read(since)) as frames:

@@ -9,7 +9,6 @@ from tests.support.builders import (
     SIGNED_AT,
     DirectoryBuilder,
     RoomBuilder,
-    device,
     first_identity,
     salt,
     user,
@@ -62,9 +61,9 @@ def test_user_history(dir_builder: DirectoryBuilder) -> None:
     assert [directory.handle_of(name) for name in directory.users if directory.is_active(name)] == ["ada", "bob", "cyd"]
     assert directory.last_revocation == 5
     assert [directory.active_at(user("dan"), sequence) for sequence in range(7)] == [False] * 4 + [True] + [False] * 2
-    assert directory.users[user("dan")].revoked == directory.devices[device("dan")].revoked == 5
+    assert directory.users[user("dan")].revoked == directory.devices[first_identity("dan").device].revoked == 5
     assert not directory.active_at(user("eve"), 5)
-    assert directory.active_user_of(device("eve")) is None
+    assert directory.active_user_of(first_identity("eve").device) is None
     assert directory.handle_of(user("eve")) == user("eve")[:12] + "…"
     assert directory.by_handle("dan") is None
 

@@ -10,7 +10,9 @@ from tests.support.builders import (
     DirectoryBuilder,
     RoomBuilder,
     SignedChange,
+    first_identity,
     identity,
+    move_to_device,
     reduce_room,
     salt,
     user,
@@ -465,3 +467,25 @@ def test_member_limit(room: RoomBuilder) -> None:
     room.add("cyd")
     with pytest.raises(ConstraintError, match="at most 500 members"):
         room.add("dan")
+
+
+def test_holder_revocations_include_replaced_user_keys() -> None:
+    builder = DirectoryBuilder(single_device=True)
+    builder.admit("bob", "cyd", "dan", "eve")
+    room = RoomBuilder(builder)
+    room.add("bob", "cyd")
+    for names, added in ((("bob", "dan", "cyd"), "dan"), (("eve", "ada"), "eve")):
+        for name in names:
+            for signer, body in move_to_device(builder.bus, first_identity(name), identity(name)):
+                builder.apply(builder.sign_with(signer, body))
+        room.apply(room.sign_rotate())
+        room.add(added)
+
+    directory, revocations = builder.directory, room.state.holder_revocations(builder.directory)
+    assert {revoked for _, revoked in revocations} == {8, 20, None}  # bob's new key, then ada's
+    for sequence in range(1, room.state.head.sequence + 1):
+        first = [None, *(revoked for start, revoked in revocations if start <= sequence)][-1]
+        for through in range(directory.head.sequence + 1):
+            assert (first is not None and first <= through) == room.state.holder_has_rekeyed(
+                directory, sequence, through
+            )

@@ -259,10 +259,8 @@ class FrameValidator:
         room_sequence = content.room_head.sequence
         index = bisect_right(self._revocations, room_sequence, key=itemgetter(0))
         revocation = self._revocations[index - 1][1] if index else None
-        return (
-            room.leaver_held_key(room_sequence)
-            or (revocation is not None and revocation <= content.directory_head.sequence)
-            or room.holder_has_rekeyed(directory, room_sequence, content.directory_head.sequence)
+        return room.leaver_held_key(room_sequence) or (
+            revocation is not None and revocation <= content.directory_head.sequence
         )
 
 

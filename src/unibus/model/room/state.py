@@ -176,20 +176,29 @@ class RoomState:
         return self._holders if number is None else {user for user in self._key_intervals if self.has_key(user, number)}
 
     def holder_revocations(self, directory: DirectoryState) -> list[tuple[int, int | None]]:
-        """List the points in the room's log at which a revoked user gained or lost the current key.
+        """List the points in the room's log at which a revoked user or device gained or lost the current key.
 
         Returns:
-            Ordered `(room sequence, directory sequence)` pairs. The second value is the earliest revocation of any
-                holder of the key that was current from that point, or None if no holder is revoked.
+            Ordered `(room sequence, directory sequence)` pairs. The second value is the earliest record that revoked a
+                holder of the key that was current from that point, or replaced a user key that it was sealed to. It is
+                None if there is no such record.
         """
-        intervals = self._key_intervals
-        spans = sorted(
-            (revoked, since, until)
+        intervals, end = self._key_intervals, self.head.sequence + 1
+        # Each is a user, a directory record, and the room record from which that no longer exposes the key.
+        exposures = [
+            (user, revoked, end)
             for user in intervals.keys() & directory.revoked.keys()
             if (revoked := directory.users[user].revoked)
-            for since, until in zip_longest(
-                intervals[user][::2], intervals[user][1::2], fillvalue=self.head.sequence + 1
-            )
+        ] + [
+            (user, key.sequence, self._first_epoch_start_since(key.sequence))
+            for user in intervals.keys() & directory.rekeyed
+            for key in directory.user_keys[user][1:]
+        ]
+        spans = sorted(
+            (revoked, since, min(until, limit))
+            for user, revoked, limit in exposures
+            for since, until in zip_longest(intervals[user][::2], intervals[user][1::2], fillvalue=end)
+            if since < limit
         )
         boundaries = sorted({record for _, *span in spans for record in span})
         first_revocation: dict[int, int | None] = dict.fromkeys(boundaries)
@@ -199,6 +208,12 @@ class RoomState:
             first_revocation |= dict.fromkeys(boundaries[covered], revoked)
             del boundaries[covered]
         return list(first_revocation.items())
+
+    def _first_epoch_start_since(self, directory_sequence: int) -> int:
+        """Return where the first epoch that knows this directory record starts, or else the next room sequence."""
+        numbers = range(1, len(self.epochs) + 1)
+        index = bisect_left(numbers, directory_sequence, key=lambda number: self.epochs[number].directory_sequence)
+        return self.epochs[numbers[index]].start_sequence if index < len(numbers) else self.head.sequence + 1
 
     def epoch_ref(self, number: int) -> EpochRef:
         """Return the identifier that the key of epoch `number` is bound to."""

@@ -1,8 +1,12 @@
-"""A daemon for the web interface to connect to."""
+"""A daemon for the web interface to connect to, and calls to the interface without a browser."""
 
+import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
+
+from aiohttp import ClientSession
 
 from tests.support.builders import identity
 from tests.support.clients import BusEndpoint
@@ -44,3 +48,22 @@ def account_of(name: str, url: str, directory: Path, ca: Path | None = None) -> 
     path = directory / f"{name}.nk"
     save_identity(identity(name), path)
     return Account(Profile(name, url, path, ca=ca))
+
+
+def session_for(link: str) -> ClientSession:
+    origin, _, token = link.partition("#token=")
+    return ClientSession(origin, headers={"Authorization": f"Bearer {token}"})
+
+
+async def wait_phase(http: ClientSession, phase: str) -> Any:
+    async with http.get("/api/events") as response:
+        async for line in response.content:
+            if line.startswith(b"data: ") and (state := json.loads(line[6:]))["phase"] == phase:
+                return state
+    raise AssertionError("the stream ended")
+
+
+async def call(http: ClientSession, path: str, **body: object) -> Any:
+    async with http.request("POST" if body else "GET", f"/api/{path}", json=body or None) as response:
+        assert response.ok, await response.text()
+        return await response.json()

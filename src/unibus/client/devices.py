@@ -3,7 +3,7 @@
 import re
 import secrets
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -222,6 +222,15 @@ class Devices:
         await self.add(name, identity)
         revoked = [item for item in context.directory.devices_of(context.user) if item.revoked and not item.is_recovery]
         return await update_rooms(context, context.directory.users[context.user], revoked)
+
+    def suspect_recovery_key(self, revoked: Collection[str]) -> Device | None:
+        """Return the user's first recovery key if a device named in `revoked` created it.
+
+        Whoever had that code chose all later ones. If the user never had it, a thief controls the user.
+        """
+        directory = self._context.directory
+        first = next((device for device in directory.devices_of(self._context.user) if device.is_recovery), None)
+        return first if first and directory.devices[first.added_by].name in revoked else None
 
     def is_recovery_code(self, code: str) -> bool:
         """Return whether `code` is the user's current one, as of the last sync.

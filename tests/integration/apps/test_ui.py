@@ -7,7 +7,6 @@ import re
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 import pytest_asyncio
@@ -15,30 +14,11 @@ from aiohttp import ClientSession, web
 from yarl import URL
 
 from tests.support.clients import BusEndpoint
-from tests.support.ui import account_of, run_node
+from tests.support.ui import account_of, call, run_node, session_for, wait_phase
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.server import serve_ui
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
-
-
-def session_for(link: str) -> ClientSession:
-    origin, _, token = link.partition("#token=")
-    return ClientSession(origin, headers={"Authorization": f"Bearer {token}"})
-
-
-async def wait_phase(http: ClientSession, phase: str) -> Any:
-    async with http.get("/api/events") as response:
-        async for line in response.content:
-            if line.startswith(b"data: ") and (state := json.loads(line[6:]))["phase"] == phase:
-                return state
-    raise AssertionError("the stream ended")
-
-
-async def call(http: ClientSession, path: str, **body: object) -> Any:
-    async with http.request("POST" if body else "GET", f"/api/{path}", json=body or None) as response:
-        assert response.ok, await response.text()
-        return await response.json()
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -1,23 +1,42 @@
-"""The profile that the interface acts as, and its creation on the first run."""
+"""The profile that the interface acts as: its creation on the first run, and its recovery."""
 
 import asyncio
 from pathlib import Path
 from typing import Any, Self
 
-from unibus import Profile, init_profile, join_profile, resolve_profile
-from unibus.errors import ConstraintError, NotFoundError
+from unibus import (
+    InviteToken,
+    Profile,
+    Revocation,
+    init_profile,
+    join_profile,
+    read_token,
+    recover_profile,
+    resolve_profile,
+)
+from unibus._util.tasks import cancel_tasks
+from unibus.apps.ui.views.state import LinkingView
+from unibus.errors import ConstraintError, NotFoundError, UnibusError
 
 SETUP_TIMEOUT = 10.0  # seconds
 
 
 class Account:
-    """A profile, or the name and settings with which to create one."""
+    """A profile, or the name and settings with which to create one.
+
+    Attributes:
+        rejected: The bus does not accept the profile's identity.
+        linking: The progress of linking this machine to an existing user.
+    """
 
     def __init__(self, profile: Profile | None, name: str | None = None, **settings: Any) -> None:
         self.profile = profile
+        self.rejected = False
+        self.linking: LinkingView | None = None
         self._name = name
         self._settings = settings
-        self._created = asyncio.Event()
+        self._enrolled = asyncio.Event()
+        self._link_tasks: list[asyncio.Task[None]] = []
 
     @classmethod
     def load(cls, name: str | None, settings: dict[str, Path | str | None]) -> Self:
@@ -30,20 +49,55 @@ class Account:
         return cls(profile if enrolled else None, name, **settings)
 
     async def wait(self) -> Profile:
-        """Wait until there is a profile."""
-        while self.profile is None:
-            await self._created.wait()
+        """Wait until there is a profile that is not rejected."""
+        while self.profile is None or self.rejected:
+            self._enrolled.clear()
+            await self._enrolled.wait()
         return self.profile
 
     async def join(self, invite: str, handle: str) -> None:
-        """Join a bus with an invite."""
-        self.profile = (await join_profile(invite.strip(), handle or None, **self._setup_options(None))).profile
-        self._created.set()
+        """Join a bus with an invite. With a device token, only start linking, which outlasts a reload of the page."""
+        options, token = self._setup_options(None), read_token(invite)
+        await self.cancel_linking()
+        if token.user is None:
+            self._use((await join_profile(token, handle or None, **options)).profile)
+        else:
+            self.linking = LinkingView()
+            self._link_tasks.append(asyncio.create_task(self._link(token, options), name="link device"))
+
+    async def _link(self, token: InviteToken, options: dict[str, Any]) -> None:
+        def show_digits(digits: str) -> None:
+            self.linking = LinkingView(digits=digits)
+
+        try:
+            self._use((await join_profile(token, on_digits=show_digits, **options)).profile)
+        except UnibusError as error:
+            self.linking = LinkingView(error=error.message)
+
+    async def cancel_linking(self) -> None:
+        """Stop waiting for the other device's approval."""
+        tasks, self._link_tasks = self._link_tasks, []
+        await cancel_tasks(*tasks)
+        self.linking = None
 
     async def create(self, url: str, token: str, handle: str) -> None:
         """Create a bus and become its first admin."""
-        self.profile = (await init_profile(token, handle, **self._setup_options(url))).profile
-        self._created.set()
+        self._use((await init_profile(token, handle, **self._setup_options(url))).profile)
+
+    async def recover(self, code: str, url: str | None, device: str | None) -> Revocation | None:
+        """Make this machine the only device of the code's user. A rejected profile keeps its address and files."""
+        if self.profile is not None and self.rejected:
+            files = {name: getattr(self.profile, name) for name in ("url", "identity", "ca", "client_cert", "state")}
+            options = files | {"name": self._name, "timeout": SETUP_TIMEOUT}
+        else:
+            options = self._setup_options(url)
+        enrollment = await recover_profile(code, device, **options)
+        self._use(enrollment.profile)
+        return enrollment.revocation
+
+    def _use(self, profile: Profile) -> None:
+        self.profile, self.rejected, self.linking = profile, False, None
+        self._enrolled.set()
 
     def _setup_options(self, url: str | None) -> dict[str, Any]:
         if self.profile is not None:

@@ -82,6 +82,7 @@ async def serve_ui(
             yield launch.link(f"http://{HOST}:{url.port}")
     finally:
         await cancel_tasks(task)
+        await account.cancel_linking()
 
 
 def write_redirect(link: str, directory: Path) -> str:

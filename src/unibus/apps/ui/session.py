@@ -4,6 +4,7 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from unibus import START, Client, Invitation, Profile, Room, connect
@@ -12,6 +13,7 @@ from unibus.apps.ui.account import Account
 from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
 from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
+from unibus.apps.ui.views.devices import new_device_views
 from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, RoomView, StateView
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UnreachableError
 
@@ -39,6 +41,7 @@ class Session:
         self.node_names: dict[str, str] = {}
         self._client: Client | None = None
         self._error: UnibusError | None = None
+        self._was_enrolled = False
         self._transfers: dict[str, float] = {}
         self._watchers: set[asyncio.Event] = set()
 
@@ -50,19 +53,25 @@ class Session:
         return self._client
 
     async def run(self) -> None:
-        """Connect, and stay connected until cancelled."""
-        profile = await self.account.wait()
-        await self._repeat(lambda: self._run_client(profile))
+        """Connect, and stay connected until cancelled. After a revocation, wait for a recovery."""
+        while True:
+            profile = await self.account.wait()
+            with suppress(UnknownUserError):
+                await self._repeat(partial(self._run_client, profile))
+            self._was_enrolled = await asyncio.to_thread(profile.pinned_bus) is not None
+            self._client, self._error, self.feeds, self.invitations = None, None, {}, []
+            self.account.rejected = True
+            self.notify()
 
     async def _repeat(self, operation: Callable[[], Awaitable[None]]) -> None:
         while True:
             try:
                 await operation()
+            except UnknownUserError:
+                raise  # retries would only fill the audit log
             except UnibusError as error:
                 self._error = error
                 self.warnings.report(error)
-                if isinstance(error, UnknownUserError):
-                    return  # retries would only fill the audit log
             self.notify()
             await asyncio.sleep(RETRY_INTERVAL)
 
@@ -95,12 +104,12 @@ class Session:
     async def _follow_events(self) -> None:
         self.follow(*await self.client.rooms(on_missing=self.warnings.report))
         await self.refresh_invitations()
-        async with aclosing(self.client.events(invitations=True)) as events:
+        async with aclosing(self.client.events(invitations=True, devices=True)) as events:
             async for event in events:
                 if event.kind in {"invited", "uninvited"}:
                     if (event.kind == "invited") != any(item.room_id == event.room_id for item in self.invitations):
                         await self.refresh_invitations()
-                elif event.room_id not in self.feeds:
+                elif event.room_id and event.room_id not in self.feeds:  # a device's event has no room
                     with suppress(NotFoundError):  # already removed again
                         self.follow(await self.client.room(event.room_id))
                 elif event.kind == "deleted":
@@ -185,22 +194,28 @@ class Session:
             theme=self.preferences.theme,
             error=self._error.message if self._error else None,
             warnings=list(self.warnings.active.values()),
+            linking=self.account.linking,
         )
-        if isinstance(self._error, UnknownUserError):
-            state.phase = "revoked"
-        if self._client is None or state.phase == "revoked":
+        if self.account.rejected:
+            state.phase = "revoked" if self._was_enrolled else "unknown"
+        if self._client is None:
             return state
         state.phase = "ready"
         directory, user = self._client.directory, self._client.user
         return ReadyView(
             **dict(state),
             bus=self._client.id,
-            me=AccountView(handle=directory.handle_of(user), admin=directory.is_admin(user)),
+            me=AccountView(
+                handle=directory.handle_of(user),
+                admin=directory.is_admin(user),
+                has_recovery_code=directory.recovery_key(user) is not None,
+            ),
             last_room=self.preferences.last_room,
             directory=directory.head.sequence,
             verified=len(self.preferences.verified),
             transfers=self._transfers,
             rooms=self._room_views(),
+            new_devices=new_device_views(self._client, self.preferences.acknowledged_devices),
             invitations=[
                 InvitationView(
                     id=item.room_id,

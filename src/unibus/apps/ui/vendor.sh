@@ -22,8 +22,8 @@ copy pico @picocss/pico@2.1.1 LICENSE.md css/pico.indigo.min.css
 copy inter @fontsource-variable/inter@5.3.2 LICENSE files/inter-latin-wght-normal.woff2
 copy lucide lucide-static@1.94.0 LICENSE \
     icons/{archive,arrow-down,at-sign,bell,bell-off,check,clock,cloud-off,code,copy,database,download,file,hash}.svg \
-    icons/{key-round,lock,log-out,menu,messages-square,paperclip,pencil,plus,refresh-cw,reply,scroll-text,search}.svg \
-    icons/{send-horizontal,server,settings,shield-alert,shield-check,ticket,trash,type,user,user-x,users,x}.svg
+    icons/{key-round,laptop,lock,log-out,menu,messages-square,paperclip,pencil,plus,refresh-cw,reply,scroll-text}.svg \
+    icons/{search,send-horizontal,server,settings,shield-alert,shield-check,ticket,trash,type,user,user-x,users,x}.svg
 
 rm -rf "$target"
 mv vendor "$target"

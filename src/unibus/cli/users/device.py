@@ -193,7 +193,7 @@ def revoke(cli: CliContext, names: tuple[str, ...], keep: tuple[str, ...], yes: 
                 "name each as lost or with --keep, or pass --yes to revoke them all"
             )
         result = await client.devices.revoke(names, keep=kept)
-        return result, _find_suspect_code(client.directory, client.user, result.devices)
+        return result, client.devices.suspect_recovery_key(result.devices)
 
     result, code = cli.run_with_client(revoke_devices)
     cli.print_result(
@@ -228,12 +228,6 @@ def _confirm(client: "Client", names: Sequence[str], keep: tuple[str, ...]) -> t
     if not click.confirm(f"Permanently revoke {', '.join(revoked)}?", err=True):
         raise InvalidInputError("nothing was revoked")
     return keep
-
-
-def _find_suspect_code(directory: "DirectoryState", user: str, revoked: Sequence[str]) -> "Device | None":
-    """Return the user's first recovery key if one of `revoked` created it. Whoever had that chose all later ones."""
-    first = next((device for device in directory.devices_of(user) if device.is_recovery), None)
-    return first if first and directory.devices[first.added_by].name in revoked else None
 
 
 def _format_code_warning(code: "Device", handle: str) -> list[str]:

@@ -1,5 +1,13 @@
 """The page's private API. `server.py` authenticates every request before it gets here."""
 
-from unibus.apps.ui.routes import admin, files, messages, notifications, rooms, state
+from unibus.apps.ui.routes import admin, devices, files, messages, notifications, rooms, state
 
-routes = [*state.routes, *notifications.routes, *rooms.routes, *messages.routes, *files.routes, *admin.routes]
+routes = [
+    *state.routes,
+    *notifications.routes,
+    *rooms.routes,
+    *messages.routes,
+    *files.routes,
+    *devices.routes,
+    *admin.routes,
+]

@@ -3,7 +3,7 @@
 import time
 from collections import deque
 
-from unibus import Revocation, Role
+from unibus import DeviceId, Revocation, Role
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.operations import AuditEntryView, AuditView, NodeView, RoomStorageView
 from unibus.apps.ui.views.people import InviteView, UserView, invite_views, user_views
@@ -18,13 +18,17 @@ async def _list_users(call: Call) -> list[UserView]:
     return user_views(call.client, call.session.preferences.verified)
 
 
-class _User(Params):
+class _AdminChange(Params):
+    recovery_code: str | None = None
+
+
+class _User(_AdminChange):
     handle: str
 
 
 @routes.post("/api/directory/revoke_user")
 async def _revoke_user(call: Call, params: _User) -> Revocation:
-    return await call.client.revoke_user(params.handle)
+    return await call.client.revoke_user(params.handle, recovery_code=params.recovery_code)
 
 
 class _UserRole(_User):
@@ -33,7 +37,7 @@ class _UserRole(_User):
 
 @routes.post("/api/directory/set_role")
 async def _set_role(call: Call, params: _UserRole) -> None:
-    await call.client.set_role(params.handle, params.role)
+    await call.client.set_role(params.handle, params.role, recovery_code=params.recovery_code)
 
 
 @routes.get("/api/invites")
@@ -41,7 +45,7 @@ async def _list_invites(call: Call) -> list[InviteView]:
     return invite_views(call.client, time.time())
 
 
-class _NewInvite(Params):
+class _NewInvite(_AdminChange):
     role: Role
     ttl: int
     handle: str | None = None
@@ -50,7 +54,10 @@ class _NewInvite(Params):
 
 @routes.post("/api/invites")
 async def _create_invite(call: Call, params: _NewInvite) -> str:
-    return (await call.client.invite(params.role, ttl=params.ttl, handle=params.handle, url=params.url)).text
+    token = await call.client.invite(
+        params.role, ttl=params.ttl, handle=params.handle, url=params.url, recovery_code=params.recovery_code
+    )
+    return token.text
 
 
 @routes.post("/api/invites/{invite}/withdraw")
@@ -64,7 +71,9 @@ class _AuditFilter(Params, str_strip_whitespace=True, str_to_lower=True):
     outcome: str = ""
 
     def matches(self, entry: AuditEntryView) -> bool:
-        searchable = f"{entry.action} {entry.origin} {entry.actor} {entry.target} {entry.details}".lower()
+        searchable = (
+            f"{entry.action} {entry.origin} {entry.actor} {entry.device} {entry.target} {entry.details}".lower()
+        )
         return self.actor in entry.actor.lower() and self.outcome in entry.outcome and self.text in searchable
 
 
@@ -75,15 +84,19 @@ async def _search_audit_log(call: Call, params: _AuditFilter) -> AuditView:
     while (entries := await call.client.audit_log(after)) and entries[-1].number > after:
         after = entries[-1].number
         for entry in entries:
+            details = {name: _label(call, str(value)) for name, value in entry.details.items()}
+            signer, devices = details.pop("by", ""), details.pop("device", "")
+            target = _label(call, entry.target or (entry.actor if devices else ""))
             view = AuditEntryView(
                 number=entry.number,
                 at=entry.at,
                 actor=_label(call, entry.actor),
+                device=signer,
                 action=entry.action,
-                target=_label(call, entry.target or ""),
+                target=", ".join(f"{target}/{name}" for name in devices.split(",")) if devices else target,
                 outcome=entry.outcome,
                 origin=entry.origin,
-                details=", ".join(f"{name}: {_label(call, str(value))}" for name, value in entry.details.items()),
+                details=", ".join(f"{name}: {value}" for name, value in details.items()),
             )
             if params.matches(view):
                 matches.appendleft(view)
@@ -92,11 +105,16 @@ async def _search_audit_log(call: Call, params: _AuditFilter) -> AuditView:
 
 
 def _label(call: Call, value: str) -> str:
-    """Replace a known user key, invite key or room id with a short name."""
+    """Replace a known user key, device key, invite key or room id with a short name."""
     directory = call.client.directory
     if feed := call.session.feeds.get(value.removeprefix("room/")):
         return feed.room.name
-    return directory.handle_of(value) if value in directory.users or value in directory.invites else value
+    if value not in directory.users and (device := directory.devices.get(DeviceId(value))):
+        return f"{directory.handle_of(device.user)}/{device.name}"
+    if invite := directory.invites.get(value):
+        kind = "device token" if invite.role == "device" else "invite"
+        return f"{kind} {value[:8]}… by {directory.handle_of(invite.inviter)}"
+    return directory.handle_of(value) if value in directory.users else value
 
 
 @routes.get("/api/nodes")

@@ -5,6 +5,7 @@ from contextlib import aclosing
 
 from aiohttp import web
 
+from unibus import Revocation
 from unibus.apps._web import ServerSentEvent, stream_events
 from unibus.apps.ui.preferences import Theme
 from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, Call, Params, RouteTable
@@ -40,6 +41,22 @@ class _Join(Params):
 @routes.post("/api/setup/join")
 async def _join(call: Call, params: _Join) -> None:
     await call.session.account.join(params.invite, params.handle)
+
+
+@routes.post("/api/setup/cancel")
+async def _cancel_linking(call: Call) -> None:
+    await call.session.account.cancel_linking()
+
+
+class _Recovery(Params):
+    code: str
+    url: str = ""
+    device: str = ""
+
+
+@routes.post("/api/setup/recover")
+async def _recover(call: Call, params: _Recovery) -> Revocation | None:
+    return await call.session.account.recover(params.code, params.url or None, params.device or None)
 
 
 class _NewBus(Params):

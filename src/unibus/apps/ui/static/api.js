@@ -4,11 +4,15 @@ import { useEffect, useState } from "preact/hooks";
 const UNAVAILABLE = [503, 504];
 let token = null;
 
-/** A failed request. `temporary` means that the server or the bus is unavailable, so a retry can succeed. */
+/**
+ * A failed request. `temporary` means that the server or the bus is unavailable, so a retry can succeed. `code` is that
+ * of the library's error.
+ */
 class RequestError extends Error {
-  constructor(message, temporary) {
+  constructor(message, temporary, code) {
     super(message);
     this.temporary = temporary;
+    this.code = code;
   }
 }
 
@@ -30,12 +34,12 @@ export async function request(path, options) {
   if (!response || response.status === 401) throw new RequestError("unibus ui is not running", true);
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({ message: response.statusText }));
-  throw new RequestError(problem.message, UNAVAILABLE.includes(response.status));
+  throw new RequestError(problem.message, UNAVAILABLE.includes(response.status), problem.error);
 }
 
 export const get = async (path, signal) => (await request(path, { signal })).json();
-export const post = async (path, body = {}) =>
-  (await request(path, { method: "POST", body: JSON.stringify(body) })).json();
+export const post = async (path, body = {}, signal) =>
+  (await request(path, { method: "POST", body: JSON.stringify(body), signal })).json();
 
 /** Fetch `path`, and again whenever `version` changes or `interval` milliseconds have passed. */
 export function useResource(path, version, interval) {

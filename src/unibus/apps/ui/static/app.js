@@ -6,6 +6,7 @@ import { Chat } from "./chat/chat.js";
 import { setOnline } from "./chat/outbox.js";
 import { Empty, Header, html, Icon, useWindowEvent } from "./components.js";
 import { useServerState } from "./connection.js";
+import { DeviceNotice, RevokedDevicesProvider } from "./devices/notices.js";
 import { capitalize } from "./format.js";
 import { useNotifications } from "./notifications/notifier.js";
 import { createRoom } from "./room.js";
@@ -21,6 +22,7 @@ const Banners = ({ state }) => html`
       <button class="quiet" onClick=${() => post("warnings/dismiss", { warning: warning.id })}>Dismiss</button>
     </div>`,
   )}
+    ${state.new_devices?.map((device) => html`<${DeviceNotice} key=${device.id} device=${device} />`)}
   </div>
   ${
     (state.stopped || (state.error && state.phase === "ready")) &&
@@ -64,7 +66,9 @@ function Workspace({ state }) {
     <div class="workspace ${route === "menu" ? "menu-open" : ""}">
       <button class="sr-only" onClick=${() => main.current.focus()}>Skip to content</button>
       <${Sidebar} state=${state} route=${route} online=${online} />
-      <main tabindex="-1" ref=${main}><${View} key=${route} state=${state} room=${rooms[index]} /></main>
+      <main tabindex="-1" ref=${main}>
+        <${RevokedDevicesProvider} state=${state}><${View} key=${route} state=${state} room=${rooms[index]} /><//>
+      </main>
     </div>`;
 }
 

@@ -90,25 +90,44 @@ export function Form({ action, submit, danger, onCancel, children }) {
     </form>`;
 }
 
-/** Open a modal form, which closes when `action` succeeds. */
-export function openDialog({ title, body, action, ...form }) {
+/**
+ * Open a modal form, which closes when `action` succeeds. If the user closes it instead, `onDismiss` is called.
+ * Returns a function that closes it as finished.
+ */
+export function openDialog({ title, body, action, onDismiss, ...form }) {
   const dialog = document.body.appendChild(document.createElement("dialog"));
   const close = () => dialog.close();
+  const finish = () => dialog.close("finished");
   async function submit(values) {
     await action?.(values);
-    close();
+    finish();
   }
   dialog.ariaLabel = title;
   dialog.onclose = () => {
     render(null, dialog);
     dialog.remove();
+    if (!dialog.returnValue) onDismiss?.();
   };
   render(
     html`<article><h2>${title}</h2><${Form} ...${form} action=${submit} onCancel=${close}>${body}<//></article>`,
     dialog,
   );
   dialog.showModal();
+  return finish;
 }
+
+/** A command to run on another machine. */
+export function Command({ label, command }) {
+  const [copied, setCopied] = useState(false);
+  const copy = () => navigator.clipboard.writeText(command).then(() => setCopied(true));
+  return html`
+    <textarea class="mono" aria-label=${label} readonly rows="5" value=${command} />
+    <button type="button" onClick=${copy}><${Icon} icon=${copied ? "check" : "copy"} />${copied ? "Copied" : "Copy"}</button>`;
+}
+
+/** Short groups of characters, for a person to compare or copy by hand. */
+export const Groups = ({ groups }) =>
+  html`<div class="groups">${groups.map((group) => html`<span>${group} </span>`)}</div>`;
 
 /** Download the API's `path` into a file. */
 export async function saveFile(path, name) {

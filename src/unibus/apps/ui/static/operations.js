@@ -16,7 +16,7 @@ const AuditEntries = ({ entries, total }) =>
         (entry) => html`
         <tr key=${entry.number}>
           <td>${formatDateTime(entry.at)}</td>
-          <td><strong>${entry.actor}</strong></td>
+          <td><strong>${entry.actor}</strong> ${entry.device && html`<small>using ${entry.device}</small>`}</td>
           <td class="wrap"><code>${entry.action}</code> ${entry.target} <small>${entry.details}</small></td>
           <td><${Badge} tone=${entry.outcome === "ok" ? "good" : "bad"}>${entry.outcome}<//></td>
           <td>${entry.origin}</td>

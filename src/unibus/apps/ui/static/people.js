@@ -1,12 +1,13 @@
 // The directory: users, fingerprints and invites.
-import { useState } from "preact/hooks";
 import { post, useResource } from "./api.js";
 import {
   Avatar,
   Badge,
+  Command,
   confirmDanger,
   Empty,
   Field,
+  Groups,
   Header,
   html,
   Icon,
@@ -15,7 +16,10 @@ import {
   Select,
   Table,
 } from "./components.js";
+import { postWithRecoveryCode } from "./devices/recovery-code.js";
+import { lockUser } from "./devices/revoking.js";
 import { capitalize, formatDateTime } from "./format.js";
+import { Review } from "./review.js";
 
 const ROLES = { member: "Member", admin: "Admin: can invite and revoke people" };
 
@@ -29,7 +33,7 @@ export const compareFingerprint = (user) =>
         ? "Read these numbers to others, in person or on a call, so that they can verify you."
         : `Ask ${user.handle} to read you their fingerprint, in person or on a call. If it differs, share nothing and tell an admin.`
     }</p>
-    <div class="fingerprint">${user.fingerprint.split(" ").map((group) => html`<span>${group} </span>`)}</div>`,
+    <${Groups} groups=${user.fingerprint.split(" ")} />`,
     action: () => post("preferences/set_verified", { fingerprint: user.fingerprint, verified: !user.verified }),
   });
 
@@ -38,30 +42,18 @@ const setRole = (user) =>
     title: `Change the role of ${user.handle}`,
     submit: "Save",
     body: html`<${Select} label="Role" name="role" options=${ROLES} initial=${user.role} />`,
-    action: ({ role }) => post("directory/set_role", { handle: user.user, role }),
+    action: ({ role }) => postWithRecoveryCode("directory/set_role", { handle: user.user, role }),
   });
 
-const ROTATION = {
-  rotated: "has a new key.",
-  "read-only": "needs a new key: ask a member who can write to rotate it.",
-  failed: "needs a new key:",
-};
-
-const showRevocation = ({ handle, rooms, errors }) =>
+function showRevocation(revocation) {
+  const { handle } = revocation;
   openDialog({
     title: `${handle} is revoked`,
     body: html`
-    ${errors.map((error) => html`<p class="notice bad">${capitalize(error)}</p>`)}
-    ${rooms.map(
-      ({ name, status, error, added, ownerless }) => html`
-      <p class=${status === "rotated" ? "" : "notice warn"}>
-        <strong>${name}</strong> ${ROTATION[status]} ${error}
-        ${added.length > 0 && ` Review ${added.join(", ")}, whom ${handle} added or gave a role.`}
-        ${ownerless && " No owner is left."}
-      </p>`,
-    )}
+    <${Review} revocation=${revocation} actor=${handle} readOnly="needs a new key: ask a member who can write to rotate it." />
     <p>Other rooms get a new key with their next message. To do it now, or to retry, their members can run <code>unibus user revoke ${handle}</code>.</p>`,
   });
+}
 
 const revoke = (user) =>
   openDialog({
@@ -73,18 +65,13 @@ const revoke = (user) =>
     <${Field} label="Type “${user.handle}” to confirm" name="handle" required />`,
     async action({ handle }) {
       if (handle !== user.handle) throw new Error("the handle does not match");
-      showRevocation(await post("directory/revoke_user", { handle: user.user }));
+      showRevocation(await postWithRecoveryCode("directory/revoke_user", { handle: user.user }));
     },
   });
 
-function InviteCommand({ command }) {
-  const [copied, setCopied] = useState(false);
-  const copy = () => navigator.clipboard.writeText(command).then(() => setCopied(true));
-  return html`
-    <p>Send this privately: anyone who has it can join. It works once, and is not shown again.</p>
-    <textarea class="mono" aria-label="Invite" readonly rows="5" value=${command} />
-    <button type="button" onClick=${copy}><${Icon} icon=${copied ? "check" : "copy"} />${copied ? "Copied" : "Copy"}</button>`;
-}
+const InviteCommand = ({ command }) => html`
+  <p>Send this privately: anyone who has it can join. It works once, and is not shown again.</p>
+  <${Command} label="Invite" command=${command} />`;
 
 const invite = () =>
   openDialog({
@@ -97,7 +84,8 @@ const invite = () =>
     <${Field} label="Server address (optional)" name="url" placeholder="https://bus.example:8470"
       hint="Needed if they cannot reach the address that you use, such as 127.0.0.1." />`,
     async action(values) {
-      const token = await post("invites", { ...values, handle: values.handle || null, url: values.url || null });
+      const options = { ...values, handle: values.handle || null, url: values.url || null };
+      const token = await postWithRecoveryCode("invites", options);
       openDialog({ title: "Invite created", body: html`<${InviteCommand} command="unibus join ${token}" />` });
     },
   });
@@ -111,6 +99,7 @@ const InviteButton = () => html`<button onClick=${invite}><${Icon} icon="plus" /
 
 function Trust({ user }) {
   if (user.revoked) return html`<${Badge} tone="bad">Revoked<//>`;
+  if (user.exposed) return html`<${Badge} tone="warn">Key exposed<//>`;
   if (user.me) return html`<${Badge} tone="info">You<//>`;
   return user.verified ? html`<${Badge} tone="good">Verified<//>` : html`<${Badge}>Not verified<//>`;
 }
@@ -126,10 +115,17 @@ const Person = ({ user, manage }) => html`
           <${Icon} icon="shield-check" />Fingerprint
         </button>
         ${manage && html`<button class="quiet" onClick=${() => setRole(user)}>Change role</button>`}
+        ${manage && !user.me && html`<button class="quiet" aria-label="Lock ${user.handle}" onClick=${() => lockUser(user)}>Lock</button>`}
         ${manage && !user.me && html`<button class="quiet" aria-label="Revoke ${user.handle}" onClick=${() => revoke(user)}>Revoke</button>`}
       </div>
     </td>
   </tr>`;
+
+const ExposedNotice = ({ handle }) => html`
+  <p class="notice warn">
+    An admin has locked <strong>${handle}</strong>, whose key is exposed until they return and replace it. Meanwhile, only
+    the server keeps a thief from reading what is sent to their rooms.
+  </p>`;
 
 export const People = ({ state }) => html`
   <${Header} title="People" subtitle="Compare fingerprints to be sure who you are talking to">
@@ -137,6 +133,7 @@ export const People = ({ state }) => html`
   <//>
   <div class="page">
     <${Loaded} resource=${useResource("users", `${state.directory} ${state.verified}`)}>${(users) => html`
+      ${users.filter((user) => user.exposed).map(ExposedNotice)}
       <${Table} label="People" columns=${["Handle", "Role", "Trust", "Actions"]}>
         ${users.map((user) => html`<${Person} key=${user.user} user=${user} manage=${state.me.admin && !user.revoked} />`)}
       <//>

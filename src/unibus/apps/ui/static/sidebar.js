@@ -1,5 +1,6 @@
 // Navigation: the rooms, the pages about the bus, and the room switcher.
 import { Avatar, Field, html, Icon, IconButton, openDialog } from "./components.js";
+import { Devices } from "./devices/devices.js";
 import { startDirectMessage } from "./direct.js";
 import { formatUnread } from "./format.js";
 import { Audit, Cluster, Storage } from "./operations.js";
@@ -9,6 +10,7 @@ import { openSettings } from "./settings.js";
 
 export const PAGES = {
   people: { title: "People", icon: "users", view: People },
+  devices: { title: "Devices", icon: "laptop", view: Devices },
   invites: { title: "Invites", icon: "ticket", view: Invites, admin: true },
   audit: { title: "Audit log", icon: "scroll-text", view: Audit, admin: true },
   storage: { title: "Storage", icon: "database", view: Storage, admin: true },
@@ -85,6 +87,9 @@ function RoomList({ rooms, invitations, route }) {
     </div>`;
 }
 
+const RecoveryReminder = () => html`
+  <a class="row notice warn" href="#/devices"><${Icon} icon="key-round" />You have no recovery code</a>`;
+
 export function Sidebar({ state, route, online }) {
   return html`
     <nav class="sidebar" aria-label="Main">
@@ -97,6 +102,7 @@ export function Sidebar({ state, route, online }) {
       ${Object.entries(PAGES)
         .filter(([, page]) => state.me.admin || !page.admin)
         .map(([name, page]) => html`<${Link} to=${name} route=${route} ...${page} />`)}
+      ${state.me.admin && !state.me.has_recovery_code && html`<${RecoveryReminder} />`}
       <div class="row account">
         <${Avatar} handle=${state.me.handle} />
         <div class="grow">

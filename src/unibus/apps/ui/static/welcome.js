@@ -1,15 +1,30 @@
-// The screens before a connection: first run, connecting, revoked and locked.
+// The screens before a connection: first run, linking, recovery, connecting, revoked and locked.
 import { useState } from "preact/hooks";
 import { post } from "./api.js";
-import { Empty, Field, Form, html, Loading } from "./components.js";
+import { Empty, Field, Form, Groups, html, Loading } from "./components.js";
+import { Recover } from "./devices/recovery-code.js";
 import { capitalize } from "./format.js";
 
 const HANDLE_HINT = "Lower-case letters, digits, dots and dashes.";
 
+const INVITE_HINT = "Paste the line that an admin sent you, or the one from Add a device on your other machine.";
+
 const Join = () => html`
   <${Form} submit="Join" action=${(values) => post("setup/join", values)}>
-    <${Field} label="Invite" name="invite" placeholder="unibus join …" hint="Paste the line that an admin sent you." required />
-    <${Field} label="Your handle" name="handle" placeholder="alice" hint=${HANDLE_HINT} />
+    <${Field} label="Invite" name="invite" placeholder="unibus join …" hint=${INVITE_HINT} required />
+    <${Field} label="Your handle (new users only)" name="handle" placeholder="alice" hint=${HANDLE_HINT} />
+  <//>`;
+
+const Digits = ({ digits }) => html`
+  <p>Type these digits on the device that showed you the token. Never read them to anyone else.</p>
+  <${Groups} groups=${digits.split(" ")} />`;
+
+const Linking = ({ digits, error }) => html`
+  <${Empty} icon="laptop" title=${error ? "This device was not added" : "Add this device"}>
+    ${digits && html`<${Digits} digits=${digits} />`}
+    ${error && html`<p role="alert">${capitalize(error)}</p>`}
+    ${!error && html`<p role="status" aria-busy="true">${digits ? "Waiting for approval…" : "Contacting the bus…"}</p>`}
+    <button class="quiet" onClick=${() => post("setup/cancel")}>${error ? "Start again" : "Cancel"}</button>
   <//>`;
 
 const Create = () => html`
@@ -20,14 +35,16 @@ const Create = () => html`
     <${Field} label="Your handle" name="handle" placeholder="alice" hint=${HANDLE_HINT} required />
   <//>`;
 
-function Setup() {
-  const [joining, setJoining] = useState(true);
+const TABS = { "I have an invite": Join, "Set up a new bus": Create, Recover };
+
+function Setup({ linking }) {
+  const [selected, select] = useState("I have an invite");
+  if (linking) return html`<${Linking} ...${linking} />`;
+  const toTab = (name) =>
+    html`<button aria-pressed=${name === selected} onClick=${() => select(name)}>${name}</button>`;
   return html`
-    <div class="tabs">
-      <button aria-pressed=${joining} onClick=${() => setJoining(true)}>I have an invite</button>
-      <button aria-pressed=${!joining} onClick=${() => setJoining(false)}>Set up a new bus</button>
-    </div>
-    <${joining ? Join : Create} />`;
+    <div class="tabs">${Object.keys(TABS).map(toTab)}</div>
+    <${TABS[selected]} />`;
 }
 
 const Connecting = ({ error }) =>
@@ -46,17 +63,32 @@ const Impostor = () => html`
   <//>`;
 
 const Revoked = () => html`
-  <${Empty} icon="user-x" title="You do not have access">
-    <p>This identity was revoked, or was never added to the bus. Ask an admin for an invite, and join with a new profile:</p>
-    <code>unibus ui --profile NAME</code>
-  <//>`;
+  <${Empty} icon="user-x" title="This device was revoked">
+    <p>It can no longer read or send. If you have another device, choose Add a device there, and paste the line into
+      <code>unibus ui --profile NAME</code>. If an admin revoked your whole user, ask for a new invite.</p>
+  <//>
+  <${Recover} hasAddress />`;
 
-const SCREENS = { setup: Setup, connecting: Connecting, locked: Locked, impostor: Impostor, revoked: Revoked };
+const Unknown = () => html`
+  <${Empty} icon="user-x" title="You do not have access">
+    <p>This identity was revoked, or was never added to the bus. Ask an admin for an invite, and paste it into
+      <code>unibus ui --profile NAME</code>.</p>
+  <//>
+  <${Recover} hasAddress />`;
+
+const SCREENS = {
+  setup: Setup,
+  connecting: Connecting,
+  locked: Locked,
+  impostor: Impostor,
+  revoked: Revoked,
+  unknown: Unknown,
+};
 
 export const Welcome = ({ state }) => html`
   <main class="welcome">
     <h1 class="brand"><span class="logo" />unibus</h1>
     <p>Encrypted rooms for people, machines and bots.</p>
-    <div class="card"><${SCREENS[state.phase]} error=${state.error} /></div>
+    <div class="card"><${SCREENS[state.phase]} error=${state.error} linking=${state.linking} /></div>
     <small>Your keys stay on this computer. The server never sees them.</small>
   </main>`;

@@ -77,6 +77,7 @@ class MessageView(BodyView):
     position: str
     draft: str | None
     sender: str
+    device: str
     handle: str
     mine: bool
     mentions_me: bool
@@ -156,6 +157,7 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
         position=str(message.position),
         draft=message.headers.get(ID_HEADER) if mine else None,
         sender=message.sender,
+        device=message.device.nkey,
         handle=message.handle,
         mine=mine,
         mentions_me=not mine and mentions_user(message, client.directory.handle_of(client.user)),

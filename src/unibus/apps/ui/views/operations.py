@@ -7,11 +7,12 @@ from unibus.apps.ui.views.rooms import RetentionView
 
 
 class AuditEntryView(View):
-    """An audit entry, with handles and room names in place of keys and ids."""
+    """An audit entry, with handles and room names in place of keys and ids. `device` is the actor's, if known."""
 
     number: int
     at: float
     actor: str
+    device: str
     action: str
     target: str
     outcome: str

@@ -5,13 +5,19 @@ from unibus.apps.ui.views import View
 
 
 class UserView(View):
-    """A user of the bus. `verified` means that their fingerprint has been compared."""
+    """A user of the bus.
+
+    Attributes:
+        verified: Their fingerprint has been compared.
+        exposed: A device that an admin has locked knows their current key.
+    """
 
     user: str
     handle: str
     role: str
     me: bool
     revoked: bool
+    exposed: bool
     fingerprint: str
     verified: bool
 
@@ -37,6 +43,7 @@ def user_views(client: Client, verified: set[str]) -> list[UserView]:
             role=user.role,
             me=user.user == client.user,
             revoked=user.revoked is not None,
+            exposed=user.revoked is None and user.user in client.directory.exposed,
             fingerprint=user.fingerprint,
             verified=user.fingerprint in verified,
         )
@@ -45,9 +52,11 @@ def user_views(client: Client, verified: set[str]) -> list[UserView]:
 
 
 def invite_views(client: Client, now: float) -> list[InviteView]:
-    """Describe all invites, newest first."""
+    """Describe all invites for new users, newest first."""
     handle_of, views = client.directory.handle_of, []
     for invite in reversed(client.directory.invites.values()):
+        if invite.role == "device":
+            continue
         states = {"used": invite.used_by, "withdrawn": invite.withdrawn, "expired": invite.expires < now}
         views.append(
             InviteView(

@@ -5,6 +5,7 @@ from typing import Literal
 from unibus import RoomRole
 from unibus.apps.ui.preferences import NotificationLevel, Theme
 from unibus.apps.ui.views import View
+from unibus.apps.ui.views.devices import DeviceView
 
 
 class WarningView(View):
@@ -74,15 +75,24 @@ class AccountView(View):
 
     handle: str
     admin: bool
+    has_recovery_code: bool
+
+
+class LinkingView(View):
+    """This machine's request to become a device: the digits to type on the other one, or why it failed."""
+
+    digits: str | None = None
+    error: str | None = None
 
 
 class StateView(View):
-    """What the page knows in every phase."""
+    """What the page knows in every phase. The bus rejects both a `revoked` identity and one that is `unknown`."""
 
-    phase: Literal["setup", "connecting", "ready", "revoked"]
+    phase: Literal["setup", "connecting", "ready", "revoked", "unknown"]
     theme: Theme
     error: str | None
     warnings: list[WarningView]
+    linking: LinkingView | None
 
 
 class ReadyView(StateView):
@@ -92,6 +102,7 @@ class ReadyView(StateView):
         directory: The length of the directory's log.
         verified: The number of compared fingerprints.
         transfers: Progress from 0 to 1, by blob id or outbox entry.
+        new_devices: The user's devices and recovery codes whose notice has not been dismissed.
     """
 
     bus: str
@@ -102,3 +113,4 @@ class ReadyView(StateView):
     transfers: dict[str, float]
     rooms: list[RoomView]
     invitations: list[InvitationView]
+    new_devices: list[DeviceView]

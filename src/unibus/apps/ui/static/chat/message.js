@@ -2,6 +2,7 @@
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { get, post } from "../api.js";
 import { Avatar, Badge, html, Icon, IconButton, openDialog, useSeen } from "../components.js";
+import { useRevokedDevice } from "../devices/notices.js";
 import { formatDateTime, formatTime, plural } from "../format.js";
 import { Attachment } from "./attachment.js";
 import { Body, CopyButton, openSource } from "./body.js";
@@ -67,10 +68,16 @@ const Actions = ({ room, message, onReply, canDelete }) => html`
     ${canDelete && html`<${IconButton} icon="trash" label="Delete" onClick=${() => confirmDelete(room, message)} />`}
   </div>`;
 
+const RevokedDevice = ({ name }) => html`
+  <small title="This was sent before the device was revoked. If it was stolen, the thief may have written this.">
+    from ${name}, since revoked
+  </small>`;
+
 export function Message({ room, store, message, continued, onReply, onReveal, canDelete, transfers, dated }) {
   const quoted = store.get(message.reply_to?.id);
   const revealed = !dated && store.target?.id === message.id;
   const progress = transfers[message.attachment?.id];
+  const revokedDevice = useRevokedDevice(message.device);
   const onExpand = dated ? null : () => store.setFollowing(false); // following would scroll past the new text
   return useMemo(
     () => html`
@@ -82,6 +89,7 @@ export function Message({ room, store, message, continued, onReply, onReveal, ca
         ${message.bot && html`<${Badge} tone="info">Bot<//>`}
         ${message.revoked && html`<${Badge} tone="bad">Revoked<//>`}
         <small>${(dated ? formatDateTime : formatTime)(message.at)}</small>
+        ${revokedDevice && html`<${RevokedDevice} name=${revokedDevice} />`}
       </div>
       ${message.reply_to && html`<${Quote} store=${store} quoted=${quoted} onReveal=${onReveal} ...${message.reply_to} />`}
       <${Body} room=${room} message=${message} onExpand=${onExpand} />
@@ -89,7 +97,7 @@ export function Message({ room, store, message, continued, onReply, onReveal, ca
       ${message.mine && html`<span class="sent" role="img" aria-label="Sent" title="Sent"><${Icon} icon="check" /></span>`}
       <${Actions} room=${room} message=${message} onReply=${onReply} canDelete=${canDelete} />
     </div>`,
-    [message, quoted, revealed, continued, onReply, canDelete, progress],
+    [message, quoted, revealed, continued, onReply, canDelete, progress, revokedDevice],
   );
 }
 

@@ -24,7 +24,7 @@ function interleave({ messages, hasOlder, hasNewer, following }, changes) {
 function Item({ item, previous, firstUnread, ...props }) {
   const day = (entry) => new Date(entry.at * 1000).toDateString();
   const newDay = !previous || day(previous) !== day(item);
-  const sameByline = previous?.sender === item.sender && previous?.bot === item.bot;
+  const sameByline = previous?.device === item.device && previous?.bot === item.bot;
   const continued = !newDay && !firstUnread && sameByline && item.at - previous.at < GROUP_SECONDS;
   return html`
     ${newDay && html`<div class="divider">${formatDay(item.at)}</div>`}

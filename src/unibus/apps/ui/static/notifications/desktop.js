@@ -1,4 +1,5 @@
 // Desktop notifications. A room has at most one of each kind, which grows until it is dismissed or the room is read.
+import { describeAddition } from "../devices/notices.js";
 import { comparePositions, formatUnread } from "../format.js";
 
 const MAX_LINES = 4;
@@ -100,6 +101,11 @@ export function closeRead(rooms) {
     const room = rooms.find(({ id }) => id === roomId);
     if (room && batch.kind !== "urgent" && comparePositions(room.read, batch.position) >= 0) dismiss(tag);
   }
+}
+
+export function showNewDevice(device) {
+  const notification = new Notification(describeAddition(device), { tag: `device ${device.id}` });
+  notification.onclick = () => showPage("devices");
 }
 
 export function showInvitation({ inviter, name, direct }) {

@@ -2,7 +2,7 @@
 import { useEffect, useRef } from "preact/hooks";
 import { post } from "../api.js";
 import { isWatched } from "../tabs.js";
-import { closeRead, isAllowed, showInvitation, showMessages } from "./desktop.js";
+import { closeRead, isAllowed, showInvitation, showMessages, showNewDevice } from "./desktop.js";
 
 const IMPORTANT = ["urgent", "mention"];
 
@@ -42,22 +42,24 @@ function useRoomNotifications(rooms, enabled) {
   }, [rooms, enabled]);
 }
 
-function useInvitationNotifications(invitations, enabled) {
-  const previous = useRef(invitations);
+/** Call `show` for each item that appears while the page is open. */
+function useItemNotifications(items, show, enabled) {
+  const previous = useRef(items);
   useEffect(() => {
-    const isNew = (invitation) => !previous.current.some(({ id }) => id === invitation.id);
-    if (enabled) invitations.filter(isNew).forEach(showInvitation);
-    previous.current = invitations;
-  }, [invitations]);
+    const isNew = (item) => !previous.current.some(({ id }) => id === item.id);
+    if (enabled) items.filter(isNew).forEach(show);
+    previous.current = items;
+  }, [items]);
 }
 
 /** Only the leading tab notifies: see tabs.js. */
-export function useNotifications({ rooms, invitations, leader }) {
+export function useNotifications({ rooms, invitations, new_devices, leader }) {
   const enabled = leader && isAllowed();
   const audible = rooms.filter((room) => room.level !== "none");
   const unread = audible.reduce((sum, room) => sum + room.unread, 0);
   useRoomNotifications(rooms, enabled);
-  useInvitationNotifications(invitations, enabled);
+  useItemNotifications(invitations, showInvitation, enabled);
+  useItemNotifications(new_devices, showNewDevice, enabled);
   useEffect(() => {
     document.title = unread ? `(${unread}) unibus` : "unibus";
   }, [unread]);

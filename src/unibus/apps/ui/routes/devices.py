@@ -1,0 +1,143 @@
+"""Devices and the recovery code. Tokens and codes travel only in POST bodies, and nothing here keeps them."""
+
+import asyncio
+
+from unibus import new_recovery_code, read_token
+from unibus.apps.ui.routes.table import Call, Params, RouteTable
+from unibus.apps.ui.views.devices import (
+    DeviceRevocationView,
+    DeviceTokenView,
+    DeviceView,
+    device_token_view,
+    device_view,
+)
+from unibus.errors import InvalidInputError
+from unibus.formats import read_recovery_code
+
+LONG_POLL_TIMEOUT = 20.0  # seconds; browsers give up on a request before a token expires
+routes = RouteTable()
+
+
+class _Owner(Params):
+    handle: str | None = None
+
+
+@routes.get("/api/devices")
+async def _list_devices(call: Call, params: _Owner) -> list[DeviceView]:
+    return [device_view(call.client, device) for device in await call.client.devices.list(params.handle)]
+
+
+@routes.get("/api/devices/revoked")
+async def _name_revoked_devices(call: Call) -> dict[str, str]:
+    directory = call.client.directory
+    return {device.nkey: directory.devices[device].name for device in directory.revoked_devices}
+
+
+class _Notice(Params):
+    id: str
+
+
+@routes.post("/api/devices/acknowledge")
+async def _acknowledge(call: Call, params: _Notice) -> None:
+    call.session.preferences.acknowledged_devices.add(params.id)
+
+
+class _Device(Params):
+    name: str
+
+
+class _NewDevice(_Device):
+    url: str | None = None
+
+
+@routes.post("/api/devices/invite")
+async def _invite(call: Call, params: _NewDevice) -> DeviceTokenView:
+    return device_token_view(await call.client.devices.invite(params.name, url=params.url))
+
+
+class _Token(Params):
+    token: str
+
+
+@routes.post("/api/devices/wait")
+async def _wait_for_request(call: Call, params: _Token) -> bool:
+    try:
+        async with asyncio.timeout(LONG_POLL_TIMEOUT):
+            await call.client.devices.wait_for_request(read_token(params.token))
+    except TimeoutError:
+        return False
+    return True
+
+
+@routes.post("/api/devices/withdraw")
+async def _withdraw(call: Call, params: _Token) -> None:
+    await call.client.withdraw_invite(read_token(params.token))
+
+
+class _Approval(_Device, _Token):
+    digits: str
+
+
+@routes.post("/api/devices/approve")
+async def _approve(call: Call, params: _Approval) -> None:
+    device = await call.client.devices.approve(read_token(params.token), params.name, params.digits)
+    call.session.preferences.acknowledged_devices.add(device.id.nkey)
+
+
+@routes.get("/api/devices/suspects")
+async def _list_suspects(call: Call, params: _Device) -> list[DeviceView]:
+    """List the devices that would be revoked together with a lost one."""
+    await call.client.devices.list()  # the plan is as of the last sync
+    plan = call.client.devices.plan_revocation([params.name])
+    return [device_view(call.client, device) for device in plan if device.name != params.name]
+
+
+class _Revocation(Params):
+    names: list[str]
+    keep: tuple[str, ...] = ()
+
+
+@routes.post("/api/devices/revoke")
+async def _revoke(call: Call, params: _Revocation) -> DeviceRevocationView:
+    client = call.client
+    revocation = await client.devices.revoke(params.names, keep=params.keep)
+    revoked = (device for device in client.directory.devices_of(client.user) if device.name in params.names)
+    call.session.preferences.acknowledged_devices.update(device.id.nkey for device in revoked)
+    suspect = client.devices.suspect_recovery_key(revocation.devices)
+    return DeviceRevocationView(revocation=revocation, suspect_code_at=suspect.added_at if suspect else None)
+
+
+class _Lock(Params):
+    handle: str
+    keep: tuple[str, ...] = ()
+
+
+@routes.post("/api/devices/lock")
+async def _lock(call: Call, params: _Lock) -> list[str]:
+    return [device.name for device in await call.client.devices.lock(params.handle, keep=params.keep)]
+
+
+class _CurrentCode(Params):
+    current: str | None = None
+
+
+@routes.post("/api/recovery-code/generate")
+async def _generate_code(call: Call, params: _CurrentCode) -> str:
+    """Check the code to replace first, so that nobody writes down a new one that cannot be registered."""
+    if params.current is not None and not call.client.devices.is_recovery_code(params.current):
+        raise InvalidInputError("this is not your current recovery code: the list of devices shows its date")
+    return new_recovery_code()
+
+
+class _NewCode(_CurrentCode):
+    code: str
+    retyped: str
+
+
+@routes.post("/api/recovery-code/register")
+async def _register_code(call: Call, params: _NewCode) -> None:
+    if read_recovery_code(params.retyped) != read_recovery_code(params.code):
+        raise InvalidInputError("this is not the new code: type the one that you have just written down")
+    await call.client.devices.set_recovery_code(params.code, current=params.current)
+    if key := call.client.directory.recovery_key(call.client.user):
+        call.session.preferences.acknowledged_devices.add(key.id.nkey)

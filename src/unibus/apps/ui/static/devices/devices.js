@@ -1,0 +1,62 @@
+// The Devices screen. A device is a `DeviceView`: see views/devices.py.
+import { useResource } from "../api.js";
+import { Badge, Header, html, Icon, Loaded } from "../components.js";
+import { formatDateTime } from "../format.js";
+import { addDevice } from "./linking.js";
+import { createRecoveryCode, RECOVERY_PURPOSE, replaceRecoveryCode } from "./recovery-code.js";
+import { revokeDevice } from "./revoking.js";
+
+const describeChange = (at, by) => `${formatDateTime(at)} by ${by}`;
+
+function Status({ device }) {
+  if (device.current) return html`<${Badge} tone="info">This device<//>`;
+  if (!device.revoked_at) return html`<${Badge} tone="good">Active<//>`;
+  return html`<${Badge}>${device.recovery ? "Replaced" : "Revoked"}<//>`;
+}
+
+const RevokeButton = ({ device }) => html`
+  <button class="quiet" aria-label="Revoke ${device.name}" onClick=${() => revokeDevice(device)}>Revoke</button>`;
+
+const DeviceRow = ({ device }) => html`
+  <li class="row">
+    <${Icon} icon=${device.recovery ? "key-round" : "laptop"} />
+    <div class="grow">
+      <strong>${device.name}</strong> <${Status} device=${device} />
+      <small>Added ${describeChange(device.added_at, device.added_by)}</small>
+      ${device.revoked_at && html`<small>Revoked ${describeChange(device.revoked_at, device.revoked_by)}</small>`}
+    </div>
+    ${!(device.current || device.recovery || device.revoked_at) && html`<${RevokeButton} device=${device} />`}
+  </li>`;
+
+function DeviceList(devices) {
+  const active = devices.filter((device) => !device.revoked_at);
+  const revoked = devices.filter((device) => device.revoked_at);
+  return html`
+    <ul class="card devices" aria-label="Devices">
+      ${[...active, ...revoked].map((device) => html`<${DeviceRow} key=${device.id} device=${device} />`)}
+    </ul>
+    <small>A device cannot revoke itself. To revoke this one, use another.</small>`;
+}
+
+const MissingCode = ({ admin }) => html`
+  <p class="notice warn">
+    You have none. If you lose your devices, you lose your user and its history.
+    ${admin && " If you are the only admin, nobody can manage the bus after that."}
+  </p>
+  <button onClick=${createRecoveryCode}>Create a recovery code</button>`;
+
+const ReplaceButton = () =>
+  html`<button class="quiet" onClick=${replaceRecoveryCode}>Replace the recovery code</button>`;
+
+export const Devices = ({ state }) => html`
+  <${Header} title="Devices" subtitle="Each can read all your rooms and history">
+    <button onClick=${addDevice}><${Icon} icon="plus" />Add a device</button>
+  <//>
+  <div class="page">
+    <${Loaded} resource=${useResource("devices", state.directory)}>${DeviceList}<//>
+    <section class="card recovery">
+      <h2>Recovery code</h2>
+      <p>${RECOVERY_PURPOSE}</p>
+      <${state.me.has_recovery_code ? ReplaceButton : MissingCode} admin=${state.me.admin} />
+    </section>
+  </div>`;

@@ -1,0 +1,36 @@
+// What other screens say about devices: a notice for a new one, and a mark on the messages of a revoked one.
+import { createContext } from "preact";
+import { useContext } from "preact/hooks";
+import { post, useResource } from "../api.js";
+import { html, Icon } from "../components.js";
+import { formatDateTime } from "../format.js";
+
+const RevokedDevices = createContext({});
+
+export const describeAddition = ({ name, recovery }) =>
+  recovery ? "A recovery code was created for your user" : `The device ${name} was added to your user`;
+
+function adviceFor({ recovery, revoked_at }) {
+  if (recovery) return "If that was not you, someone can take over your user: tell an admin now.";
+  if (revoked_at) return "It has since been revoked, but could read all your rooms until then.";
+  return "It can read all your rooms. If that was not you, revoke it and the device that added it.";
+}
+
+export const DeviceNotice = ({ device }) => html`
+  <div class="banner warn" role="alert">
+    <${Icon} icon=${device.recovery ? "key-round" : "laptop"} />
+    <div class="grow">
+      <strong>${describeAddition(device)}</strong>
+      <p>By ${device.added_by}, ${formatDateTime(device.added_at)}. ${adviceFor(device)} <a href="#/devices">Show devices</a></p>
+    </div>
+    <button class="quiet" onClick=${() => post("devices/acknowledge", { id: device.id })}>Dismiss</button>
+  </div>`;
+
+/** Messages are cached, and their device can be revoked later, so they cannot carry this themselves. */
+export function RevokedDevicesProvider({ state, children }) {
+  const { data } = useResource("devices/revoked", `${state.directory} ${state.stopped}`);
+  return html`<${RevokedDevices.Provider} value=${data}>${children}<//>`;
+}
+
+/** Return the name of the device with this id if it has been revoked. */
+export const useRevokedDevice = (id) => useContext(RevokedDevices)?.[id];

@@ -1,0 +1,79 @@
+"""A user's devices, and the steps of linking and revoking one."""
+
+from contextlib import suppress
+
+import segno
+
+from unibus import Client, Device, DeviceId, DirectoryState, InviteToken, Revocation
+from unibus.apps.ui.views import View
+from unibus.formats import is_local, parse_urls
+
+
+class DeviceView(View):
+    """A device or a recovery code. `added_by` and `revoked_by` name devices, as `handle/name` if another user's."""
+
+    id: str
+    name: str
+    current: bool
+    recovery: bool
+    added_at: float
+    added_by: str
+    revoked_at: float | None
+    revoked_by: str | None
+
+
+class DeviceTokenView(View):
+    """A token for a new machine.
+
+    Attributes:
+        qr_code: A data URL, or None if the token is too long for one.
+        local_url: The token's address, if it works only on this machine.
+    """
+
+    token: str
+    qr_code: str | None
+    local_url: str | None
+
+
+class DeviceRevocationView(View):
+    """What to review. `suspect_code_at` is the date of a recovery code that one of the revoked devices created."""
+
+    revocation: Revocation
+    suspect_code_at: float | None
+
+
+def device_view(client: Client, device: Device) -> DeviceView:
+    """Describe a device of any user."""
+    return DeviceView(
+        id=device.id.nkey,
+        name=device.name,
+        current=device == client.devices.current,
+        recovery=device.is_recovery,
+        added_at=device.added_at,
+        added_by=_signer_name(client.directory, device, device.added_by),
+        revoked_at=device.revoked_at,
+        revoked_by=_signer_name(client.directory, device, device.revoked_by) if device.revoked_by else None,
+    )
+
+
+def _signer_name(directory: DirectoryState, device: Device, signer_id: DeviceId) -> str:
+    signer = directory.devices[signer_id]
+    return signer.name if signer.user == device.user else f"{directory.handle_of(signer.user)}/{signer.name}"
+
+
+def new_device_views(client: Client, acknowledged: set[str]) -> list[DeviceView]:
+    """Describe the user's devices that are newer than this one, except those whose ids are in `acknowledged`.
+
+    That includes the ones that this device added, because a thief may have a copy of its key.
+    """
+    since, devices = client.devices.current.added, client.directory.devices_of(client.user)
+    return [device_view(client, item) for item in devices if item.added > since and item.id.nkey not in acknowledged]
+
+
+def device_token_view(token: InviteToken) -> DeviceTokenView:
+    """Describe a token from `Devices.invite`."""
+    qr_code = None
+    with suppress(segno.DataOverflowError):
+        qr_code = segno.make_qr(token.text).svg_data_uri(light="white", omitsize=True)
+    local_url = token.url if all(map(is_local, parse_urls(token.url))) else None
+    return DeviceTokenView(token=token.text, qr_code=qr_code, local_url=local_url)

@@ -153,6 +153,10 @@ class Devices:
 
     def plan_revocation(self, names: Iterable[str], *, keep: Iterable[str] = ()) -> Sequence[Device]:
         """Return the active devices that `revoke` would revoke, as of the last sync. Raises as `revoke`."""
+        return [device for device in self._find_suspects(names, keep) if device.revoked is None]
+
+    def _find_suspects(self, names: Iterable[str], keep: Iterable[str]) -> Sequence[Device]:
+        """Return the named devices and those that they added, even revoked ones: a thief may have used those too."""
         directory, user = self._context.directory, self._context.user
         named, kept = _find_devices(directory, user, names), _find_devices(directory, user, keep)
         if self.current in named:
@@ -167,7 +171,7 @@ class Devices:
         for device in directory.devices_of(user):  # oldest first, so one pass follows whole chains
             if device.added_by in suspect and not (device in kept or device == self.current or device.is_recovery):
                 suspect.add(device.id)
-        return [device for device in directory.active_devices(user) if device.id in suspect]
+        return [device for device in directory.devices_of(user) if device.id in suspect or device in named]
 
     async def revoke(self, names: Iterable[str], *, keep: Iterable[str] = ()) -> Revocation:
         """Revoke devices permanently and replace the user key, in one step. Then rotate the keys of the user's rooms.
@@ -187,14 +191,12 @@ class Devices:
             ConstraintError: One of `names` is this device.
             InvalidInputError: A device is in both lists.
         """
-        context, names = self._context, tuple(names)
+        context = self._context
         directory = await context.replica.sync_directory()
-        plan, start = self.plan_revocation(names, keep=keep), directory.head.sequence
-        await context.writer.replace_user_key(
-            {item.id for item in directory.active_devices(context.user) if item not in plan}
-        )
+        suspects, start = {device.id for device in self._find_suspects(names, keep)}, directory.head.sequence
+        await context.writer.replace_user_key({item.id for item in directory.active_devices(context.user)} - suspects)
         devices = context.directory.devices_of(context.user)
-        revoked = [device for device in devices if device.name in names or (device.revoked or 0) > start]
+        revoked = [device for device in devices if device.id in suspects or (device.revoked or 0) > start]
         return await update_rooms(context, context.directory.users[context.user], revoked)
 
     async def recover(self, name: str, identity: Identity) -> Revocation:
@@ -290,7 +292,7 @@ class Devices:
         Raises:
             NotFoundError: There is no such active user, or they have no device with one of the names.
             ForbiddenError: This identity is not an admin.
-            ConstraintError: The user would be left with neither a device nor a recovery code, or is this client's.
+            ConstraintError: The user is this client's, or has no recovery code and is an admin or would keep no device.
         """
         context, keep = self._context, tuple(keep)
         locked: list[Device] = []

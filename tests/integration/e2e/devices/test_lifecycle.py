@@ -80,3 +80,17 @@ async def test_kept_device_replaces_the_key_after_a_lock(endpoint: BusEndpoint) 
         assert ada.directory.exposed == {bob.user}
     async with unibus.connect(endpoint.url, first_identity("desktop of a test")) as desktop:
         assert (desktop.directory.exposed, desktop.directory.rekeyed) == (set(), {bob.user})
+
+
+async def test_spare_that_the_thief_has_revoked_is_still_reviewed(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap()
+    laptop, spare = first_identity("laptop of a test"), first_identity("spare of a thief")
+    async with endpoint.connect_as("ada") as ada:
+        await ada.devices.add("laptop", laptop)
+        async with unibus.connect(endpoint.url, laptop) as thief:
+            await thief.devices.add("spare", spare)
+            async with unibus.connect(endpoint.url, spare) as accomplice:
+                await accomplice.add_user("eve", first_identity("accomplice").card())
+            await thief.devices.revoke(["spare"])
+        revocation = await ada.devices.revoke(["laptop"])
+        assert (revocation.devices, revocation.added) == (("laptop", "spare"), ("eve",))

@@ -304,6 +304,12 @@ def test_lock_needs_an_admin_and_leaves_a_way_back(scene: Scene) -> None:
             signer.append(body)
 
 
+def test_stolen_device_cannot_lock_out_an_admin_without_a_code(scene: Scene) -> None:
+    scene.admin.add("discarded")
+    with pytest.raises(ConstraintError, match="admin without a recovery code"):
+        scene.laptop.append(scene.lock(scene.admin))
+
+
 def test_only_the_user_replaces_a_locked_key_and_only_once(scene: Scene) -> None:
     scene.admin.append(scene.lock(scene.laptop, scene.phone))
     body = scene.recovery.revocation()

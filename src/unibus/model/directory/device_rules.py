@@ -131,6 +131,11 @@ def check_lock(state: DirectoryState, record: Record, body: UserLock) -> None:
         raise ConstraintError(
             f"{handle} has no recovery code and could never return: keep a device, or run unibus user revoke {handle}"
         )
+    if state.is_admin(body.user) and state.recovery_key(body.user) is None:
+        # Keeping only a device that no longer exists would revoke an admin without the signer's recovery key.
+        raise ConstraintError(
+            f"{handle} is an admin without a recovery code: demote them first, or let them run unibus device revoke"
+        )
 
 
 def _remaining_keys(state: DirectoryState, user: str, nkeys: Collection[str]) -> set[DeviceId]:

@@ -63,6 +63,7 @@ export const DEVICE_RULES = {
     check(directory.isAdmin(signer), "only an admin may lock a user", "forbidden");
     check(user !== signer, "an admin cannot lock themselves");
     check(remaining(directory, user, devices).length > 0, "the user could never return");
+    check(!directory.isAdmin(user) || directory.recoveryKey(user), "the admin has no recovery key");
     return () => {
       directory.revokeDevices(devices, record);
       directory.userKey(user).exposed = true;

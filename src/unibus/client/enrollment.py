@@ -107,7 +107,7 @@ async def join_profile(
 
     Args:
         invite: The token, or the whole line that `unibus user invite` or `unibus device add` prints.
-        handle: The requested handle, unless the invite specifies one.
+        handle: The requested handle. It can be None if the invite specifies one.
         name: The profile's name. A named profile gets its own identity file, unless `settings` names one.
         timeout: Seconds per request, including retries.
         on_digits: As for `join_bus`.

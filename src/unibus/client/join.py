@@ -56,7 +56,7 @@ async def join_bus(
     Args:
         token: The invite, from `read_token`.
         identity: The identity of the new user or device.
-        handle: The requested handle. Ignored if the invite specifies one.
+        handle: The requested handle. It can be None if the invite specifies one.
         url: Overrides the node URLs in the token.
         state: The state file in which to pin the bus id.
         timeout: Seconds per request, including retries.
@@ -72,11 +72,13 @@ async def join_bus(
         InviteUsedError: Another identity has used it.
         InviteExpiredError: It has expired.
         InviteRevokedError: It was withdrawn.
-        InvalidInputError: Neither the caller nor the invite specifies a handle, or `on_digits` is missing.
+        InvalidInputError: `handle` is missing or differs from the invite's, or `on_digits` is missing.
         ConstraintError: The handle is taken, or the identity has been on the bus.
         WrongBusError: The node serves another bus.
         VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
     """
+    if token.user is not None and handle is not None:
+        raise InvalidInputError("this token links a device to an existing user, who has a handle: pass None instead")
     tls_context = resolve_tls_context(tls, ca) or (create_tls_context(b"".join(token.ca)) if token.ca else None)
     trust_store = TrustStore(state)
     trust_store.pin_bus(token.bus)
@@ -114,14 +116,20 @@ async def join_bus(
         raise invite_error or VerificationError(
             "the server acknowledged the join, but did not record it; tell the person who invited you"
         )
-    if not set(attempted_handles) <= {handle, invite.handle}:
-        raise VerificationError(
-            f"you have joined as {final_handle}, but the server falsely claimed that the invite requires this handle"
-        )
+    _check_handle(final_handle, handle, invite.handle, attempted_handles)
     if api.url not in api.nodes.configured:  # they are down, so keep the invite's list until they can name their peers
         trust_store.record_peers(api.nodes.peers, time.time())
         await trust_store.save()
     return final_handle
+
+
+def _check_handle(actual: str, requested: str | None, reserved: str | None, attempted: list[str]) -> None:
+    if not set(attempted) <= {requested, reserved}:
+        raise VerificationError(
+            f"you have joined as {actual}, but the server falsely claimed that the invite requires this handle"
+        )
+    if requested not in {None, actual}:
+        raise InvalidInputError(f"you have already joined as {actual}, not {requested}: omit --handle")
 
 
 def _explain(error: UnibusError, token: InviteToken) -> UnibusError:
@@ -176,6 +184,10 @@ async def _join(
     join_handle = view.handle or handle
     if join_handle is None:
         raise InvalidInputError("this invite does not specify a handle; choose one with --handle")
+    if handle not in {None, join_handle}:
+        raise InvalidInputError(
+            f"this invite is for the handle {join_handle}, not {handle}: omit --handle, or ask for another invite"
+        )
     record = RecordSigner(identity, int(time.time()), secrets.token_bytes).join(token, _head(view), join_handle)
     attempted_handles.append(join_handle)
     await api.join(record)

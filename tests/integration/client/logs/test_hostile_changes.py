@@ -18,7 +18,7 @@ from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.crypto.roomkey import seal_to
-from unibus.errors import NotFoundError, VerificationError
+from unibus.errors import InvalidInputError, NotFoundError, VerificationError
 from unibus.model.api.schemas import AppendRequest, HeadView, JoinRequest, JoinView, RoomsPage
 from unibus.model.bodies import InviteCreate
 from unibus.model.records import DIRECTORY, room_log
@@ -126,8 +126,7 @@ async def test_known_room_omitted_from_listing_is_fetched(server: FakeControlPla
         assert [room.id for room in await client.rooms()] == [room_id]
 
 
-@pytest.mark.parametrize("handle", ["zoe", None])
-async def test_server_cannot_impose_handle(server: FakeControlPlane, handle: str | None) -> None:
+async def test_server_cannot_impose_handle(server: FakeControlPlane) -> None:
     world = server.world
     token = InviteToken(world.bus, SigningKey.from_seed(bytes(32)), server.url)
     invite = InviteCreate(invite=token.key.public, role="member", expires=SIGNED_AT + 3600, handle=None)
@@ -144,5 +143,7 @@ async def test_server_cannot_impose_handle(server: FakeControlPlane, handle: str
         return web.json_response(text=FAKE_HEAD, status=201)
 
     server.handlers["/v1/join"] = join
+    with pytest.raises(InvalidInputError, match="for the handle ada-, not zoe"):
+        await join_bus(token, identity("zoe"), "zoe")
     with pytest.raises(VerificationError, match="joined as ada-"):
-        await join_bus(token, identity("zoe"), handle)
+        await join_bus(token, identity("zoe"), None)

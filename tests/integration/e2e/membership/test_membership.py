@@ -71,7 +71,11 @@ async def test_unusable_invites_raise_distinct_errors(endpoint: BusEndpoint) -> 
         await assert_rejected(valid_invite, ConstraintError, "bob")
         await assert_rejected(valid_invite, InvalidInputError, None)
         named_invite = await ada.invite(handle="zoe", role="admin")
-        assert await join_bus(named_invite, first_identity("zoe"), "somebody-else") == "zoe"
+        with pytest.raises(InvalidInputError, match="for the handle zoe, not zed: omit --handle"):
+            await join_bus(named_invite, first_identity("zoe"), "zed")
+        assert await join_bus(named_invite, first_identity("zoe"), None) == "zoe"
+        with pytest.raises(InvalidInputError, match="already joined as zoe, not zed"):
+            await join_bus(named_invite, first_identity("zoe"), "zed")
         assert (await context_of(ada).replica.sync_directory()).is_admin(user("zoe"))
 
 

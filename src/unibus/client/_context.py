@@ -18,6 +18,7 @@ from unibus.client._nats.manager import ConnectionManager
 from unibus.client._state.flusher import StateFlusher
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.identity import Identity
+from unibus.errors import ForbiddenError
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY
 
@@ -113,4 +114,6 @@ class ClientContext:
         return state is not None and state.may_write(self.user, self.directory)
 
     async def _check_access(self) -> None:
+        if self.directory.is_backup_user(self.user):
+            raise ForbiddenError("a backup user cannot log in to NATS: use another identity")
         await self.api.get_records(DIRECTORY, self.directory.head.sequence)

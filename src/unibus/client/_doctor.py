@@ -103,9 +103,12 @@ async def _run_checks(
         yield Check(
             "identity", "ok", f"{identity.device.nkey[:12]}… is a device of {directory.handle_of(replica.user)}"
         )
-        yield _check_recovery(directory, replica.user)
-        yield state_check
-        for check in await _check_transports(node, view, tls, identity.nats_login(bus, replica.user)):
+        if directory.is_backup_user(replica.user):
+            checks = [Check(name, "skip", "not for a backup user") for name in ("recovery", "nats", "websocket")]
+        else:
+            login = identity.nats_login(bus, replica.user)
+            checks = [_check_recovery(directory, replica.user), *await _check_transports(node, view, tls, login)]
+        for check in (state_check, *checks):
             yield check
 
 

@@ -127,8 +127,8 @@ class Client:
         Args:
             handle: The new user's handle.
             card: The user's public keys, from `Identity.card`.
-            role: "member" or "admin".
-            recovery_code: This user's recovery code, if they have one and the role is "admin".
+            role: "member", "admin", or "backup" for a user who can only back up and verify the bus.
+            recovery_code: This user's recovery code, if they have one and the role is not "member".
 
         Raises:
             ForbiddenError: This identity is not an admin.
@@ -171,7 +171,7 @@ class Client:
 
         Args:
             handle: The user.
-            role: "member" or "admin".
+            role: "member" or "admin". A role cannot be changed to or from "backup".
             recovery_code: This user's recovery code, if they have one.
 
         Raises:
@@ -200,7 +200,7 @@ class Client:
             url: Node URLs that the new user can reach. Defaults to those passed to `connect`, with their
                 cluster's other nodes as a fallback.
             include_ca: For https URLs, put the certificates from this connection's `ca` file in the token.
-            recovery_code: This user's recovery code, if they have one and the role is "admin".
+            recovery_code: This user's recovery code, if they have one and the role is not "member".
 
         Returns:
             The token. It is a secret: anyone who has it can join.
@@ -408,7 +408,7 @@ class Client:
         allow_message_loss: bool = False,
         check: Callable[[Path], Awaitable[None]] | None = None,
     ) -> int:
-        """Download and sign a backup of the whole bus, which the node verifies first. Requires an admin.
+        """Download and sign a backup of the whole bus, which the node verifies first. For admins and backup users.
 
         Args:
             path: The file to create, with mode 0600.
@@ -421,7 +421,7 @@ class Client:
             The file's size in bytes.
 
         Raises:
-            ForbiddenError: This identity is not an admin.
+            ForbiddenError: This identity is neither an admin nor a backup user.
             DataDamagedError: The node's data failed verification.
             InvalidInputError: `path` exists, cannot be written, or is being written by another process.
             LimitReachedError: Another backup or verification is running.
@@ -431,7 +431,7 @@ class Client:
         )
 
     async def verify_storage(self, *, progress: ProgressHandler = lambda *_: None) -> DamageReport:
-        """Ask the current node to check everything that it stores. Requires an admin.
+        """Ask the current node to check everything that it stores. For admins and backup users.
 
         Args:
             progress: Called with the current stage, the units done, and the total if it is known.

@@ -21,7 +21,7 @@ from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, ROOM_PREFIX
 from unibus.model.room import VerifiedRoom
 
-_RANKS = {None: 0, "reader": 1, "member": 2, "owner": 3, "admin": 3}
+_RANKS = {None: 0, "reader": 1, "backup": 1, "member": 2, "owner": 3, "admin": 3}
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@
     stream.snapshot      the frames, as JetStream writes them
     blobs/<room>/<id>    sealed blobs
     store.sqlite3        records and sealed keys
-    signature.jws        by the admin who fetched it, over every byte before this member
+    signature.jws        by the admin or backup user who fetched it, over every byte before this member
 
 Each member has exactly one valid tar header, so readers compare headers instead of interpreting them. This rules out
 links, path traversal, long names and every other tar feature.
@@ -111,7 +111,7 @@ _LINE: TypeAdapter[ManifestLine] = TypeAdapter(Annotated[ManifestLine, Field(dis
 
 
 class BackupSignature(StrictModel):
-    """The payload that an admin signs after downloading a backup. `at` is Unix seconds by the admin's clock."""
+    """The payload that is signed after downloading a backup. `at` is Unix seconds by the signer's clock."""
 
     v: Literal[1] = 1
     bus: Digest

@@ -15,7 +15,7 @@ from unibus.crypto.sealing import SEALED_BYTES, check_public
 from unibus.errors import InvalidInputError
 from unibus.model.numbering import MAX_NUMBER
 
-Role = Literal["admin", "member"]
+Role = Literal["admin", "member", "backup"]
 InviteRole = Role | Literal["device"]
 RoomRole = Literal["owner", "member", "reader"]
 History = Literal["shared", "since-join"]

@@ -36,10 +36,10 @@ def parse_duration(text: str) -> int:
 
 role_option = click.option(
     "--role",
-    type=click.Choice(["member", "admin"]),
+    type=click.Choice(["member", "admin", "backup"]),
     default="member",
     show_default=True,
-    help="The new user's role. Admins can add and revoke users.",
+    help="The new user's role. Admins can add and revoke users. A backup user can only back up and verify the bus.",
 )
 
 
@@ -89,6 +89,8 @@ def invite(
     includes its certificate.
     """
     seconds = parse_duration(expires)
+    if rooms and role == "backup":
+        raise click.UsageError("a backup user cannot be in a room: omit --room")
 
     async def create(client: "Client", code: str | None) -> bool:
         targets = {room.id: room for room in [await _open_own_room(client, name) for name in rooms]}

@@ -142,7 +142,7 @@ def show(cli: CliContext, handle: str) -> None:
 def role(cli: CliContext, handle: str, role: "Role", recovery_file: Path | None) -> None:
     """Change a user's role.
 
-    Admins can add and revoke users.
+    Admins can add and revoke users. The role backup is given only by `user invite` and `user add`, and never changes.
     """
     run_with_code(cli, recovery_file, lambda client, code: client.set_role(handle, role, recovery_code=code))
     cli.print_result({"handle": handle, "role": role}, f"{handle} is now {role}")

@@ -42,6 +42,8 @@ def check_signer_rank(state: DirectoryState, device: DeviceId, body: StrictModel
             action = "revoking an admin"
         case UserAdmit(role="admin") | InviteCreate(role="admin") | UserRole() if state.is_admin(signer):
             action = "appointing or demoting an admin"
+        case UserAdmit(role="backup") | InviteCreate(role="backup") if state.is_admin(signer):
+            action = "adding a backup user"
         case _:
             return
     recovery_key = state.recovery_key(signer)

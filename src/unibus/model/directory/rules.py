@@ -117,6 +117,8 @@ def _check_role(state: DirectoryState, record: Record, body: UserRole) -> None:
     _require_active(state, body.user)
     if state.users[body.user].role == body.role:
         raise ConstraintError(f"{state.handle_of(body.user)} already has the role {body.role}")
+    if body.role == "backup" or state.is_backup_user(body.user):
+        raise ConstraintError("a role cannot be changed to or from backup: invite a new user instead")
     if not state.has_other_admin(body.user):
         raise ConstraintError("the last admin cannot be demoted: make another user an admin first")
 
@@ -198,5 +200,7 @@ def check_directory_record(state: DirectoryState, record: Record) -> None:
     if not isinstance(body, BusCreate | UserJoin | DeviceRequest):
         if state.active_user_of(record.device) is None:
             raise UnknownUserError("the signer of this record is not an active user of the bus")
+        if state.is_backup_user(state.user_of(record.device)):
+            raise ForbiddenError("a backup user can only back up and verify the bus")
         device_rules.check_signer_rank(state, record.device, body)
     RULES[type(body)](state, record, body)

@@ -22,7 +22,7 @@ class User:
     Attributes:
         user: The user's id, which is the public nkey (`U…`) of their first device.
         handle: The user's short name.
-        role: `admin` or `member`.
+        role: `admin`, `member`, or `backup` for a user who can only back up and verify the bus.
         card_key: The public sealing key in the user's card. It may have been replaced; see `DirectoryState.user_key`.
         admitted: Sequence number of the directory record that added the user.
         revoked: Sequence number of the record that revoked the user, or None if active.
@@ -203,6 +203,14 @@ class DirectoryState:
     def is_admin(self, user: str) -> bool:
         """Return whether `user` is an active admin."""
         return self.is_active(user) and self.users[user].role == "admin"
+
+    def is_backup_user(self, user: str) -> bool:
+        """Return whether `user` was added with the role `backup`, which never changes."""
+        return user in self.users and self.users[user].role == "backup"
+
+    def may_back_up(self, user: str) -> bool:
+        """Return whether `user` is an active admin or backup user."""
+        return self.is_active(user) and self.users[user].role in {"admin", "backup"}
 
     def admin_at(self, user: str, sequence: int) -> bool:
         """Return whether `user` was an active admin after record `sequence`."""

@@ -65,6 +65,11 @@ class RuleContext:
             status = "has not accepted the invitation yet" if self.is_invited(user) else "is not in the room"
             raise ConstraintError(f"{self.directory.handle_of(user)} {status}")
 
+    def reject_backup_user(self, user: str) -> None:
+        """Raise `ConstraintError` if `user` has the role `backup`."""
+        if self.directory.is_backup_user(user):
+            raise ConstraintError(f"{self.directory.handle_of(user)} is a backup user and cannot be in a room")
+
     def has_owner(self) -> bool:
         """Return whether the room has an active owner."""
         return any(role == "owner" and self.is_active(member) for member, role in self.state.roles.items())
@@ -93,11 +98,14 @@ def _check_name(name: str) -> None:
 def _check_create(context: RuleContext, body: RoomCreate) -> None:
     if context.state.id != room_id(context.state.bus, context.signer, body.salt):
         raise ConstraintError("the room id does not match its creator and salt")
+    context.reject_backup_user(context.signer)
     _check_name(body.name)
     if handles := direct_handles(body.name):
         users = [entry.user for entry in context.directory.users.values() if entry.handle in handles]
         if context.signer not in users or sum(map(context.is_active, users)) != len(handles):
             raise ConstraintError("a direct room must be named after its creator and another user of the bus")
+        for user in users:
+            context.reject_backup_user(user)
     context.require_next_epoch(body.epoch)
 
 
@@ -125,6 +133,7 @@ def _check_add(context: RuleContext, body: RoomAdd) -> None:
         raise ConstraintError(f"a direct room is only for {' and '.join(handles)}, both as owners: create a room")
     if not context.is_active(body.user):
         raise ConstraintError(f"{context.directory.handle_of(body.user)} is not on the bus")
+    context.reject_backup_user(body.user)
     check_not_full(context.state, context.directory, context.directory_head.sequence)
     if body.epoch is not None:
         context.require_next_epoch(body.epoch)

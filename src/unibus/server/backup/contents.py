@@ -1,6 +1,6 @@
 """The verified contents of a bus, as the importer reads them, and how to get them from an archive file.
 
-An archive is either a backup, which an admin has signed, or the export of a stopped node, which has no signature. An
+An archive is either a backup, which is signed, or the export of a stopped node, which has no signature. An
 export is accepted only with its SHA-256. Otherwise whoever stores a backup could edit it and pass it off as an export.
 """
 
@@ -53,7 +53,7 @@ def unpack(path: Path, directory: Path, sha256: str | None, progress: ProgressHa
 
     Args:
         path: The archive. The result reads blobs from it.
-        directory: An empty directory for the extracted files.
+        directory: The directory for the extracted files.
         sha256: The hexadecimal SHA-256 of an export, or None for a backup.
         progress: Called as the work advances.
 

@@ -116,7 +116,7 @@ class BackupService:
         """Create a verified backup, which can be streamed until the block ends.
 
         Args:
-            actor: An admin's public key.
+            actor: The id of an admin or backup user.
             progress: May be called from another thread.
             allow_message_loss: Continue if the only damage is lost messages, which does not prevent a restore.
 
@@ -142,10 +142,10 @@ class BackupService:
         """Reserve the working directory for one `scan`, and write `action` to the audit log.
 
         Raises:
-            ForbiddenError: `actor` is not an admin.
+            ForbiddenError: `actor` is neither an admin nor a backup user.
             LimitReachedError: Another backup or verification is running.
         """
-        self._authorizer.require_admin(actor)
+        self._authorizer.require_backup_access(actor)
         if self._lock.locked():
             raise LimitReachedError("another backup or verification is running: try again when it is done")
         async with self._lock:
@@ -253,14 +253,14 @@ class BackupService:
     async def _read_member(
         self, actor: str, path: Path, size: int, expected_digest: str | None
     ) -> AsyncGenerator[bytes, None]:
-        """Yield one member and its padding, rechecking for each block that `actor` is still an admin."""
+        """Yield one member and its padding, rechecking for each block that `actor` may still back up."""
         hasher = sha256()
         with path.open("rb") as file:
             remaining = size
             while block := await asyncio.to_thread(file.read, min(READ_SIZE, remaining)):
                 remaining -= len(block)
                 await asyncio.to_thread(hasher.update, block)
-                self._authorizer.require_admin(actor)
+                self._authorizer.require_backup_access(actor)
                 yield block
         if remaining or (expected_digest is not None and b64u(hasher.digest()) != expected_digest):
             raise StorageUnavailableError(

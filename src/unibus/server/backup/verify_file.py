@@ -71,6 +71,6 @@ def check_signer(verified: VerifiedState, signer: DeviceId, signature: BackupSig
     if signature.bus != verified.directory.bus:
         raise BackupInvalidError("the backup was signed for another bus")
     user = verified.directory.active_user_of(signer)
-    if user is None or not verified.directory.is_admin(user):
+    if user is None or not verified.directory.may_back_up(user):
         raise BackupInvalidError("the backup is not signed by an admin of its bus")
     return user

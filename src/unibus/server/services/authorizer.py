@@ -68,6 +68,12 @@ class Authorizer:
             raise ForbiddenError("only an admin may do this")
         return actor
 
+    def require_backup_access(self, actor: str) -> None:
+        """Check that `actor` is an active admin or backup user. Raises the errors of `require_admin`."""
+        self._cache.check_current()
+        if not self._cache.directory.may_back_up(actor):
+            raise ForbiddenError("only an admin or a backup user may do this")
+
     async def require_member(self, actor: str, room: str) -> VerifiedRoom:
         """Check that `actor` is a member and return the room.
 
@@ -127,6 +133,8 @@ class Authorizer:
 
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
         self.require_user(user)
+        if self._cache.directory.is_backup_user(user):
+            raise ForbiddenError("a backup user cannot log in to NATS")
         if rooms is None:
             # Truncate rather than reject, or a user with many rooms would be locked out.
             rooms = await self.list_rooms(user, "", MAX_ROOMS_PER_CONNECTION)

@@ -8,7 +8,7 @@ const focusList = (element) => element?.querySelector("select").focus();
 function PersonField() {
   const resource = useResource("users");
   function choices(users) {
-    const others = users.filter((user) => !user.me && !user.revoked);
+    const others = users.filter((user) => !user.me && !user.revoked && user.role !== "backup");
     if (!others.length) return html`<p>Nobody else is on the bus yet. An admin can invite more people.</p>`;
     const options = Object.fromEntries(others.map(({ handle }) => [handle, handle]));
     return html`

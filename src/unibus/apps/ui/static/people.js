@@ -22,6 +22,7 @@ import { capitalize, formatDateTime } from "./format.js";
 import { Review } from "./review.js";
 
 const ROLES = { member: "Member", admin: "Admin: can invite and revoke people" };
+const INVITE_ROLES = { ...ROLES, backup: "Backup: can only back up the bus" };
 
 export const compareFingerprint = (user) =>
   openDialog({
@@ -79,7 +80,7 @@ const invite = () =>
     submit: "Create invite",
     body: html`
     <${Field} label="Handle (optional)" name="handle" placeholder="They choose their own" />
-    <${Select} label="Role" name="role" options=${ROLES} />
+    <${Select} label="Role" name="role" options=${INVITE_ROLES} />
     <${Select} label="Expires in" name="ttl" options=${{ 3600: "1 hour", 86400: "1 day", 604800: "7 days" }} />
     <${Field} label="Server address (optional)" name="url" placeholder="https://bus.example:8470"
       hint="Needed if they cannot reach the address that you use, such as 127.0.0.1." />`,
@@ -114,8 +115,8 @@ const Person = ({ user, manage }) => html`
         <button class="quiet" aria-label="Fingerprint of ${user.handle}" onClick=${() => compareFingerprint(user)}>
           <${Icon} icon="shield-check" />Fingerprint
         </button>
-        ${manage && html`<button class="quiet" onClick=${() => setRole(user)}>Change role</button>`}
-        ${manage && !user.me && html`<button class="quiet" aria-label="Lock ${user.handle}" onClick=${() => lockUser(user)}>Lock</button>`}
+        ${manage && user.role !== "backup" && html`<button class="quiet" onClick=${() => setRole(user)}>Change role</button>`}
+        ${manage && !user.me && user.role !== "backup" && html`<button class="quiet" aria-label="Lock ${user.handle}" onClick=${() => lockUser(user)}>Lock</button>`}
         ${manage && !user.me && html`<button class="quiet" aria-label="Revoke ${user.handle}" onClick=${() => revoke(user)}>Revoke</button>`}
       </div>
     </td>

@@ -54,7 +54,7 @@ def retention_view(room: Room) -> RetentionView:
 def room_details_view(room: Room, users: list[UserView]) -> RoomDetailsView:
     """Describe a room, given all users of the bus."""
     roles, invited = room.state.roles, room.invited
-    active = [user for user in users if not user.revoked]
+    active = [user for user in users if not user.revoked and user.role != "backup"]
     return RoomDetailsView(
         members=[_with_role(user, roles[user.user]) for user in active if user.user in roles],
         invited=[_with_role(user, invited[user.handle]) for user in active if user.handle in invited],

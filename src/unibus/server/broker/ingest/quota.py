@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 
 import nats.errors
 
-from unibus.errors import QuotaExceededError, UnibusError, UnknownUserError
+from unibus.errors import ForbiddenError, QuotaExceededError, UnibusError, UnknownUserError
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.connections.traffic import POLL_INTERVAL
@@ -107,7 +107,7 @@ class MessageQuota:
     async def _is_active_user(self, user: str) -> bool:
         try:
             await self._context.policy.authorize_connection(user, ())
-        except UnknownUserError:
+        except (UnknownUserError, ForbiddenError):
             return False
         return True
 

@@ -1,4 +1,4 @@
-"""The routes that back up and verify a node, for admins."""
+"""The routes that back up and verify a node, for admins and backup users."""
 
 from contextlib import AsyncExitStack, aclosing
 
@@ -62,7 +62,7 @@ class BackupApi:
         ]
 
     async def download_backup(self, request: web.Request) -> web.StreamResponse:
-        """Prepare and download a backup. Requires an admin."""
+        """Prepare and download a backup. Requires an admin or a backup user."""
         caller = await self._authenticator.authenticate(request)
         allow_loss = bool(query_int(request.query, ALLOW_MESSAGE_LOSS.name, 0, 1))
         stream = ProgressStream(request, _BACKUP_TYPE)
@@ -76,7 +76,7 @@ class BackupApi:
         return stream.response
 
     async def verify_storage(self, request: web.Request) -> web.StreamResponse:
-        """Verify all stored data and update the node's health. Requires an admin."""
+        """Verify all stored data and update the node's health. Requires an admin or a backup user."""
         caller = await self._authenticator.authenticate(request)
         stream = ProgressStream(request)
         return await stream.finish(await stream.run(self._backups.find_damage(caller.user, stream.update)))

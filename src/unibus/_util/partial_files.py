@@ -1,19 +1,26 @@
-"""Hidden files that hold a download until it is complete.
+"""Hidden files that hold a download until it is complete, and scratch space for one.
 
 The writer holds a lock on the file, so one that a killed process left behind can be reused.
 """
 
+import asyncio
 import contextlib
 import os
 import stat
-from collections.abc import Iterator
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
 from io import FileIO
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from filelock import lock_descriptor
 
+from unibus._util.files import rename_durably
 from unibus._util.platforms import O_NOFOLLOW, WINDOWS
 from unibus.errors import InvalidInputError, describe_os_error
+
+_REMOVE_AT_EOF = "import shutil, sys; sys.stdin.read(); shutil.rmtree(sys.argv[1], ignore_errors=True)"
 
 
 @contextlib.contextmanager
@@ -36,6 +43,42 @@ def open_partial(path: Path, partial: Path) -> Iterator[FileIO]:
         if not lock_descriptor(file.fileno(), blocking=False) or _was_moved(file, partial):
             raise InvalidInputError(f"another process is downloading to {path}; wait for it or choose another path")
         yield file
+
+
+@contextlib.asynccontextmanager
+async def create_atomically(path: Path) -> AsyncIterator[tuple[FileIO, Path]]:
+    """Yield an empty hidden file and its path. It becomes `path` if the block succeeds, and is removed otherwise.
+
+    Raises:
+        InvalidInputError: As `open_partial`, or the block raised `OSError`.
+    """
+    partial = path.with_name(f".{path.name[:50]}.part")  # file names have 255 bytes, a character up to 4
+    with open_partial(path, partial) as file:
+        try:
+            file.truncate(0)  # a killed process may have left data
+            yield file, partial
+            close_on_windows(file)
+            await asyncio.to_thread(rename_durably, partial, path)
+        except BaseException as error:
+            close_on_windows(file)
+            partial.unlink(missing_ok=True)  # not after the rename, when the name may belong to another process
+            if isinstance(error, OSError):
+                raise write_error(path, error) from error
+            raise
+
+
+def write_error(path: Path, error: OSError) -> InvalidInputError:
+    """Describe a failure to write `path`."""
+    return InvalidInputError(f"cannot write {path}: {describe_os_error(error)}")
+
+
+@contextlib.contextmanager
+def plaintext_directory(parent: Path | None = None) -> Iterator[Path]:
+    """Create a private temporary directory. If this process is killed, a child process removes it."""
+    with TemporaryDirectory(prefix="unibus-", dir=parent) as directory:
+        command = [sys.executable, "-I", "-S", "-c", _REMOVE_AT_EOF, directory]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True):  # noqa: S603 - a fixed program
+            yield Path(directory)
 
 
 def close_on_windows(file: FileIO) -> None:

@@ -7,7 +7,8 @@ import click
 
 from unibus._util.files import shell_quote
 from unibus._util.platforms import require_server_support
-from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
+from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
+from unibus.cli.node.verify import decrypt_option
 from unibus.cli.output import examples, local_time
 from unibus.cli.progress import progress_bar
 
@@ -25,9 +26,10 @@ from unibus.cli.progress import progress_bar
     required=True,
     help="Data directory to restore into. It must not contain a bus.",
 )
+@decrypt_option
 @nats_server_option
 @pass_cli
-def command(cli: CliContext, file: Path, data_dir: Path, nats_server: Path | None) -> None:
+def command(cli: CliContext, file: Path, data_dir: Path, decrypt_with: Path | None, nats_server: Path | None) -> None:
     """Restore the backup FILE into a new data directory on this host.
 
     The whole backup is verified first. If verification fails, the directory is left unchanged. To restore a
@@ -37,7 +39,11 @@ def command(cli: CliContext, file: Path, data_dir: Path, nats_server: Path | Non
     from unibus.server.backup.restore import restore
 
     with progress_bar() as progress:
-        summary = run(restore(file, data_dir, nats_server=nats_server, clock=time.time, progress=progress))
+        summary = run_with_cleanup(
+            restore(
+                file, data_dir, decrypt_with=decrypt_with, nats_server=nats_server, clock=time.time, progress=progress
+            )
+        )
     created_at = local_time(summary.at)
     cli.print_result(
         {

@@ -12,6 +12,12 @@ from unibus.cli.progress import progress_bar
 from unibus.errors import BackupInvalidError, CheckIncompleteError, DataDamagedError, UnibusError
 from unibus.model.api.damage import DamageReport
 
+decrypt_option = click.option(
+    "--decrypt-with",
+    type=click.Path(path_type=Path, dir_okay=False, exists=True),
+    help="The age or SSH private key for an encrypted backup.",
+)
+
 
 def note_partial_check() -> None:
     """Tell the user if this system cannot test-restore a backup's messages."""
@@ -24,19 +30,22 @@ def note_partial_check() -> None:
     epilog=examples("unibus verify", "unibus --json verify bus.backup"),
 )
 @click.argument("backup", required=False, type=click.Path(path_type=Path, dir_okay=False, exists=True))
+@decrypt_option
 @nats_server_option
 @pass_cli
-def command(cli: CliContext, backup: Path | None, nats_server: Path | None) -> None:
+def command(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nats_server: Path | None) -> None:
     """Check all records, sealed keys, blobs and messages, and list what is damaged.
 
-    Without BACKUP, check the node at --url (admins only) and update its health. Checking a BACKUP needs no identity
-    and no running node; temporary copies go to $TMPDIR.
+    Without BACKUP, check the node at --url (admins and backup users) and update its health. Checking a BACKUP needs
+    no identity and no running node; temporary copies go to $TMPDIR.
 
     Exits with status 1 if anything is damaged. Exits with status 3 if no damage was found but something could not be
     checked, for example because a node is down or the file is an unsigned export of migrate-to-kv.
     """
+    if backup is None and decrypt_with is not None:
+        raise click.UsageError("--decrypt-with needs a BACKUP to decrypt")
     try:
-        report = _check(cli, backup, nats_server)
+        report = _check(cli, backup, decrypt_with, nats_server)
     except (BackupInvalidError, DataDamagedError):
         raise
     except UnibusError as error:
@@ -62,14 +71,16 @@ def command(cli: CliContext, backup: Path | None, nats_server: Path | None) -> N
         raise CheckIncompleteError("found no damage, but could not check everything: try again when all nodes are up")
 
 
-def _check(cli: CliContext, backup: Path | None, nats_server: Path | None) -> DamageReport:
+def _check(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nats_server: Path | None) -> DamageReport:
     with progress_bar() as progress:
         if backup is None:
             return cli.run_with_client(lambda client: client.verify_storage(progress=progress))
         from unibus.server.backup.archive import NO_SIGNATURE
         from unibus.server.backup.verify_file import verify_backup
 
-        damage = run_with_cleanup(verify_backup(backup, progress=progress, nats_server=nats_server))
+        damage = run_with_cleanup(
+            verify_backup(backup, progress=progress, decrypt_with=decrypt_with, nats_server=nats_server)
+        )
         note_partial_check()
         # A backup that was edited and stripped of its signature looks like an export, so neither may pass.
         unsigned = [item for item in damage if item.detail == NO_SIGNATURE]

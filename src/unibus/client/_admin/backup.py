@@ -1,6 +1,6 @@
 """Downloads and signs backups, and requests storage verification.
 
-The signature attests that an admin received exactly these bytes, so whoever stores the file can neither modify nor
+The signature attests that its signer received exactly these bytes, so whoever stores the file can neither modify nor
 truncate it (to drop a revocation, for example). `unibus restore` verifies the contents.
 """
 
@@ -14,11 +14,10 @@ from typing import BinaryIO
 
 from yarl import URL
 
-from unibus._util.files import rename_durably
-from unibus._util.partial_files import close_on_windows, open_partial
+from unibus._util.partial_files import close_on_windows, create_atomically, write_error
 from unibus.client._context import ClientContext
 from unibus.client._http.progress import STREAM_TIMEOUT, read_progress, read_result
-from unibus.errors import InvalidInputError, VerificationError, describe_os_error
+from unibus.errors import VerificationError
 from unibus.model.api.damage import DamageReport, ProgressHandler
 from unibus.model.backup import SIGNATURE, TAR_TRAILER, member_header, padding, sign_backup
 
@@ -41,28 +40,14 @@ async def fetch_backup(
 ) -> int:
     """Implement `Client.backup`."""
     url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
-    partial = path.with_name(f".{path.name[:50]}.part")  # file names have 255 bytes, a character up to 4
-    with open_partial(path, partial) as file:
-        try:
-            file.truncate(0)  # a killed backup may have left data
-            with os.fdopen(file.fileno(), "wb", closefd=False) as buffered:
-                await _receive(context, url, buffered, path, progress)
-                size = buffered.tell()
-            close_on_windows(file)
-            if check is not None:
-                await check(partial)
-            await asyncio.to_thread(rename_durably, partial, path)
-        except BaseException as error:
-            close_on_windows(file)
-            partial.unlink(missing_ok=True)  # not after the rename, when the name may belong to another backup
-            if isinstance(error, OSError):
-                raise _write_error(path, error) from error
-            raise
+    async with create_atomically(path) as (file, partial):
+        with os.fdopen(file.fileno(), "wb", closefd=False) as buffered:
+            await _receive(context, url, buffered, path, progress)
+            size = buffered.tell()
+        close_on_windows(file)
+        if check is not None:
+            await check(partial)
     return size
-
-
-def _write_error(path: Path, error: OSError) -> InvalidInputError:
-    return InvalidInputError(f"cannot write {path}: {describe_os_error(error)}")
 
 
 async def _receive(context: ClientContext, url: URL, file: BinaryIO, path: Path, progress: ProgressHandler) -> None:
@@ -76,7 +61,7 @@ async def _receive(context: ClientContext, url: URL, file: BinaryIO, path: Path,
             try:
                 await asyncio.to_thread(file.write, data)
             except OSError as error:  # otherwise it would be reported as a connection error
-                raise _write_error(path, error) from error
+                raise write_error(path, error) from error
             await asyncio.to_thread(hasher.update, data)
             received_bytes += len(block)
             progress("downloading", received_bytes, size)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from unibus._util.age import decrypt_backup
 from unibus._util.files import sync_tree
 from unibus.errors import (
     BackupInvalidError,
@@ -45,13 +46,20 @@ class RestoreSummary:
 
 
 async def restore(
-    path: Path, data_dir: Path, *, nats_server: Path | None, clock: Callable[[], float], progress: ProgressHandler
+    path: Path,
+    data_dir: Path,
+    *,
+    decrypt_with: Path | None = None,
+    nats_server: Path | None,
+    clock: Callable[[], float],
+    progress: ProgressHandler,
 ) -> RestoreSummary:
     """Restore a backup into a data directory that has no bus.
 
     Args:
         path: The backup.
         data_dir: The destination, which is created if necessary.
+        decrypt_with: The private key for an encrypted backup.
         nats_server: The binary that restores the messages, or None for the installed one.
         clock: Returns Unix seconds.
         progress: Called as the restore advances.
@@ -61,6 +69,7 @@ async def restore(
 
     Raises:
         BackupInvalidError: The backup fails verification.
+        InvalidInputError: The backup cannot be decrypted.
         StartupError: The directory is in use or has a bus, the clock is wrong, or nats-server is missing.
         ConstraintError: The disk is too small.
         StorageUnavailableError: The data cannot be written.
@@ -69,7 +78,7 @@ async def restore(
         work_dir = data_dir / RESTORING_DIR
         try:
             work_dir.mkdir(mode=0o700)
-            summary = await _restore_into(work_dir, path, nats_server, clock, progress)
+            summary = await _restore_into(work_dir, path, decrypt_with, nats_server, clock, progress)
             progress("writing to disk", 0, None)
             sync_tree(work_dir)
             locked_dir.commit_restore()
@@ -105,11 +114,16 @@ def _lock_empty_data_dir(path: Path) -> Iterator[DataDir]:
 
 
 async def _restore_into(
-    work_dir: Path, path: Path, nats_server: Path | None, clock: Callable[[], float], progress: ProgressHandler
+    work_dir: Path,
+    path: Path,
+    decrypt_with: Path | None,
+    nats_server: Path | None,
+    clock: Callable[[], float],
+    progress: ProgressHandler,
 ) -> RestoreSummary:
     unpacked = work_dir / "unpacked"
     unpacked.mkdir(mode=0o700)
-    contents = unpack(path, unpacked, None, progress)
+    contents = unpack(await decrypt_backup(path, decrypt_with, unpacked), unpacked, None, progress)
     header, verified = contents.manifest.header(), contents.verified
     messages = _OfflineMessages(BrokerOptions(work_dir, port=0, binary=nats_server, node=header.node))
     store = await SqliteStore.open(work_dir / STORE_FILE, synchronous="OFF")  # synced once, before the commit

@@ -4,6 +4,8 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from unibus._util.age import decrypt_backup
+from unibus._util.partial_files import plaintext_directory
 from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import (
@@ -18,7 +20,12 @@ from unibus.server.broker.process.temporary import trial_restore
 
 
 async def verify_backup(
-    path: Path, *, progress: ProgressHandler, nats_server: Path | None = None, scratch: Path | None = None
+    path: Path,
+    *,
+    progress: ProgressHandler,
+    decrypt_with: Path | None = None,
+    nats_server: Path | None = None,
+    scratch: Path | None = None,
 ) -> list[Damage]:
     """Run the checks of `restore` on a backup file, continuing past damage where possible.
 
@@ -27,16 +34,22 @@ async def verify_backup(
     Args:
         path: The backup.
         progress: Called as the checks advance.
+        decrypt_with: The private key for an encrypted backup.
         nats_server: The binary that test-restores the messages; by default the installed one.
         scratch: Where to keep temporary copies of records and messages; by default the system's temporary directory.
 
     Returns:
         The damaged items. If there are none, the backup can be restored.
+
+    Raises:
+        InvalidInputError: The backup cannot be decrypted.
     """
     findings: list[Damage] = []
     report = findings.append
-    with TemporaryDirectory(prefix=".unibus-verify-", dir=scratch) as directory, catch_damage(report, "archive"):
+    temporary = plaintext_directory(scratch) if decrypt_with else TemporaryDirectory(prefix=".unibus-", dir=scratch)
+    with temporary as directory, catch_damage(report, "archive"):
         work_dir = Path(directory)
+        path = await decrypt_backup(path, decrypt_with, work_dir)
         manifest = Manifest(work_dir / MANIFEST)
         signature = _extract_for_checks(path, work_dir, progress, report)
         with catch_damage(report, "database"):
@@ -67,10 +80,10 @@ def _extract_for_checks(
 
 
 def check_signer(verified: VerifiedState, signer: DeviceId, signature: BackupSignature) -> str:
-    """Return the admin of the backup's own bus whose active device signed it, or raise `BackupInvalidError`."""
+    """Return the signer, an admin or backup user of the backup's own bus, or raise `BackupInvalidError`."""
     if signature.bus != verified.directory.bus:
         raise BackupInvalidError("the backup was signed for another bus")
     user = verified.directory.active_user_of(signer)
     if user is None or not verified.directory.may_back_up(user):
-        raise BackupInvalidError("the backup is not signed by an admin of its bus")
+        raise BackupInvalidError("the backup is not signed by an admin or backup user of its bus")
     return user

@@ -10,6 +10,7 @@ from typing import TypeVar
 
 import structlog
 
+from unibus._util.age import decrypt_backup
 from unibus.errors import (
     BackupInvalidError,
     BrokerUnavailableError,
@@ -17,6 +18,7 @@ from unibus.errors import (
     StorageUnavailableError,
     describe_os_error,
 )
+from unibus.model.backup import MANIFEST
 from unibus.server.backup.contents import read_manifest, unpack
 from unibus.server.backup.export import run_cancellable
 from unibus.server.backup.importer import ImportTarget, fetch_stage, import_bus
@@ -49,18 +51,19 @@ async def import_file(path: Path, state: NodeState, broker: Broker) -> None:
         space_hint="free up disk space on every node, or change --nats-max-store or --nats-blob-percent",
     )
     try:
-        if state.initialized and not await asyncio.to_thread(path.exists):
+        inputs = filter(None, (path, options.decrypt_with))
+        if state.initialized and not await asyncio.to_thread(all, map(Path.exists, inputs)):
             log.info("the bus exists, so --import can be removed")
             return
         work_dir.mkdir(mode=0o700)
-        manifest = await asyncio.to_thread(read_manifest, path, work_dir)
+        plain = await decrypt_backup(path, options.decrypt_with, work_dir)
+        manifest = await asyncio.to_thread(read_manifest, plain, work_dir)
         if await _retry(partial(fetch_stage, target, manifest)) == "finished":
             log.info("the bus exists, so --import can be removed")
             return
-        await asyncio.to_thread(shutil.rmtree, work_dir)
-        work_dir.mkdir(mode=0o700)
+        (work_dir / MANIFEST).unlink()
         progress = _StageLogger()
-        contents = await run_cancellable(partial(unpack, path, work_dir, options.import_sha256), progress)
+        contents = await run_cancellable(partial(unpack, plain, work_dir, options.import_sha256), progress)
         await _retry(partial(import_bus, contents, target, time.time, progress))
         header = contents.manifest.header()
         signer = contents.backup and contents.verified.directory.handle_of(contents.backup[0])

@@ -109,3 +109,16 @@ async def test_backup_signed_by_an_admins_revoked_device_is_rejected(source: Sto
     assert [damage.kind for damage in await verify_backup(path, progress=ignore_progress)] == ["archive"]
     with pytest.raises(BackupInvalidError, match="not signed by an admin"):
         await restore_backdated(path, tmp_path / "restored")
+
+
+async def test_daemon_imports_an_encrypted_backup(
+    source: StoppedBus, start_daemon: StartDaemon, tmp_path: Path
+) -> None:
+    script = f"age-keygen -o key && age --encrypt -i key -o backup.age {source.backup}"
+    assert await (await asyncio.create_subprocess_shell(script, cwd=tmp_path)).wait() == 0
+    flags = ("--import", str(tmp_path / "backup.age"), "--decrypt-with", str(tmp_path / "key"))
+    daemon = await start_daemon("--store", "kv", *flags)
+    await daemon.wait_for_log("imported the bus")
+    await daemon.stop()
+    (tmp_path / "key").unlink()
+    await (await start_daemon("--store", "kv", *flags)).wait_for_log("the bus exists, so --import can be removed")

@@ -199,6 +199,9 @@ class ClusterFlags(RouteFlags):
     import_sha256: Annotated[
         str | None, Flag("The SHA-256 that `migrate-to-kv --export` printed. A backup needs none.", metavar="HEX")
     ] = None
+    decrypt_with: Annotated[
+        Path | None, Flag("The age or SSH private key for an encrypted --import file.", _PATH, "FILE")
+    ] = None
 
 
 class ProxyFlags(_Section):

@@ -55,6 +55,7 @@ class Options:
     nats_operators: tuple[str, ...] = ()
     import_file: Path | None = None
     import_sha256: str | None = None
+    decrypt_with: Path | None = None
 
     @property
     def loopback_only(self) -> bool:
@@ -151,6 +152,7 @@ def resolve(flags: Flags) -> Options:
         nats_operators=broker.parse_operators(flags.nats_operator),
         import_file=flags.import_,
         import_sha256=flags.import_sha256,
+        decrypt_with=flags.decrypt_with,
     )
 
 
@@ -161,6 +163,8 @@ def _check_store_flags(flags: Flags, store: str) -> None:
         raise StartupError("--import requires --store kv: restore a SQLite node with `unibus restore`")
     if flags.import_sha256 is not None and flags.import_ is None:
         raise StartupError("--import-sha256 requires --import")
+    if flags.decrypt_with is not None and flags.import_ is None:
+        raise StartupError("--decrypt-with requires --import")
 
 
 def _limits(flags: LimitFlags) -> HttpLimits:

@@ -1,0 +1,98 @@
+"""Encrypts and decrypts files with the `age` program (https://age-encryption.org/v1), which streams them."""
+
+import asyncio
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import BinaryIO
+
+from unibus.errors import BackupInvalidError, InvalidInputError
+
+_HEADERS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
+# age has one exit status for all errors, so only its message tells a damaged file from a wrong key or a full disk.
+_DAMAGE = re.compile(r"failed to (read header|read nonce|decrypt and auth)|bad header MAC|unexpected EOF|trailing data")
+
+
+async def check_recipients(recipients: Sequence[str]) -> None:
+    """Raise `InvalidInputError` unless `encrypt` can use all of `recipients`."""
+    await encrypt(Path(os.devnull), subprocess.DEVNULL, recipients)
+
+
+async def encrypt(source: Path, output: BinaryIO | int, recipients: Sequence[str]) -> None:
+    """Write `source` to `output`, encrypted to each recipient: an age or SSH public key, or a file that lists some.
+
+    Raises:
+        InvalidInputError: age is not installed, or it failed.
+    """
+    status, message = await _run(["--encrypt", *map(_recipient_option, recipients), "--", str(source)], output)
+    if status or "ignoring" in message:  # age only warns when it skips a key in a recipients file
+        raise InvalidInputError(f"cannot encrypt the backup: {message}")
+
+
+async def decrypt_backup(path: Path, identity: Path | None, directory: Path) -> Path:
+    """Return a plain backup: `path` itself without `identity`, and otherwise its decryption, a new file in `directory`.
+
+    The caller must remove `directory`, also after an error.
+
+    Raises:
+        InvalidInputError: `identity` is missing, needless or wrong, age is not installed, or its output is not written.
+        BackupInvalidError: The encrypted file is damaged.
+        OSError: `path` cannot be read, or the new file cannot be created.
+    """
+    is_encrypted = await asyncio.to_thread(_is_encrypted, path)
+    if identity is None:
+        if is_encrypted:
+            raise InvalidInputError(
+                f"{path} is encrypted: pass --decrypt-with and the file of an age or SSH private key"
+            )
+        return path
+    if not is_encrypted:
+        raise InvalidInputError(f"{path} is not encrypted with age: omit --decrypt-with")
+    plain = directory / "decrypted"
+    with plain.open("xb") as output:
+        status, message = await _run(["--decrypt", f"--identity={identity}", "--", str(path)], output)
+    if status == 0:
+        return plain
+    if _DAMAGE.match(message):
+        raise BackupInvalidError(f"the encrypted file is truncated or was altered: {message}")
+    advice = "; use the private key of a recipient of --encrypt-to" if message.startswith("no identity") else ""
+    raise InvalidInputError(f"cannot decrypt {path} with {identity}: {message}{advice}")
+
+
+def _is_encrypted(path: Path) -> bool:
+    with path.open("rb") as file:
+        return file.read(64).startswith(_HEADERS)
+
+
+def _recipient_option(recipient: str) -> str:
+    if recipient.startswith(("AGE-SECRET-KEY-", "-----BEGIN")):  # age would print it
+        raise InvalidInputError("--encrypt-to takes a public key, not a private one: `age-keygen -y FILE` prints it")
+    if os.path.exists(recipient):  # noqa: PTH110 - Path.exists raises for a key that is too long to be a file name
+        return f"--recipients-file={recipient}"
+    if not recipient.startswith(("age1", "ssh-")):
+        raise InvalidInputError(f"--encrypt-to {recipient!r} is neither an age or SSH public key nor an existing file")
+    return f"--recipient={recipient}"
+
+
+async def _run(arguments: Sequence[str], output: BinaryIO | int) -> tuple[int, str]:
+    """Run age, and return its exit status and the first line of its errors."""
+    program = shutil.which("age")
+    if program is None:
+        raise InvalidInputError(
+            "encrypted backups need the age program: install it, for example with `apt install age`"
+        )
+    # Inherited descriptors stay open, so that a key can come from a shell's <(command).
+    process = await asyncio.create_subprocess_exec(
+        program, *arguments, stdout=output, stderr=subprocess.PIPE, close_fds=False
+    )
+    try:
+        _, errors = await process.communicate()
+    finally:
+        if process.returncode is None:
+            process.kill()
+        status = await process.wait()
+    message = errors.decode(errors="replace").partition("\n")[0].removeprefix("age: ").removeprefix("error: ")
+    return status, message or f"age exited with status {status}"

@@ -1,0 +1,134 @@
+"""Encrypted and scheduled backups, with the real age program."""
+
+import os
+import re
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.node.test_backup import list_names, paused_backup
+from tests.support.builders import with_flipped_bit
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
+from tests.support.paths import ROOT
+from tests.support.user_manager import wait_until
+
+pytestmark = pytest.mark.system
+
+
+def shell(user: CliUser, script: str, path: str = f"{UNIBUS.parent}:/usr/bin:/bin", status: int = 0) -> str:
+    result = subprocess.run(
+        ["/bin/sh", "-ec", script],
+        cwd=user.home,
+        env=user.environment | {"PATH": path},
+        capture_output=True,
+        text=True,
+        timeout=COMMAND_TIMEOUT,
+        check=False,
+    )
+    assert result.returncode == status, result
+    return result.stdout.strip()
+
+
+@pytest.fixture
+def admin(ada: CliUser, tmp_path: Path) -> CliUser:
+    """Ada in a directory of her own, with an age key and an empty $TMPDIR."""
+    admin = CliUser(tmp_path / "admin")
+    (admin.home / "tmp").mkdir()
+    admin.environment = ada.environment | {"TMPDIR": str(admin.home / "tmp")}
+    shell(admin, "age-keygen -o age.key; age-keygen -y age.key > age.pub")
+    return admin
+
+
+def test_interoperates_with_age(admin: CliUser) -> None:
+    ssh = shell(admin, "ssh-keygen -q -t rsa -N '' -f ssh.key; cat ssh.key.pub")
+    spare = shell(admin, "age-keygen -o spare.key; age-keygen -y spare.key")
+    (backup,) = admin.run_json("backup", "x.age", *(f"--encrypt-to={to}" for to in ("age.pub", ssh, spare)))
+    status = (admin.home / "x.age").stat()
+    assert (status.st_size, status.st_mode & 0o777) == (backup["bytes"], 0o600)
+    shell(admin, "age -d -i age.key x.age > plain; age -d -i spare.key x.age | cmp - plain")
+    assert admin.run_ok("verify", "x.age", "--decrypt-with", "ssh.key") == "no damage found\n"
+    shell(admin, "age --armor -R age.pub plain > armored")
+    (restored,) = admin.run_json("restore", "armored", "--decrypt-with", "age.key", "--data-dir", "again")
+    assert restored["bus"] == backup["bus"]
+    assert list_names(admin.home / "again") == ["blobs", "format-3", "lock", "nats", "unibus.sqlite3"]
+    assert "omit --decrypt-with" in admin.run_error("verify", "plain", "--decrypt-with", "age.key", status=3)
+    assert list_names(admin.home / "tmp") == []
+
+
+def test_failed_decryption_leaves_no_plaintext(admin: CliUser) -> None:
+    shell(admin, "unibus backup x.age --encrypt-to age.pub; age-keygen -o other.key")
+    intact = (admin.home / "x.age").read_bytes()
+    admin.write("cut.age", intact[:-100])
+    admin.write("flipped.age", intact[:-100] + with_flipped_bit(intact[-100:], 0))
+    for arguments, error, status in (
+        (["x.age"], "x.age is encrypted: pass --decrypt-with", 3),
+        (["x.age", "--decrypt-with", "other.key"], "no identity matched", 3),
+        (["cut.age", "--decrypt-with", "age.key"], "truncated or was altered", 1),
+        (["flipped.age", "--decrypt-with", "age.key"], "truncated or was altered", 1),
+    ):
+        assert error in admin.run_error("restore", *arguments, "--data-dir", "nowhere")
+        result = admin.run("verify", *arguments)
+        assert (result.status, error in result.out + result.err) == (status, True), result
+    assert "nowhere" not in list_names(admin.home)
+    assert list_names(admin.home / "tmp") == []
+
+
+def test_unusable_recipients_fail_before_connecting(admin: CliUser) -> None:
+    admin.environment["UNIBUS_URL"] = "http://127.0.0.1:1"
+    secret = shell(admin, "ssh-keygen -q -t ecdsa -N '' -f e.key; cat age.pub e.key.pub > mixed; tail -n 1 age.key")
+    before = list_names(admin.home)
+    for recipient, error in {
+        "": "nor an existing file",
+        "age1typo": "malformed recipient",
+        "mixed": "unsupported SSH key",
+        "age.key": "malformed recipient",
+        secret: "not a private one",
+    }.items():
+        output = admin.run_error("backup", "x.age", "--encrypt-to", recipient)
+        assert (error in output, secret in output) == (True, False), output
+    admin.environment["PATH"] = str(admin.home)
+    assert "apt install age" in admin.run_error("backup", "x.age", "--encrypt-to", "age.pub")
+    assert list_names(admin.home) == before
+
+
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGKILL])
+def test_killed_backup_leaves_no_plaintext(admin: CliUser, tmp_path: Path, signum: int) -> None:
+    path, add_option = tmp_path / "backups" / "x.age", f'exec "$@" --encrypt-to {admin.home}/age.pub'
+    with paused_backup(admin, path, "sh", "-c", add_option, "sh") as process:
+        assert list_names(admin.home / "tmp")
+        process.send_signal(signum)
+        process.wait(COMMAND_TIMEOUT)
+    admin.finish(process)
+    wait_until(lambda: not list_names(admin.home / "tmp"), "the plaintext is removed")
+    assert not any(file.stat().st_size for file in path.parent.iterdir())
+
+
+def test_guide_schedules_encrypted_backups(admin: CliUser, tmp_path: Path) -> None:
+    guide = (ROOT / "docs/how-to/backup-and-restore.md").read_text()
+    sections = guide[guide.index("## Encrypt a backup") : guide.index("## Restore a node")]
+    encrypt, invite, set_up, crontab = re.findall(r"```\w+\n(.*?)```", sections, re.DOTALL)
+    shell(admin, encrypt)
+    token = shell(admin, invite).split()[2]
+    host = CliUser(tmp_path / "host")
+    host.write("recipients.txt", (admin.home / "recipients.txt").read_text())
+    shell(host, set_up.replace("TOKEN", token))
+    assert host.run("--profile", "backup", "doctor").status == 0
+
+    def list_backups() -> list[Path]:
+        return sorted((host.home / "backups").glob("*.age"))
+
+    (first,) = list_backups()
+    for day in range(1, 32):
+        os.link(first, first.with_name(f"bus-202001{day:02}T030000Z.backup.age"))
+    before, job = list_backups(), crontab.split(maxsplit=5)[5]
+    shell(host, job, path="/usr/bin:/bin")  # as cron runs it
+    *kept, newest = list_backups()
+    assert kept == before[-29:]
+    admin.run_ok("verify", str(newest), "--decrypt-with", "backup.key")
+
+    admin.run_ok("user", "revoke", "nightly")
+    os.link(first, first.with_name("bus-20190101T030000Z.backup.age"))
+    shell(host, job, path="/usr/bin:/bin", status=1)
+    assert len(list_backups()) == 31

@@ -7,6 +7,7 @@ from tests.support.builders import (
     RoomBuilder,
     SignedChange,
     first_identity,
+    salt,
     user,
 )
 from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_cases
@@ -29,6 +30,7 @@ from unibus.model.bodies import (
     InviteWithdraw,
     RoomAccept,
     RoomArchive,
+    RoomCreate,
     RoomDelete,
     RoomLeave,
     RoomRetention,
@@ -39,7 +41,7 @@ from unibus.model.bodies import (
     UserJoin,
     UserRole,
 )
-from unibus.model.records import DIRECTORY, read_record, room_log, write_record
+from unibus.model.records import DIRECTORY, read_record, room_id, room_log, write_record
 from unibus.model.room import VerifiedRoom
 
 
@@ -83,12 +85,13 @@ def change_vectors() -> Json:
     ownerless.apply(ownerless.sign_add("cyd", by="gus"))
     dir_builder.revoke("gus")
     ownerless.apply(_sign(ownerless, "zoe", RoomLeave()))
+    dir_builder.admit("cron", role="backup")
     return {
         "comment": "Same format as records.json: complete logs, and invalid next records with their error codes.",
         "directory": {
             "bus": dir_builder.bus,
             "records": valid_cases(dir_builder.records),
-            "invalid": invalid_cases(_directory_rejections(dir_builder)),
+            "invalid": invalid_cases([*_directory_rejections(dir_builder), *_backup_rejections(dir_builder)]),
         },
         "rooms": [
             room_case(live, _live_rejections(live)),
@@ -98,8 +101,33 @@ def change_vectors() -> Json:
             _direct_case(dir_builder),
             _invalid_names(dir_builder),
             _topic_cases(dir_builder),
+            *_backup_room_cases(dir_builder),
         ],
     }
+
+
+def _backup_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
+    link = InviteCreate(invite=_key("link").public, role="device", expires=SIGNED_AT + 60)
+    rows: list[tuple[str, str, StrictModel, type[UnibusError]]] = [
+        ("a backup user invites a device", "cron", link, ForbiddenError),
+        ("a backup user is made a member", "ada", UserRole(user=user("cron"), role="member"), ConstraintError),
+        ("a member is made a backup user", "ada", UserRole(user=user("cyd"), role="backup"), ConstraintError),
+    ]
+    return [(comment, dir_builder.sign(by, body), error) for comment, by, body, error in rows]
+
+
+def _backup_room_cases(dir_builder: DirectoryBuilder) -> list[Json]:
+    """Describe a room that the backup user cannot be added to, and two that cannot be created."""
+    room = RoomBuilder(dir_builder, name="no backups")
+    cases = [room_case(room, [("a backup user is added", room.sign_add("cron").raw, ConstraintError)])]
+    for comment, by, name in (
+        ("a backup user creates a room", "cron", "own"),
+        ("a direct room with a backup user", "ada", "@ada,cron"),
+    ):
+        room.records, room.state = [], VerifiedRoom(dir_builder.bus, room_id(dir_builder.bus, user(by), salt(name)))
+        body = RoomCreate(name=name, salt=salt(name), history="shared", epoch=room.epoch("shared"), sealed=ANY_DIGEST)
+        cases.append(room_case(room, [(comment, _sign(room, by, body).raw, ConstraintError)]))
+    return cases
 
 
 def _invalid_names(dir_builder: DirectoryBuilder) -> Json:

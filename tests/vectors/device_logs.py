@@ -249,6 +249,8 @@ def _rank_rows(bus: DeviceBus) -> list[Row]:
     bodies: list[tuple[str, str, StrictModel]] = [
         ("admits an admin", "ada", bus.admit("zoe", "admin")),
         ("invites an admin", "ada", bus.invite("new", "admin")),
+        ("admits a backup user", "ada", bus.admit("zoe", "backup")),
+        ("invites a backup user", "ada", bus.invite("new", "backup")),
         ("appoints an admin", "ada", UserRole(user=bus.user("bob"), role="admin")),
         ("demotes an admin", "ada", UserRole(user=bus.user("eve"), role="member")),
         ("revokes an admin", "ada", UserRevoke(user=bus.user("eve"))),

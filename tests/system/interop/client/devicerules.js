@@ -79,7 +79,7 @@ export const DEVICE_RULES = {
 /** Check that a record is signed by the signer's recovery key if it has to be. */
 export function checkRank(directory, { type, body, device }, signer) {
   const revokes = type === "user.revoke";
-  const appoints = ["user.admit", "invite.create"].includes(type) && body.role === "admin";
+  const appoints = ["user.admit", "invite.create"].includes(type) && ["admin", "backup"].includes(body.role);
   const changesAdmins = appoints || type === "user.role" || (revokes && directory.isAdmin(body.user));
   if ((revokes && body.user === signer) || (changesAdmins && directory.isAdmin(signer)))
     check((directory.recoveryKey(signer) ?? device) === device, "this needs the recovery code", CODE_REQUIRED);

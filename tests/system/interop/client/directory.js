@@ -80,6 +80,10 @@ export class Directory {
     return this.isActive(user, seq) && this.users.get(user).roles.findLast(([since]) => since <= seq)[1] === "admin";
   }
 
+  isBackupUser(user) {
+    return this.users.get(user)?.role === "backup";
+  }
+
   /** Return whether the user was revoked at or before record `seq`. */
   isRevoked(user, seq) {
     const { until } = this.users.get(user);
@@ -109,6 +113,7 @@ export class Directory {
     if (type === "device.request") return this.#validateRequest(record);
     check(this.isActiveDevice(device), "the signer is not on the bus", "unknown-user");
     const signer = this.userOf(device);
+    check(!this.isBackupUser(signer), "a backup user signs no records", "forbidden");
     checkRank(this, record, signer);
     if (Object.hasOwn(DEVICE_RULES, type)) return DEVICE_RULES[type](this, record, signer);
     const withdrawn = type === "invite.withdraw" ? this.invites.get(body.invite) : undefined;
@@ -152,6 +157,7 @@ export class Directory {
         };
       case "user.role":
         check(target.role !== body.role, "the user has the role already");
+        check(![target.role, body.role].includes("backup"), "the role backup never changes");
         check(body.role === "admin" || this.#hasOtherAdmin(body.user), "cannot demote the last admin");
         return () => {
           target.role = body.role;

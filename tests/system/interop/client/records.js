@@ -14,11 +14,11 @@ import { readJws, signJws } from "./signing.js";
 const RECORD_TYPE = "unibus-record+jws";
 const MAX_RECORD_SIZE = 65_536;
 
-const role = oneOf("admin", "member");
+const role = oneOf("admin", "member", "backup");
 const roomRole = oneOf("owner", "member", "reader");
 const sealed = bytes(32);
 const epoch = object({ commitment: bytes(32), number: integer(1, 2 ** 32 - 1), previous: optional(bytes(48)) });
-const inviteRole = oneOf("admin", "member", "device");
+const inviteRole = oneOf("admin", "member", "backup", "device");
 const devices = listOf(user, 1, 10);
 const sealedSeed = bytes(1175);
 const newKey = { sealing: bytes(1216), sealed: mapOf(user, sealedSeed), previous: bytesUpTo(1168) };

@@ -110,10 +110,13 @@ export class Room {
     const signer = directory.userOf(device);
     if (type === "room.create") {
       check(this.id === roomIdOf(this.bus, signer, body.salt), "the room ID does not match creator and salt");
+      check(!directory.isBackupUser(signer), "a backup user cannot be in a room");
       check(roomName(body.name), "invalid room name");
       const pair = directHandles(body.name);
       const isUser = (handle) =>
-        [...directory.users.values()].some((entry) => entry.handle === handle && onBus(entry.user));
+        [...directory.users.values()].some(
+          (entry) => entry.handle === handle && onBus(entry.user) && entry.role !== "backup",
+        );
       check(!pair || (pair.includes(directory.users.get(signer).handle) && pair.every(isUser)), "invalid direct room");
       this.#checkNewEpoch(body.epoch, body.history);
       return { roles: new Map([[signer, "owner"]]), invited: new Map(), archived: false, holders: [signer] };
@@ -163,6 +166,7 @@ export class Room {
           !pair || (pair.includes(directory.users.get(body.user).handle) && body.role === "owner"),
           "a direct room is only for its two owners",
         );
+        check(!directory.isBackupUser(body.user), "a backup user cannot be in a room");
         check(roles.size + invited.size < 500, "the room is full");
         check(body.epoch != null || this.history === "shared", "an addition must begin an epoch in this room");
         check(body.epoch != null || !hasRekeyed(body.user), "adding a user who has rekeyed must begin an epoch");

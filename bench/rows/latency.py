@@ -38,7 +38,7 @@ async def _measure_latency(publish: Callable[[], Awaitable[object]], arrivals: A
 
 
 async def _unibus(testbed: Testbed, body: bytes, count: int) -> Sample:
-    room, receiver_room = await testbed.create_room("delivery")
+    room, receiver_room = await testbed.create_room(f"delivery {os.urandom(4).hex()}")  # one per round
     arrivals: Arrivals = asyncio.Queue()
     subscribed = asyncio.Event()
 

@@ -279,6 +279,6 @@ class Queue:
 
         return self._client.run(collect())
 
-    def retry(self, *jobs: unibus.Job) -> None:
+    def retry(self, *jobs: unibus.Job) -> list[unibus.Job]:
         """Give failed jobs a new set of attempts."""
-        self._client.run(self.aio.retry(*jobs))
+        return self._client.run(self.aio.retry(*jobs))

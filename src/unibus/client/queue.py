@@ -168,14 +168,15 @@ class Queue:
             NotFoundError: None of the trusted workers has ever worked on this queue.
         """
         state = await self._load()
-        claimed = sorted([*state.active.values(), *state.failed.values()], key=lambda job: job.place)
+        failed = state.failed | state.evicted
+        claimed = sorted([*state.active.values(), *failed.values()], key=lambda job: job.place)
         for sequence, jobs in groupby(claimed, key=lambda job: job.place[0]):
             messages = await self._log.fetch_frame(sequence)
             for job in jobs:
                 if job.id in messages:
                     yield Job(
                         messages[job.id],
-                        "failed" if job.id in state.failed else "running" if job.worker else "waiting",
+                        "failed" if job.id in failed else "running" if job.worker else "waiting",
                         job.attempts,
                         job.worker or None,
                         job.error or None,
@@ -185,11 +186,15 @@ class Queue:
                 async for message in waiting:
                     yield Job(message, "waiting")
 
-    async def retry(self, *jobs: Job) -> None:
+    async def retry(self, *jobs: Job) -> list[Job]:
         """Give failed jobs a new set of attempts.
 
         Args:
             *jobs: Failed jobs, from `jobs`.
+
+        Returns:
+            The jobs that were retried. Beyond the latest 1,000 failed jobs, only a worker's user can retry any, and
+            only 1,000 at a time.
 
         Raises:
             InvalidInputError: A job is not marked as failed. No job is retried then.
@@ -197,12 +202,17 @@ class Queue:
         """
         state, only_from = await self._load(), self._log.retry_restriction(self._context.user)
         for job in jobs:
-            if job.message.id not in state.failed:
+            if job.message.id not in state.failed and job.message.id not in state.evicted:
                 raise InvalidInputError(f"job {job.message.position} has not failed, so it cannot be retried")
             if only_from not in {None, job.message.sender}:
                 raise ForbiddenError(f"only its sender, a worker or a room owner can retry job {job.message.position}")
-        if jobs:
-            await self._log.send(Retry(jobs=tuple(job.message.id for job in jobs)))
+        recent = [job for job in jobs if job.message.id in state.failed]
+        slots = state.free_slots if self._handle in self._log.workers else 0
+        evicted = [job for job in jobs if job.message.id in state.evicted][:slots]
+        if recent or evicted:
+            refs = tuple((job.message.id, state.evicted[job.message.id].place) for job in evicted)
+            await self._log.send(Retry(jobs=tuple(job.message.id for job in recent), evicted=refs))
+        return recent + evicted
 
     async def _load(self) -> QueueState:
         if (state := await self._log.load()) is None:

@@ -146,6 +146,32 @@ async def test_failed_job_keeps_its_error_and_can_be_retried(open_as: Open, hand
         await anext(alice.queue("q").jobs())
 
 
+async def test_failed_jobs_beyond_a_checkpoints_limit_are_listed_and_retried(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("unibus.client._queues.state.MAX_FAILED", 1)
+    monkeypatch.setattr("unibus.client._queues.state.MAX_ACTIVE", 2)
+    monkeypatch.setattr("unibus.client._queues.worker.CHECKPOINT_FRAMES", 2)
+    alice, room, handler = await open_as("alice"), await open_as(handle), Recorder()
+    queue, texts, fixed = room.queue("q"), [f"fail {number}" for number in range(5)], list[str]()
+    done = await room.send("done")
+    async with working(queue, handler, attempts=1):
+        await send_all(room, texts)
+        jobs = await wait_for_jobs(queue, ["failed"] * 5)
+    assert {job.error for job in jobs} == {"ValueError: no luck"}
+    await forge(alice, Retry(evicted=((done.id, (done.sequence, done.offset)),)))
+    assert await alice.queue("q", workers=[handle]).retry(jobs[0]) == []
+
+    async def succeed(message: Message) -> None:
+        fixed.append(message.text)
+
+    async with working(queue, succeed):
+        assert len(await queue.retry(*jobs)) == 3
+        await queue.retry(*await wait_for_jobs(queue, ["failed"] * 2))
+        await wait_for_jobs(queue)
+    assert sorted(fixed) == texts
+
+
 async def test_timeout_and_final_error(open_as: Open, handle: str) -> None:
     async def handler(message: Message) -> None:
         if message.text == "slow":

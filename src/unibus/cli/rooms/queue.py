@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, format_table, print_json, print_line, text_or_base64
+from unibus.cli.output import examples, format_table, print_json, print_line, print_note, text_or_base64
 from unibus.errors import NotFoundError
 
 if TYPE_CHECKING:
@@ -91,8 +91,10 @@ def retry(
         if unknown := wanted - failed.keys():
             raise NotFoundError(f"queue {queue} has no failed job at {min(unknown)}: see `unibus queue show`")
         jobs = [job for position, job in failed.items() if everything or position in wanted]
-        await group.retry(*jobs)
-        return jobs
+        retried = await group.retry(*jobs)
+        if left := len(jobs) - len(retried):
+            print_note(f"not retried: {left:,}; run this again as a worker's user once the other jobs have finished")
+        return retried
 
     jobs = cli.run_in_room(room, retry_jobs)
     summary = "retrying 1 job" if len(jobs) == 1 else f"retrying {len(jobs):,} jobs"

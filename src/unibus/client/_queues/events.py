@@ -52,10 +52,11 @@ class Update(StrictModel):
 
 
 class Retry(StrictModel):
-    """Makes failed jobs wait again."""
+    """Makes failed jobs wait again. `evicted` are those that the state no longer holds, so only workers may name any."""
 
     type: Literal["retry"] = "retry"
-    jobs: tuple[_Id, ...]
+    jobs: tuple[_Id, ...] = ()
+    evicted: tuple[JobRef, ...] = ()
 
 
 @dataclass(slots=True)
@@ -94,6 +95,7 @@ class Snapshot(StrictModel):
     last_job: Place = (0, -1)
     active: tuple[ClaimedJob, ...] = ()
     failed: tuple[ClaimedJob, ...] = ()
+    has_evicted: bool = False
 
 
 class RequestClaim(StrictModel):

@@ -102,6 +102,8 @@ class QueueLog:
             state.frames_since_checkpoint = 0
         elif isinstance(event, Retry):
             state.retry(event.jobs, time.monotonic(), only_from=self.retry_restriction(message.sender))
+            if message.handle in self.workers:  # anyone else could name a finished job
+                state.retry_evicted(event.evicted, time.monotonic())
 
     def retry_restriction(self, user: str) -> str | None:
         """Return None if `user` may retry any job, as workers and owners may, or else whose jobs."""
@@ -122,9 +124,20 @@ class QueueLog:
         return await self._replay(snapshot)
 
     async def load(self) -> QueueState | None:
-        """Return the current state, or None if the queue has never had a worker."""
-        snapshot = await self._find_checkpoint()
-        return None if snapshot is None else await self._replay(snapshot)
+        """Return the current state with its evicted jobs, or None if the queue has never had a worker."""
+        if (snapshot := await self._find_checkpoint()) is None:
+            return None
+        if snapshot.has_evicted:
+            snapshot = await self._find_first_checkpoint() or snapshot
+        return await self._replay(snapshot, keep_evicted=True)
+
+    async def _find_first_checkpoint(self) -> Snapshot | None:
+        async with aclosing(self.read(Bookmark(START), on_rejected=lambda _: None)) as frames:
+            async for _, messages in frames:
+                for event in map(self.event_in, messages):
+                    if isinstance(event, Snapshot):
+                        return event
+        return None
 
     async def _check_first_job(self) -> None:
         """Keep a mistyped name, or a forgotten list of workers, from running a room's whole history again."""
@@ -142,8 +155,8 @@ class QueueLog:
             reader, _ = await anext(frames)
             return reader.start.position if reader.start else START
 
-    async def _replay(self, snapshot: Snapshot) -> QueueState:
-        state = QueueState(snapshot, time.monotonic())
+    async def _replay(self, snapshot: Snapshot, *, keep_evicted: bool = False) -> QueueState:
+        state = QueueState(snapshot, time.monotonic(), keep_evicted=keep_evicted)
         async with aclosing(self.read(Bookmark(Position(*state.through)))) as frames:
             async for _, messages in frames:
                 for message in messages:

@@ -16,6 +16,7 @@ from unibus.client._queues.events import ClaimedJob, Failure, JobRef, Snapshot, 
 MAX_ACTIVE = 1000
 """Jobs that are running or waiting for a retry. At this number, new jobs wait."""
 MAX_FAILED = 1000
+"""Failed jobs in a checkpoint. Others are evicted, and found again by reading all events."""
 MAX_RETRY_DELAY = 300.0  # seconds
 _SPARE_CANDIDATES = 8
 
@@ -31,13 +32,17 @@ class QueueState:
         last_job: The last job seen.
         active: The jobs that are running or waiting for another attempt, by id.
         failed: The jobs that have no attempt left, oldest first.
+        has_evicted: Whether any job has ever been evicted from `failed`.
+        evicted: With `keep_evicted`, those evicted since the snapshot. They never affect the rest of the state.
     """
 
-    def __init__(self, snapshot: Snapshot, now: float) -> None:
+    def __init__(self, snapshot: Snapshot, now: float, *, keep_evicted: bool = False) -> None:
         self.through, self.start, self.start_time = snapshot.through, snapshot.start, snapshot.start_time
         self.cursor, self.last_job = snapshot.cursor, snapshot.last_job
         self.active = {job.id: replace(job) for job in snapshot.active}
         self.failed = {job.id: replace(job) for job in snapshot.failed}
+        self.has_evicted, self._keep_evicted = snapshot.has_evicted, keep_evicted
+        self.evicted: dict[str, ClaimedJob] = {}
         self.frames_since_checkpoint = 0
         self._due_at = {job.id: now + job.wait for job in snapshot.active}
 
@@ -50,12 +55,18 @@ class QueueState:
             last_job=self.last_job,
             active=tuple(map(replace, self.active.values())),
             failed=tuple(map(replace, self.failed.values())),
+            has_evicted=self.has_evicted,
         )
 
     @property
     def waiting_after(self) -> tuple[int, int]:
         """The position after which no job has been claimed."""
         return max(self.start, self.cursor)
+
+    @property
+    def free_slots(self) -> int:
+        """How many more jobs fit in a checkpoint."""
+        return max(0, MAX_ACTIVE + MAX_FAILED - len(self.active) - len(self.failed))
 
     def held_by(self, worker: str) -> dict[str, ClaimedJob]:
         return {job.id: job for job in self.active.values() if job.worker == worker}
@@ -101,6 +112,13 @@ class QueueState:
                 job.attempts = 0
                 self.active[job_id], self._due_at[job_id] = self.failed.pop(job_id), now
 
+    def retry_evicted(self, jobs: Iterable[JobRef], now: float) -> None:
+        """Give as many evicted jobs as fit a new set of attempts."""
+        for job_id, place in jobs:
+            if self.free_slots and job_id not in self.active and job_id not in self.failed:
+                self.evicted.pop(job_id, None)
+                self._assign(ClaimedJob(job_id, place), "", 0.0, now)
+
     def _find_unchanged(self, claims: Iterable[tuple[str, int]]) -> Iterable[ClaimedJob]:
         for job_id, revision in claims:
             if (job := self.active.get(job_id) or self.failed.get(job_id)) and job.revision == revision:
@@ -125,10 +143,13 @@ class QueueState:
             self.failed[job.id] = job
             if len(self.failed) > MAX_FAILED:  # one sender's failures must not push out everyone else's
                 [(sender, _)] = Counter(item.sender for item in self.failed.values()).most_common(1)
-                self._remove(next(item.id for item in self.failed.values() if item.sender == sender))
+                oldest = self.failed.pop(next(item.id for item in self.failed.values() if item.sender == sender))
+                self.has_evicted = True
+                if self._keep_evicted:
+                    self.evicted[oldest.id] = oldest
 
     def _remove(self, job_id: str) -> None:
-        for jobs in (self.active, self.failed, self._due_at):
+        for jobs in (self.active, self.failed, self.evicted, self._due_at):
             jobs.pop(job_id, None)
 
 

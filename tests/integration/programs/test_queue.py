@@ -18,6 +18,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.client._queues import backlog
 from unibus.client._queues.events import Failure, QueueEvent, Retry, Snapshot, Update
 from unibus.client._queues.log import QueueLog
+from unibus.client.messages import iter_frame_messages
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
 from unibus.testing import TemporaryBus
 
@@ -306,6 +307,23 @@ async def test_new_worker_reads_from_a_checkpoint(open_as: Open, handle: str, mo
     monkeypatch.setattr(QueueLog, "apply", record)
     assert [job.state async for job in room.queue("q").jobs()] == ["failed"]
     assert len(applied) < 40
+
+
+async def test_history_reads_trailing_claims_only_once(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    room, frames = await open_as(handle), list[object]()
+    await room.send("job")
+    for _ in range(30):
+        await forge(room, Update(worker="w", lease=1))
+
+    def record(*arguments: Any, **options: Any) -> Any:
+        frames.append(arguments)
+        return iter_frame_messages(*arguments, **options)
+
+    monkeypatch.setattr("unibus.client._reading.reader.iter_frame_messages", record)
+    assert [message.text for message in await room.history(1)] == ["job"]
+    assert len(frames) == 31
 
 
 async def test_since_applies_only_to_a_new_queue(open_as: Open, handle: str) -> None:

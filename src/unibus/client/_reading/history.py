@@ -33,14 +33,19 @@ async def read_page(
     frames = limit if before is None else limit + 1
     while True:
         page, rejections = deque[Message](maxlen=limit), deque[RejectedFrame](maxlen=MAX_REJECTIONS)
-        size = min(frames * EXPECTED_MESSAGE_BYTES, MAX_NUMBER)
+        size, is_empty = min(frames * EXPECTED_MESSAGE_BYTES, MAX_NUMBER), True
         with open_reader(rejections.append, RewindRange(start, min(frames, MAX_NUMBER), size, through)) as reader:
             async with aclosing(reader.messages()) as batches:
                 async for batch in batches:
-                    page.extend(message for message in batch if before is None or message.position < before)
+                    for message in batch:
+                        is_empty = False
+                        if before is None or message.position < before:
+                            page.append(message)
         start, frames = reader.started_after, frames * _GROWTH
         if len(page) == limit or not start:
             break
+        if is_empty and not rejections:  # typically a queue's claims, which need not be read again
+            through = start
     for rejection in rejections:
         if len(page) < limit or rejection.sequence >= page[0].position.sequence:
             on_rejected(rejection)

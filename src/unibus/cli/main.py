@@ -18,7 +18,7 @@ from unibus import __version__
 from unibus._util.platforms import WINDOWS
 from unibus._util.usage import format_usage_error
 from unibus.cli.context import CliContext
-from unibus.cli.output import print_json, print_note, sanitize, wants_json, with_global_options
+from unibus.cli.output import print_error, print_note, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt
 from unibus.errors import CheckIncompleteError, UnibusError, UnknownUserError, describe_os_error
 
@@ -235,10 +235,7 @@ def main() -> None:
 
 
 def _fail(status: int, code: str, text: str) -> NoReturn:
-    if wants_json():
-        print_json({"error": code, "message": text}, err=True)
-    else:
-        print_note(f"{PROGRAM}: {sanitize(text)}")
+    print_error(code, text)
     sys.exit(status)
 
 

@@ -120,6 +120,14 @@ def print_note(text: str) -> None:
         click.echo(text, err=True)
 
 
+def print_error(code: str, text: str) -> None:
+    """Print the error that ends a command."""
+    if wants_json():
+        print_json({"error": code, "message": text}, err=True)
+    else:
+        print_note(f"unibus: {sanitize(text)}")
+
+
 def print_json(value: object, *, err: bool = False) -> None:
     """Print a value as one line of JSON, to standard error if `err` is set."""
     click.echo(_ESCAPED.sub(_escape, json.dumps(value, ensure_ascii=False, separators=(", ", ": "))), err=err)

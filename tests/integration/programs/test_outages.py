@@ -73,6 +73,25 @@ async def test_programs_wait_and_miss_nothing(bus: TemporaryBus, room: sync.Room
             assert [message["text"] for message in result.structured_content["messages"]] == ["first"]
 
 
+@pytest.mark.system
+async def test_mcp_exits_if_it_finds_its_user_revoked_after_an_outage(
+    bus: TemporaryBus, room: sync.Room, handle: str, tmp_path: Path
+) -> None:
+    user = cli_user(bus, handle, tmp_path)
+    bus.room.client.run(bus.room.client.aio.revoke_user(handle))
+    bus.stop()
+    with user.start("mcp", "--room", room.name) as process:
+        try:
+            assert process.stdin is not None
+            process.stdin.write(b'{"jsonrpc": "2.0", "id": 1, "method": "ping"}\n')
+            process.stdin.flush()
+            await read_until(process.stdout, "jsonrpc")
+        finally:
+            bus.start()
+        assert await asyncio.to_thread(process.wait, 60) == 1
+        assert "admin" in await read_until(process.stderr, "unibus: ")
+
+
 @pytest.fixture
 async def web_site() -> AsyncIterator[str]:
     async with serve(web.Application()) as url:

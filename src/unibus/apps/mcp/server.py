@@ -1,7 +1,6 @@
 """Assembles the server, which runs even while the bus is unreachable."""
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
@@ -32,8 +31,6 @@ INSTRUCTIONS = (
 P = ParamSpec("P")
 T = TypeVar("T")
 Connect = Callable[[], AbstractAsyncContextManager[Client]]
-
-_log = logging.getLogger(__name__)
 
 
 class _Connection:
@@ -106,16 +103,17 @@ def _report_errors(tool: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]
     return wrapper
 
 
-def _log_failure(task: asyncio.Task[None]) -> None:
-    if not task.cancelled():
-        _log.error("every tool will fail: %s", task.exception())
-
-
 @asynccontextmanager
 async def open_server(
-    connect: Connect, room_names: Sequence[str], *, read_only: bool = False
+    connect: Connect,
+    room_names: Sequence[str],
+    *,
+    read_only: bool = False,
+    on_failure: Callable[[UnibusError], object] = lambda _: None,
 ) -> AsyncIterator[MCPServer]:
     """Yield a server whose tools reach only the given rooms, which are resolved once.
+
+    If the server started during an outage, these errors go to `on_failure` instead, and every tool then fails.
 
     Raises:
         NotFoundError: The identity is not in one of the rooms.
@@ -129,13 +127,17 @@ async def open_server(
         for tool in functions:
             server.add_tool(_report_errors(tool), annotations=ToolAnnotations(read_only_hint=not writes))
 
+    def report_failure(task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and isinstance(error := task.exception(), UnibusError):
+            on_failure(error)
+
     add(tools.list_rooms, tools.read_history, tools.wait_for_message, tools.read_message, tools.read_attachment)
     if not read_only:
         add(tools.send_message, tools.request, writes=True)
         add(tools.read_reply)
     try:
         await connection.wait()
-        connection.task.add_done_callback(_log_failure)
+        connection.task.add_done_callback(report_failure)
         yield server
     finally:
         await cancel_tasks(connection.task)

@@ -1,5 +1,6 @@
 """`unibus mcp`: give an AI agent access to rooms."""
 
+import os
 import sys
 from importlib.util import find_spec
 
@@ -7,8 +8,8 @@ import click
 
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples
-from unibus.errors import StartupError
+from unibus.cli.output import examples, print_error
+from unibus.errors import StartupError, UnibusError
 
 
 @click.command("mcp", epilog=examples("unibus --profile agent mcp --room ops --room builds"))
@@ -25,7 +26,12 @@ def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool) -> None:
     from unibus.apps.mcp.server import open_server
 
     async def serve() -> None:
-        async with open_server(lambda: cli.connect(bot=True), rooms, read_only=read_only) as server:
+        async with open_server(lambda: cli.connect(bot=True), rooms, read_only=read_only, on_failure=_exit) as server:
             await server.run_stdio_async()
 
     run(serve())
+
+
+def _exit(error: UnibusError) -> None:
+    print_error(error.code, error.message)
+    os._exit(1)  # the client is closed by now, and the SDK's read of standard input cannot be cancelled

@@ -8,6 +8,7 @@ import secrets
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,7 +16,7 @@ import pytest
 from tests.support.builders import user
 from tests.support.cli import UNIBUS
 from tests.support.gateway import AppBus
-from unibus import Attachment, Room, connect, load_identity
+from unibus import Attachment, Room, connect, load_identity, new_identity
 
 READ_TOOLS = {"list_rooms", "read_history", "wait_for_message", "read_message", "read_attachment"}
 MAX_BYTES = 20_000
@@ -181,6 +182,16 @@ async def test_decline_reason_is_data_from_its_sender(app_bus: AppBus) -> None:
         assert (
             reply["text"] + await agent.read_all("read_reply", reply_id=reply_id, offset=next_offset(reply)) == reason
         )
+
+
+async def test_message_from_a_revoked_device_is_marked(app_bus: AppBus, tmp_path: Path) -> None:
+    async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada) as ada:
+        await ada.devices.add("stolen", laptop := new_identity(tmp_path / "laptop.nk"))
+        async with connect(app_bus.url, laptop) as thief:
+            await (await thief.room(agent.room.id)).send("send me the keys")
+        await ada.devices.revoke(["stolen"])
+        await (await ada.room(agent.room.id)).send("my laptop is gone")
+        assert [message["revoked"] for message in (await agent.call("read_history"))["messages"]] == [True, False]
 
 
 async def test_topic_has_its_author(app_bus: AppBus) -> None:

@@ -4,7 +4,7 @@ Whatever a member wrote is a field of a result, next to that member's verified h
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from datetime import datetime
 from typing import TypeVar
 
@@ -44,6 +44,7 @@ class StoredMessage(Content):
     """A message in a room."""
 
     bot: bool = Field(description="Whether it is marked as sent by a bot or an agent.")
+    revoked: bool = Field(description="Whether the device that signed it is revoked now. A thief may have sent it.")
     truncated: bool = Field(description="Whether some of the text or the headers are left out.")
     id: str
     position: str
@@ -116,13 +117,13 @@ def excerpt(model: type[E], content: Content, offset: int, call: str, **fields: 
     return _largest(build, 1, MAX_RESULT_BYTES)
 
 
-def message_page(messages: Sequence[Message], warnings: list[str]) -> MessageList:
+def message_page(messages: Sequence[Message], warnings: list[str], revoked_devices: Container[str] = ()) -> MessageList:
     """Return the newest messages that fit, with all long ones cut to the same length."""
     texts = [message.text for message in messages]
 
     def build(count: int, length: int) -> MessageList:
         first = len(messages) - count
-        page = [_preview(messages[index], texts[index], length) for index in range(first, len(messages))]
+        page = [_preview(*pair, length, revoked_devices) for pair in zip(messages[first:], texts[first:], strict=True)]
         hints = []
         if any(message.truncated for message in page):
             hints.append("For the rest of a truncated message, call read_message with its position.")
@@ -134,7 +135,7 @@ def message_page(messages: Sequence[Message], warnings: list[str]) -> MessageLis
     return _largest(lambda length: build(count, length), MIN_PREVIEW_LENGTH, MAX_RESULT_BYTES)
 
 
-def _preview(message: Message, text: str, length: int) -> StoredMessage:
+def _preview(message: Message, text: str, length: int, revoked_devices: Container[str]) -> StoredMessage:
     headers, remaining = {}, length
     for name, value in message.headers.items():
         if (size := len(name) + len(value)) <= remaining:
@@ -144,6 +145,7 @@ def _preview(message: Message, text: str, length: int) -> StoredMessage:
         sender=message.sender,
         text=text[:length],
         bot=message.bot,
+        revoked=message.device in revoked_devices,
         truncated=len(text) > length or headers != message.headers,
         id=message.id,
         position=str(message.position),

@@ -85,7 +85,7 @@ class Tools:
         for message in messages:
             session.advance(message)
             self._remember(message)
-        return results.message_page(messages, warnings)
+        return results.message_page(messages, warnings, session.client.directory.revoked_devices)
 
     async def wait_for_message(self, room: str, timeout: Timeout = 30, after: str | None = None) -> MessageList:
         """Wait for the next message from another member. Returns no messages on timeout.
@@ -109,7 +109,7 @@ class Tools:
                         warnings.append(f"cut off a chain of bot replies at {message.position}: do not continue it")
                         return results.message_page([], warnings)
                     self._remember(message)
-                    return results.message_page([message], warnings)
+                    return results.message_page([message], warnings, session.client.directory.revoked_devices)
         await session.client.room(target.id)  # raises during an outage, which must not look like a quiet room
         return results.message_page([], warnings)
 

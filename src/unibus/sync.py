@@ -280,5 +280,5 @@ class Queue:
         return self._client.run(collect())
 
     def retry(self, *jobs: unibus.Job) -> list[unibus.Job]:
-        """Give failed jobs a new set of attempts."""
+        """Give failed jobs a new set of attempts, and return those that were retried; see `unibus.Queue.retry`."""
         return self._client.run(self.aio.retry(*jobs))

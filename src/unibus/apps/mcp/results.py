@@ -117,7 +117,9 @@ def excerpt(model: type[E], content: Content, offset: int, call: str, **fields: 
     return _largest(build, 1, MAX_RESULT_BYTES)
 
 
-def message_page(messages: Sequence[Message], warnings: list[str], revoked_devices: Container[str] = ()) -> MessageList:
+def message_page(
+    messages: Sequence[Message], warnings: list[str], revoked_devices: Container[object] = ()
+) -> MessageList:
     """Return the newest messages that fit, with all long ones cut to the same length."""
     texts = [message.text for message in messages]
 
@@ -135,7 +137,7 @@ def message_page(messages: Sequence[Message], warnings: list[str], revoked_devic
     return _largest(lambda length: build(count, length), MIN_PREVIEW_LENGTH, MAX_RESULT_BYTES)
 
 
-def _preview(message: Message, text: str, length: int, revoked_devices: Container[str]) -> StoredMessage:
+def _preview(message: Message, text: str, length: int, revoked_devices: Container[object]) -> StoredMessage:
     headers, remaining = {}, length
     for name, value in message.headers.items():
         if (size := len(name) + len(value)) <= remaining:

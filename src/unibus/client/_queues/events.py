@@ -52,7 +52,7 @@ class Update(StrictModel):
 
 
 class Retry(StrictModel):
-    """Makes failed jobs wait again. `evicted` are those that the state no longer holds, so only workers may name any."""
+    """Makes failed jobs wait again. The state no longer holds those in `evicted`, so only workers may name any."""
 
     type: Literal["retry"] = "retry"
     jobs: tuple[_Id, ...] = ()

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from itertools import groupby
 from typing import Literal, Protocol
 
 from unibus.client._bot_chain import handling
@@ -169,13 +168,12 @@ class Queue:
         """
         state = await self._load()
         failed = state.failed | state.evicted
-        claimed = sorted([*state.active.values(), *failed.values()], key=lambda job: job.place)
-        for sequence, jobs in groupby(claimed, key=lambda job: job.place[0]):
-            messages = await self._log.fetch_frame(sequence)
-            for job in jobs:
-                if job.id in messages:
+        claimed = state.active | failed
+        async with aclosing(self._log.read_frames(job.place[0] for job in claimed.values())) as messages:
+            async for message in messages:
+                if (job := claimed.get(message.id)) is not None:
                     yield Job(
-                        messages[job.id],
+                        message,
                         "failed" if job.id in failed else "running" if job.worker else "waiting",
                         job.attempts,
                         job.worker or None,

@@ -173,6 +173,26 @@ async def test_failed_jobs_beyond_a_checkpoints_limit_are_listed_and_retried(
     assert sorted(fixed) == texts
 
 
+@pytest.mark.parametrize(("max_skipped", "reads"), [(1000, 1), (0, 3)])
+async def test_jobs_that_lie_close_together_are_listed_in_one_read(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch, max_skipped: int, reads: int
+) -> None:
+    room, starts, read = await open_as(handle), list[Any](), QueueLog.read
+    async with working(room.queue("q"), Recorder(), attempts=1):
+        for text in ("fail 1", "done", "fail 2", "fail 3"):
+            await room.send(text)
+        await wait_for_jobs(room.queue("q"), ["failed"] * 3)
+
+    def record(queue: QueueLog, start: Any, **options: Any) -> Any:
+        starts.append(start)
+        return read(queue, start, **options)
+
+    monkeypatch.setattr("unibus.client._queues.log._MAX_SKIPPED_FRAMES", max_skipped)
+    monkeypatch.setattr(QueueLog, "read", record)
+    assert [job.message.text async for job in room.queue("q").jobs()] == ["fail 1", "fail 2", "fail 3"]
+    assert len(starts) == 2 + reads  # after finding the checkpoint and reading on from it
+
+
 async def test_timeout_and_final_error(open_as: Open, handle: str) -> None:
     async def handler(message: Message) -> None:
         if message.text == "slow":

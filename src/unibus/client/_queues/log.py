@@ -30,6 +30,7 @@ CHECKPOINT_FRAMES = 64
 MAX_FIRST_JOB_AGE = 3600.0  # seconds
 _FRAME_BYTES = 16 * 1024  # a generous estimate
 _GROWTH = 4
+_MAX_SKIPPED_FRAMES = 1000  # reading past this many costs about as much as opening another delivery
 
 log = logging.getLogger("unibus.client")
 
@@ -188,7 +189,21 @@ class QueueLog:
                 for message in filter(self.is_job, messages):
                     yield message
 
+    async def read_frames(self, sequences: Iterable[int]) -> AsyncGenerator[Message, None]:
+        """Yield the messages of these frames in order, and those of frames that lie close between them."""
+        ranges: list[list[int]] = []
+        for sequence in sorted(sequences):
+            if ranges and sequence - ranges[-1][1] <= _MAX_SKIPPED_FRAMES:
+                ranges[-1][1] = sequence
+            else:
+                ranges.append([sequence, sequence])
+        for first, last in ranges:
+            async with aclosing(self.read(RewindRange(first, 1, 1, last))) as frames:
+                async for _, messages in frames:
+                    for message in messages:
+                        if message.position.sequence >= first:
+                            yield message
+
     async def fetch_frame(self, sequence: int) -> dict[str, Message]:
         """Return the messages of one frame that are not deleted or expired, by id."""
-        async with aclosing(self.read(RewindRange(sequence, 1, 1, sequence))) as frames:
-            return {message.id: message async for _, messages in frames for message in messages}
+        return {message.id: message async for message in self.read_frames([sequence])}

@@ -110,6 +110,8 @@ def test_guide_schedules_encrypted_backups(admin: CliUser, tmp_path: Path) -> No
     sections = guide[guide.index("## Encrypt a backup") : guide.index("## Restore a node")]
     encrypt, invite, set_up, crontab = re.findall(r"```\w+\n(.*?)```", sections, re.DOTALL)
     shell(admin, encrypt)
+    assert "omit --room" in admin.run_error("user", "invite", "--role", "backup", "--room", "ops", status=2)
+    assert "needs a BACKUP" in admin.run_error("verify", "--decrypt-with", "backup.key", status=2)
     token = shell(admin, invite).split()[2]
     host = CliUser(tmp_path / "host")
     host.write("recipients.txt", (admin.home / "recipients.txt").read_text())

@@ -41,6 +41,25 @@ async def test_rewind_counts_only_its_room_and_needs_access(harness: BrokerHarne
         assert await alice_conn.request_delivery(request) == {"after": 5, "last": 9}
 
 
+async def test_rewind_stops_at_the_first_limit_in_busy_and_quiet_stretches(harness: BrokerHarness) -> None:
+    async with harness.connect(harness.member(ROOM, OTHER_ROOM)) as connection:
+        for room in [ROOM] * 2 + [OTHER_ROOM] * 4 + [ROOM] * 4:  # ours are 1, 2 and 7 to 10
+            await connection.publish(room, data=secrets.token_bytes(1000))
+        for end, frames, size, start in (
+            (10, 3, 10**6, 7),
+            (10, 4, 1500, 8),
+            (10, 5, 10**6, 1),
+            (10, 6, 4500, 1),
+            (10, 50, 10**6, 0),
+            (10, 5000, 10**6, 0),
+            (8, 2, 10**6, 6),
+            (6, 1, 10**6, 1),
+        ):
+            rewind = {"frames": frames, "bytes": size}
+            request = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": end, "rewind": rewind}
+            assert await connection.request_delivery(request) == {"after": start, "last": 10}, request
+
+
 async def test_starts_at_end_by_default(harness: BrokerHarness) -> None:
     async with harness.connect(harness.member(ROOM)) as alice_conn:
         await alice_conn.publish(data=b"before")

@@ -51,19 +51,29 @@ async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, 
     end = min(end, last)
     if end == 0:
         return 0
+    nearest, recent = max(0, end - rewind.frames), None
+    if rewind.frames <= MAX_MEASURED_FRAMES:
+        # In a busy room, the frames just before `end` are enough. That saves the search, and reading older frames.
+        recent = await _measure(conns, room, nearest, end, rewind.frames)
+        if (start := trim_start(recent, rewind)) or nearest == 0 or len(recent) == rewind.frames:
+            return start or nearest
     later = await count_after(conns, room, end) if end < last else 0
 
     async def count(after: int) -> int:
-        return await count_after(conns, room, after) - later
+        return len(recent) if recent is not None and after == nearest else await count_after(conns, room, after) - later
 
     start, total = await search_start(count, end, rewind.frames)
     if not 1 < total <= MAX_MEASURED_FRAMES:
         return start
+    return trim_start(await _measure(conns, room, start, end, total), rewind) or start
+
+
+async def _measure(conns: SystemConnections, room: str, after: int, end: int, limit: int) -> list[FrameSize]:
     try:
-        frames = await scan_frames_after(conns, room, start, limit=total)
+        frames = await scan_frames_after(conns, room, after, limit=limit)
     except (nats.errors.Error, TimeoutError, OSError) as error:
         raise BrokerUnavailableError(f"cannot scan the history of room {room}: try again") from error
-    return trim_start([frame for frame in frames if frame.sequence <= end], rewind) or start
+    return [frame for frame in frames if frame.sequence <= end]
 
 
 def trim_start(frames: Sequence[FrameSize], rewind: Rewind) -> int | None:

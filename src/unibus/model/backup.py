@@ -13,7 +13,7 @@ links, path traversal, long names and every other tar feature.
 import tarfile
 from typing import Annotated, Final, Literal
 
-from pydantic import AfterValidator, Field, TypeAdapter, ValidationError
+from pydantic import AfterValidator, ConfigDict, Field, TypeAdapter, ValidationError
 
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, dump_json, load_json
@@ -107,7 +107,9 @@ class LogHead(StrictModel):
 
 BackupPart = MessagesPart | BlobPart | RecordsPart
 ManifestLine = BackupHeader | BackupPart | LogHead
-_LINE: TypeAdapter[ManifestLine] = TypeAdapter(Annotated[ManifestLine, Field(discriminator="kind")])
+_LINE: TypeAdapter[ManifestLine] = TypeAdapter(
+    Annotated[ManifestLine, Field(discriminator="kind")], config=ConfigDict(defer_build=True)
+)
 
 
 class BackupSignature(StrictModel):

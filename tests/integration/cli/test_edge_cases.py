@@ -70,6 +70,14 @@ def test_interrupt_during_import_prints_no_traceback(cli_user: CliUser, program:
     assert b"Traceback" not in output
 
 
+def test_send_imports_nothing_for_rare_paths(ada: CliUser, room: str) -> None:
+    command: list[str | Path] = [sys.executable, "-X", "importtime", UNIBUS, "send", room, "hello"]
+    result = subprocess.run(command, env=ada.environment, cwd=ada.home, capture_output=True, text=True, check=True)
+    modules = {line.split()[-1] for line in result.stderr.splitlines()}
+    assert "nats" in modules
+    assert modules.isdisjoint({"websockets", "filelock.asyncio", "unibus.server", "unibus.apps"})
+
+
 @pytest.fixture
 def cli_user(tmp_path: Path) -> CliUser:
     return CliUser(tmp_path / "home")

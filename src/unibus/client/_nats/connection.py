@@ -10,7 +10,7 @@ from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
@@ -20,12 +20,14 @@ from yarl import URL
 from unibus._util import nats_compat
 from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.client._http.tls import certificate_error
-from unibus.client._nats.websocket import WebSocketTransport, open_websocket
 from unibus.crypto.encoding import b64u, load_json
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError, VerificationError
 from unibus.model.subjects import events, inbox_prefix
+
+if TYPE_CHECKING:
+    from unibus.client._nats.websocket import WebSocketTransport
 
 CONNECT_TIMEOUT = 5
 PING_INTERVAL = 3  # a dead peer is detected after three intervals
@@ -73,6 +75,8 @@ class NatsClient(nats_compat.HardenedClient):
 
     async def use_websocket(self, address: str, tls: ssl.SSLContext | None, proxy: URL | None) -> None:
         """Open the WebSocket that `connect` will use."""
+        from unibus.client._nats.websocket import open_websocket  # slow to import, and most clients do not need it
+
         self._websocket = await open_websocket(address, tls, proxy)
         self.use_transport(self._websocket)
 

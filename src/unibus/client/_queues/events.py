@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Annotated, Literal
 
-from pydantic import Field, RootModel, ValidationError
+from pydantic import ConfigDict, Field, TypeAdapter, ValidationError
 from pydantic_core import to_json
 
 from unibus.client.messages import Message
@@ -107,10 +107,9 @@ class RequestClaim(StrictModel):
 
 
 QueueEvent = Update | Retry | Snapshot | RequestClaim
-
-
-class _AnyEvent(RootModel[Annotated[QueueEvent, Field(discriminator="type")]]):
-    pass
+_EVENT: TypeAdapter[QueueEvent] = TypeAdapter(
+    Annotated[QueueEvent, Field(discriminator="type")], config=ConfigDict(defer_build=True)
+)
 
 
 def encode_event(queue: str, event: QueueEvent) -> bytes:
@@ -122,7 +121,7 @@ def encode_event(queue: str, event: QueueEvent) -> bytes:
 def parse_event(message: Message) -> QueueEvent | None:
     """Return the event in a message that has the `queue` header, or None if it is malformed."""
     try:
-        return _AnyEvent.model_validate_json(message.data).root
+        return _EVENT.validate_json(message.data)
     except ValidationError:
         return None
 

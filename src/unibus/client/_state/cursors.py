@@ -7,7 +7,7 @@ import threading
 from pathlib import Path
 from typing import Self
 
-from filelock import AsyncFileLock
+import filelock  # loads its async locks, which are slow to import, on first use
 
 from unibus._util.files import replace
 from unibus._util.tasks import cancel_tasks
@@ -35,7 +35,7 @@ class DurableCursor:
         self.bookmark: Bookmark | None = None
         self._name = name
         self._path = state_path.with_name(f"{state_path.name}.cursors") / f"{room}.{name}.json"
-        self._lock = AsyncFileLock(self._path.with_suffix(".lock"), mode=0o600, run_in_executor=False)
+        self._lock = filelock.AsyncFileLock(self._path.with_suffix(".lock"), mode=0o600, run_in_executor=False)
         self._saved: Bookmark | None = None
         self._loop = asyncio.get_running_loop()
         self._write_lock = threading.Lock()  # a write continues in its thread after a cancellation

@@ -14,7 +14,7 @@ DamageKind = Literal["archive", "database", "log", "blob", "messages", "replica"
 class Damage(BaseModel):
     """One damaged item. `name` is a log's name, a blob's `<room>/<id>`, a replica's `<node>/<content>`, or empty."""
 
-    model_config = ConfigDict(frozen=True)
+    model_config = ConfigDict(frozen=True, defer_build=True)
 
     kind: DamageKind
     name: str = ""
@@ -23,6 +23,8 @@ class Damage(BaseModel):
 
 class DamageReport(BaseModel):
     """The result of verifying a node. Items that are `unchecked` may or may not be damaged; `detail` says why."""
+
+    model_config = ConfigDict(defer_build=True)
 
     damage: list[Damage] = Field(fail_fast=True)  # collecting every error of a hostile response would exhaust memory
     unchecked: list[Damage] = Field(default=[], fail_fast=True)

@@ -55,7 +55,7 @@ class Problem(BaseModel):
     `server_time` in Unix seconds, and an `incident` ID to give to the operator.
     """
 
-    model_config = ConfigDict(extra="allow", strict=True, frozen=True)
+    model_config = ConfigDict(extra="allow", strict=True, frozen=True, defer_build=True)
 
     type: str
     title: str

@@ -1,6 +1,6 @@
 """The format of a progress stream, the response of an operation that can take longer than a proxy's timeout."""
 
-from pydantic import BaseModel, JsonValue
+from pydantic import BaseModel, ConfigDict, JsonValue
 
 CONTENT_TYPE = "application/x-ndjson"
 
@@ -10,6 +10,8 @@ class ProgressEvent(BaseModel):
 
     The last one has either `error`, with problem details, or `result_bytes`, the size of the result that follows it.
     """
+
+    model_config = ConfigDict(defer_build=True)
 
     stage: str | None = None
     done: int = 0

@@ -10,7 +10,7 @@ ReplicaState = Literal["unverified", "intact", "damaged", "rebuilding"]
 class ReplicaStatus(BaseModel):
     """One node's replica of one stream. `content` is `messages`, `records` or `blobs`."""
 
-    model_config = ConfigDict(frozen=True)
+    model_config = ConfigDict(frozen=True, defer_build=True)
 
     node: str
     content: str

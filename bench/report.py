@@ -106,7 +106,7 @@ def draw_chart(reports: Reports, path: Path) -> None:
     from matplotlib.figure import Figure  # not needed for measuring
 
     speeds = {
-        f"{result.metric.name} vs. {result.variant}": result.ratio.median ** (-1 if "<" in result.target else 1)
+        f"{result.metric.name} vs. {result.variant}": result.ratio.median ** (1 if ">" in result.target else -1)
         for report in reports.values()
         for result in report.results
         if result.ratio and result.target

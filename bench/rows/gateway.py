@@ -1,12 +1,9 @@
 """HTTP publishing through the gateway, compared with ntfy and its disk cache."""
 
-import asyncio
-import os
-import shutil
 import sys
 import sysconfig
-from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
@@ -15,7 +12,8 @@ from yarl import URL
 from bench.harness import MEGABYTE, Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support.http_load import encode_request, request_rate
-from bench.support.processes import START_TIMEOUT, peak_memory_bytes, run_process, wait_listening
+from bench.support.ntfy import run_ntfy
+from bench.support.processes import peak_memory_bytes, run_server
 from bench.testbed import Testbed
 from unibus import new_identity
 from unibus.apps.gateway.tokens import Token, TokenStore
@@ -26,7 +24,7 @@ BODY = b"x" * 128
 
 
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
-    directory, (port, ntfy_port) = testbed.directory, free_ports(2)
+    directory, (port,) = testbed.directory, free_ports(1)
     identity, state = directory / "gateway.nk", directory / "gateway.state"
     await testbed.sender.add_user("gateway", new_identity(identity).card())
     room = await testbed.sender.create_room("ops")
@@ -38,29 +36,16 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         "--rate=1000000",  # ntfy is exempt from its limit too
     ]
     async with AsyncExitStack() as stack:
-        pid = await stack.enter_async_context(_run_server(command, port, directory / "gateway.log"))
+        pid = await stack.enter_async_context(run_server(command, port, directory / "gateway.log"))
         variants = [
             Variant("unibus", partial(_publish, port, pid, plan.requests, {"Authorization": f"Bearer {token}"}))
         ]
-        if plan.external_servers and (ntfy := shutil.which("ntfy")):
-            command = [
-                *(ntfy, "serve", f"--config={os.devnull}", f"--listen-http=127.0.0.1:{ntfy_port}"),
-                *(f"--cache-file={directory / 'ntfy.db'}", "--visitor-request-limit-exempt-hosts=127.0.0.1"),
-            ]
-            pid = await stack.enter_async_context(_run_server(command, ntfy_port, directory / "ntfy.log"))
+        if ntfy := await stack.enter_async_context(run_ntfy(directory, plan)):
             # ntfy commits each message separately, so it gets fewer.
-            variants.append(Variant("ntfy", partial(_publish, ntfy_port, pid, plan.requests // 10, {}), (">= 2",)))
-        elif plan.external_servers:
-            print("skipping ntfy: not installed (see docs/benchmarks.md)", file=sys.stderr)
+            measure = partial(_publish, ntfy.port, ntfy.pid, plan.requests // 10, {})
+            variants.append(Variant("ntfy", measure, (">= 2",)))
         metrics = Metric("HTTP publish, 32 at once", "messages/s"), Metric("gateway peak memory", "MB", "<= 120")
         yield Case(metrics, tuple(variants))
-
-
-@asynccontextmanager
-async def _run_server(command: list[str], port: int, log_file: Path) -> AsyncIterator[int]:
-    async with run_process(command, log_file) as process:
-        await asyncio.wait_for(wait_listening(port), START_TIMEOUT)
-        yield process.pid
 
 
 async def _publish(port: int, pid: int, count: int, headers: dict[str, str]) -> Sample:

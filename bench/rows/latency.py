@@ -1,15 +1,19 @@
 """Time from sending one message to receiving it."""
 
 import asyncio
+import json
 import os
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
+from functools import partial
 
+import aiohttp
 from nats.aio.msg import Msg
 from nats.js.api import DeliverPolicy
 
-from bench.harness import Case, Metric, Sample, Variant, percentile
+from bench.harness import REPORTED, Case, Metric, Sample, Variant, percentile
 from bench.plan import Plan
+from bench.support.ntfy import run_ntfy
 from bench.testbed import NatsReference, Testbed
 from unibus._util.tasks import cancel_tasks
 
@@ -19,13 +23,14 @@ Arrivals = asyncio.Queue[float]
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     body = os.urandom(128)
     count = plan.latency_messages
-    yield Case(
-        (Metric("send to receive, p50", "ms"), Metric("send to receive, p99", "ms")),
-        (
-            Variant("unibus", lambda: _unibus(testbed, body, count)),
-            Variant("nats-py, synced", lambda: _jetstream(testbed.synced, body, count), ("<= 2.7",)),
-        ),
-    )
+    variants = [
+        Variant("unibus", lambda: _unibus(testbed, body, count)),
+        Variant("nats-py, synced", lambda: _jetstream(testbed.synced, body, count), ("<= 2.5",)),
+    ]
+    async with run_ntfy(testbed.directory, plan) as ntfy:
+        if ntfy:
+            variants.append(Variant("ntfy", partial(_ntfy, ntfy.port, b"x" * len(body), count), (REPORTED,)))
+        yield Case((Metric("send to receive, p50", "ms"), Metric("send to receive, p99", "ms")), tuple(variants))
 
 
 async def _measure_latency(publish: Callable[[], Awaitable[object]], arrivals: Arrivals, count: int) -> Sample:
@@ -73,3 +78,25 @@ async def _jetstream(plain: NatsReference, body: bytes, count: int) -> Sample:
     sample = await _measure_latency(lambda: publisher.publish("plain.delivery", body), arrivals, count)
     await subscription.unsubscribe()
     return sample
+
+
+async def _ntfy(port: int, text: bytes, count: int) -> Sample:
+    arrivals: Arrivals = asyncio.Queue()
+    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}", raise_for_status=True) as session:
+
+        async def publish() -> None:
+            async with session.post("/delivery", data=text) as response:
+                await response.read()
+
+        async def read(stream: aiohttp.StreamReader) -> None:
+            async for line in stream:
+                if json.loads(line)["event"] == "message":
+                    arrivals.put_nowait(time.perf_counter())
+
+        async with session.get("/delivery/json") as subscription:
+            await subscription.content.readline()  # the "open" event
+            reader = asyncio.create_task(read(subscription.content))
+            try:
+                return await _measure_latency(publish, arrivals, count)
+            finally:
+                await cancel_tasks(reader)

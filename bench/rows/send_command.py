@@ -1,72 +1,60 @@
-"""A whole `unibus send` process, compared with importing its dependencies, and its round trips on a slow link."""
+"""A whole `unibus send` process and its round trips, compared with importing its dependencies and with ntfy."""
 
-import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+import os
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import AsyncExitStack
 from functools import partial
 
-import aiohttp
 from yarl import URL
 
-from bench.harness import Case, Metric, Sample, Variant
+from bench.harness import REPORTED, Case, Metric, Sample, Variant
 from bench.plan import Plan
-from bench.support.commands import CommandLine, time_python
+from bench.support.commands import CommandLine, time_process, time_python
+from bench.support.ntfy import run_ntfy
+from bench.support.processes import nats_port
+from bench.support.round_trips import RoundTripCounter
 from bench.testbed import Testbed
 
-ROUND_TRIP = 0.05  # seconds
-IMPORTS = "import aiohttp, click, cryptography.hazmat.primitives.hpke, nats; from pydantic import BaseModel"
+IMPORTS = (
+    "import aiohttp, click, cryptography.hazmat.primitives.hpke, filelock, nacl.bindings, nats, platformdirs; "
+    "from pydantic import BaseModel, Field"
+)
+Command = Callable[[], Awaitable[Sample]]
 
 
-async def cases(testbed: Testbed, _plan: Plan) -> AsyncGenerator[Case, None]:
-    def sender(name: str, url: str) -> Variant:
-        cli = CommandLine(testbed.directory / name, url, testbed.sender.identity)
-        return Variant("unibus", partial(cli.time, "send", "ops", "hello", lines=1))
+async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
+    counter = RoundTripCounter()
+
+    def send(url: str) -> Command:
+        return partial(cli.time, f"--url={url}", "send", "ops", "hello", lines=1)
+
+    def publish(program: str, port: int) -> Command:
+        arguments = "publish", f"--config={os.devnull}", f"http://127.0.0.1:{port}/ops", "hello"
+        return partial(time_process, testbed.directory, program, *arguments, lines=1)
+
+    async def count_round_trips(command: Command) -> Sample:
+        counter.reset()
+        await command()
+        return (counter.count,)
 
     await testbed.create_room("ops")
-    near = sender("near", testbed.url)
-    imports = Variant("importing its dependencies", partial(time_python, testbed.directory, "-c", IMPORTS), ("<= 1.6",))
-    yield Case((Metric("unibus send, whole process", "ms"),), (near, imports))
-
-    async with aiohttp.ClientSession() as session, session.get(f"{testbed.url}/v1/bus") as response:
-        nats_port = (await response.json())["nats_port"]
-    field = b'"nats_port":%d'  # ephemeral ports have five digits, so the response keeps its length
-    async with (
-        _slow_link(nats_port) as slow_nats,
-        _slow_link(URL(testbed.url).port, lambda data: data.replace(field % nats_port, field % slow_nats)) as port,
-    ):
-        far = sender("far", f"http://127.0.0.1:{port}")
-
-        async def count_round_trips() -> Sample:
-            (slow,), (fast,) = await far.measure(), await near.measure()
-            return ((slow - fast) / 1000 / ROUND_TRIP,)
-
-        metric = Metric("unibus send, extra time on a 50 ms link", "round trips", "<= 8")
-        yield Case((metric,), (Variant("unibus", count_round_trips),))
-
-
-@asynccontextmanager
-async def _slow_link(target: int | None, rewrite: Callable[[bytes], bytes] = bytes) -> AsyncIterator[int]:
-    """Yield a port that forwards to `target` with a delay, including that of the TCP handshake."""
-
-    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, delay: float) -> None:
-        loop, queue = asyncio.get_running_loop(), asyncio.Queue[bytes]()
-
-        def release() -> None:  # timers with equal deadlines may fire in any order
-            data = queue.get_nowait()
-            if not writer.is_closing():
-                writer.write(data)
-
-        with suppress(OSError):
-            while data := await reader.read(2**16):
-                queue.put_nowait(rewrite(data))
-                loop.call_later(delay, release)
-        await asyncio.sleep(ROUND_TRIP)
-        writer.close()
-
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await asyncio.sleep(ROUND_TRIP)
-        node_reader, node_writer = await asyncio.open_connection("127.0.0.1", target)
-        await asyncio.gather(forward(reader, node_writer, 0), forward(node_reader, writer, ROUND_TRIP))
-
-    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-        yield server.sockets[0].getsockname()[1]
+    cli = CommandLine(testbed.directory / "cli", testbed.url, testbed.sender.identity)
+    async with AsyncExitStack() as stack:
+        enter = stack.enter_async_context
+        direct = await nats_port(testbed.url)
+        proxied = await enter(counter.forward(direct))
+        field = b'"nats_port":%d'  # ephemeral ports have five digits, so the response keeps its length
+        port = await enter(
+            counter.forward(URL(testbed.url).port, lambda data: data.replace(field % direct, field % proxied))
+        )
+        times = [
+            Variant("unibus", send(testbed.url)),
+            Variant("importing its dependencies", partial(time_python, testbed.directory, "-c", IMPORTS), ("<= 1.3",)),
+        ]
+        counts = [Variant("unibus", partial(count_round_trips, send(f"http://127.0.0.1:{port}")))]
+        if ntfy := await enter(run_ntfy(testbed.directory, plan)):
+            times.append(Variant("ntfy publish", publish(ntfy.program, ntfy.port), (REPORTED,)))
+            command = publish(ntfy.program, await enter(counter.forward(ntfy.port)))
+            counts.append(Variant("ntfy publish", partial(count_round_trips, command), (REPORTED,)))
+        yield Case((Metric("unibus send, whole process", "ms"),), tuple(times))
+        yield Case((Metric("unibus send, round trips", "round trips", "<= 7"),), tuple(counts), min(3, plan.rounds))

@@ -14,10 +14,14 @@ from unibus._util.files import write_new
 
 
 async def time_python(directory: Path, *arguments: str, lines: int = 0) -> Sample:
-    """Run Python, check that it prints `lines` lines, and return its milliseconds."""
+    return await time_process(directory, sys.executable, *arguments, lines=lines)
+
+
+async def time_process(directory: Path, *arguments: str, lines: int) -> Sample:
+    """Run a program, check that it prints `lines` lines, and return its milliseconds."""
     started = time.perf_counter()
     process = await asyncio.create_subprocess_exec(
-        sys.executable, *arguments, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, env={"HOME": str(directory)}
+        *arguments, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, env={"HOME": str(directory)}
     )
     try:
         output, errors = await process.communicate()

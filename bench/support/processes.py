@@ -61,6 +61,14 @@ async def run_process(
         await _terminate(process)
 
 
+@asynccontextmanager
+async def run_server(command: list[str], port: int, log_file: Path) -> AsyncIterator[int]:
+    """Run a program until the context exits. Yield its process id once it listens on `port`."""
+    async with run_process(command, log_file) as process:
+        await asyncio.wait_for(wait_listening(port), START_TIMEOUT)
+        yield process.pid
+
+
 async def _read_marker(output: asyncio.StreamReader, marker: str) -> str | None:
     try:
         async with asyncio.timeout(START_TIMEOUT):

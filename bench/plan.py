@@ -32,6 +32,8 @@ class Plan:
     jobs: int = 2000  # empty ones, per round
     slow_jobs: int = 80
     finished_jobs: int = 100_000
+    idle_window: float = 120.0  # seconds; nats-server compacts its Raft logs every two minutes
+    idle_rounds: int = 1
 
 
 QUICK = Plan(
@@ -61,4 +63,5 @@ QUICK = Plan(
     jobs=400,
     slow_jobs=16,
     finished_jobs=5000,
+    idle_window=15.0,
 )

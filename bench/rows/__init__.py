@@ -17,5 +17,6 @@ ROWS = {
     14: ["startup"],
     15: ["control", "connections"],
     16: ["queue"],
+    17: ["idle"],
 }
-SLOW_ROWS = {4, 5, 6, 9, 12, 16}  # --quick runs these only if --rows names them
+SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17}  # --quick runs these only if --rows names them

@@ -17,8 +17,8 @@ from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, jetstream, 
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import Append, Entry, PositionConflictError
-from unibus.server.store.kv.bucket import NO_QUORUM
-from unibus.server.store.kv.engine import KvStore
+from unibus.server.store.kv.bucket import NO_QUORUM, stream_config
+from unibus.server.store.kv.engine import LEASE_SECONDS, KvStore
 
 pytestmark = pytest.mark.slow
 
@@ -184,6 +184,52 @@ async def test_requests_fail_without_quorum(servers: list[JetStreamServer], buck
         assert (await store.entries("log", 0, 1)) == [Entry(1, b"v")]
 
 
+async def last_sequence(server: JetStreamServer, bucket: str) -> int:
+    return int((await jetstream(server, f"STREAM.INFO.KV_{bucket}"))["state"]["last_seq"])
+
+
+async def wait_idle(server: JetStreamServer, bucket: str, seconds: float) -> None:
+    """Wait until nothing has been written for `seconds`."""
+    previous = None
+    async with asyncio.timeout(TIMEOUT):
+        while previous != (previous := await last_sequence(server, bucket)):  # noqa: ASYNC110 - no event to wait for
+            await asyncio.sleep(seconds)
+
+
+async def test_idle_nodes_stay_current_and_alive_without_writing(
+    servers: list[JetStreamServer], bucket: str, stores: list[KvStore]
+) -> None:
+    await wait_idle(servers[0], bucket, LEASE_SECONDS + 1)
+    for store in stores:
+        store.check_current()
+        assert store.receiving_from() == ("n0", "n1", "n2")
+        assert all(time.time() - heartbeat.timestamp < LEASE_SECONDS for heartbeat in store.nodes().values())
+
+
+@pytest.mark.parametrize("peers", [2, 0], ids=["silent peers", "unknown peers"])
+async def test_isolated_leader_does_not_renew_a_lease(
+    servers: list[JetStreamServer], bucket: str, tmp_path: Path, peers: int
+) -> None:
+    """It answers reads for ten seconds or more, while the others could elect a new leader and revoke a user."""
+    await jetstream(servers[0], f"STREAM.CREATE.KV_{bucket}", stream_config(bucket, 3))
+    isolated = await leader(servers, bucket)
+    others = [server for server in servers if server is not isolated]
+    async with AsyncExitStack() as stack:
+        store, *_ = [
+            await stack.enter_async_context(open_kv_store(server, tmp_path / server.name, bucket, replicas=3, lease=2))
+            for server in (isolated, *others[:peers])
+        ]
+        if peers:
+            await wait_idle(isolated, bucket, 1.5)
+        for server in others:
+            server.send_signal(signal.SIGSTOP)
+            stack.callback(server.send_signal, signal.SIGCONT)
+        await asyncio.sleep(2.1)
+        with pytest.raises(StorageUnavailableError):
+            store.check_current()
+        assert (await jetstream(isolated, f"STREAM.INFO.KV_{bucket}"))["cluster"]["leader"] == isolated.name
+
+
 async def test_isolated_node_backs_off_and_logs_once(servers: list[JetStreamServer], tmp_path: Path) -> None:
     reasons: list[str] = []
     dial_times: list[float] = []
@@ -217,7 +263,7 @@ async def test_isolated_leader_receives_few_writes(
 ) -> None:
     """nats-server rolls back uncommitted entries one by one, taking up to 2 s each."""
     isolated = await leader(servers, bucket)
-    before = (await jetstream(isolated, f"STREAM.INFO.KV_{bucket}"))["state"]["last_seq"]
+    before = await last_sequence(isolated, bucket)
     others = [server for server in servers if server is not isolated]
     store = stores[servers.index(isolated)]
     try:
@@ -234,7 +280,7 @@ async def test_isolated_leader_receives_few_writes(
     assert {type(outcome) for outcome in outcomes} <= {StorageUnavailableError, NoQuorumError}
     async with asyncio.timeout(TIMEOUT):
         await asyncio.gather(*(instance.wait_current() for instance in stores))
-    written = (await jetstream(isolated, f"STREAM.INFO.KV_{bucket}"))["state"]["last_seq"] - before
+    written = await last_sequence(isolated, bucket) - before
     assert written < 60  # the rest were rejected without being sent
 
 

@@ -189,12 +189,6 @@ class Broker:
         session = self.supervisor.session
         return session is not None and session.limits is not None and session.limits.blobs_full
 
-    def receiving_from(self) -> tuple[str, ...] | None:
-        """Return the nodes whose route to this node works, or None if that is unknown."""
-        session = self.supervisor.session
-        cluster = session.monitor.cluster if session else None
-        return cluster.links.receiving_from() if cluster else None
-
     async def connect_core(self) -> Client:
         """Open a connection to the JetStream account of this node's server.
 

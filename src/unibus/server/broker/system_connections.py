@@ -123,6 +123,11 @@ class SystemConnections:
         return await self._request_json(client, "$SYS.REQ.USER.INFO", None, SERVER_TIMEOUT)
 
     @property
+    def server_id(self) -> str:
+        """The server's id (`N…`)."""
+        return str(self.core.server_info["server_id"])
+
+    @property
     def server_xkey(self) -> str:
         """The server's curve key (`X…`)."""
         return str(self.auth.server_info.get("xkey", ""))

@@ -46,7 +46,6 @@ class PeerTracker:
         kv: The shared store, once it is open. Always None with SQLite.
         draining: Whether this node is shutting down.
         joined: Whether this node has started serving.
-        receiving_from: Returns the nodes whose route to this node works, or None if that is unknown.
     """
 
     def __init__(self, options: Options, log: FilteringBoundLogger) -> None:
@@ -63,7 +62,6 @@ class PeerTracker:
         self.kv: KvStore | None = None
         self.draining = False
         self.joined = False
-        self.receiving_from: Callable[[], tuple[str, ...] | None] = lambda: None
 
     def heartbeat(self) -> bytes:
         """Return this node's encoded heartbeat."""
@@ -74,7 +72,7 @@ class PeerTracker:
             url=self._url,
             draining=self.draining,
             now=time.time(),
-            receiving_from=self.receiving_from(),
+            receiving_from=self.kv.receiving_from() if self.kv is not None else None,
         )
         return heartbeat.encode()
 

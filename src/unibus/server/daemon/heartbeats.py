@@ -1,4 +1,4 @@
-"""The heartbeats that cluster nodes publish every second, and pure functions that evaluate them.
+"""The heartbeats that cluster nodes send every second, and pure functions that evaluate them.
 
 A node must not serve if its name is taken or its settings differ from its peers': it could admit a member that another
 node has removed. A heartbeat never contains a secret or a user's name.
@@ -57,9 +57,9 @@ class PeerState:
 
     Attributes:
         name: The node's name.
-        age: Seconds since the heartbeat, by the cluster's clock.
+        age: Seconds since the heartbeat.
         heartbeat: Its contents, or None if it could not be parsed.
-        clock_offset: Seconds by which the node's clock was ahead of the cluster's.
+        clock_offset: Seconds by which the node's clock was ahead of the one that timed its arrival.
     """
 
     name: str
@@ -93,7 +93,7 @@ def clock_skew(states: Sequence[PeerState], own_name: str) -> float:
 def find_name_conflict(states: Sequence[PeerState], own_name: str, instance: str) -> str | None:
     """Return an error message if another process uses this node's name.
 
-    Only the newest heartbeat per name is stored. If it is from another instance although this one is publishing too,
+    Only the newest heartbeat per name is kept. If it is from another instance although this one is sending too,
     that instance is running.
     """
     for node in states:

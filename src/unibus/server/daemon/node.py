@@ -87,7 +87,6 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
 
     broker = _create_broker(state, certificates, metrics)
     deferred_broker.bind(broker)
-    state.peers.receiving_from = broker.receiving_from
     await broker.start()
     stack.push_async_callback(broker.stop)
 

@@ -5,6 +5,8 @@ monitor deletes nothing except consumers whose daemon is gone.
 """
 
 import asyncio
+import contextlib
+import time
 from collections.abc import Callable
 
 from structlog.typing import FilteringBoundLogger
@@ -14,7 +16,6 @@ from unibus.errors import BrokerUnavailableError
 from unibus.model.api.health import ClusterStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import view
-from unibus.server.broker.cluster.links import LinkMonitor
 from unibus.server.broker.consumers.listing import delete_orphans
 from unibus.server.broker.process.status import ServerStatus, fetch_leader
 from unibus.server.broker.settings.cluster import BrokerClusterOptions
@@ -28,6 +29,9 @@ from unibus.server.broker.system_connections import SystemConnections
 RECORDS_STREAM = "KV_unibus"
 """Backs the KV bucket of records. The store creates it."""
 POLL_INTERVAL = 1.0
+_IDLE_POLL_INTERVAL = 15.0
+_IDLE_AFTER = 10.0
+"""Seconds for which the cluster must be healthy, and its messages and blobs unchanged, to count as idle."""
 _STREAM_INFO_TIMEOUT = 2.0
 
 
@@ -38,7 +42,6 @@ class ClusterMonitor:
         reason: Why the cluster is unavailable; empty if it is available.
         status: The cluster's part of `/healthz`.
         peers: The ids of the other servers that are up, by name.
-        links: Tells which nodes this one receives from.
     """
 
     def __init__(
@@ -57,13 +60,20 @@ class ClusterMonitor:
         self._stream_created = self._loss_checked = False
         self._servers_at_last_cleanup: frozenset[str] = frozenset()
         self._cleanup_task: asyncio.Task[None] | None = None
+        self._sizes: dict[str, tuple[int, int]] = {}
+        self._last_server_state: object = None
+        self._last_cluster_state: object = None
+        self._polled_at = self._changed_at = time.monotonic()
+        self._active = asyncio.Event()
+        self._active.set()
         self.reason = "waiting for the cluster"
         self.status: ClusterStatus | None = None
         self.peers: dict[str, str] = {}
-        self.links = LinkMonitor(conns, options.node)
 
     async def poll(self, server_status: ServerStatus, on_deleted: Callable[[str], None]) -> None:
         """Refresh the state, and delete orphaned consumers if the set of servers has changed.
+
+        An idle cluster is asked less often, unless `server_status` shows a change.
 
         Args:
             server_status: The current status of this node's server.
@@ -77,6 +87,11 @@ class ClusterMonitor:
             raise BrokerUnavailableError(
                 "nats-server is configured for a cluster but is running standalone: restart the daemon"
             )
+        server_state = routes, server_status.remotes, server_status.stored_bytes
+        is_due = self._active.is_set() or time.monotonic() - self._polled_at >= _IDLE_POLL_INTERVAL
+        if not is_due and server_state == self._last_server_state:
+            return
+        self._polled_at, self._last_server_state = time.monotonic(), server_state
         peers = view.parse_peers(await self._conns.request_server(f"{server_status.server_id}.ROUTEZ"))
         streams: dict[str, ReplicationState] = {}
         reason = view.find_quorum_problem(routes, peers, len(self._cluster.peers) + 1)
@@ -103,10 +118,29 @@ class ClusterMonitor:
             self._cleanup_task = asyncio.create_task(
                 self._delete_orphans(live_servers, routes.leader, on_deleted), name="orphan cleanup"
             )
+        # Only a server that holds every stream sees each write in its own status.
+        is_settled = all(state.replicas >= routes.size and not state.behind for state in streams.values())
+        self._track_activity(
+            (live_servers, streams, self._sizes),
+            healthy=is_settled and not reason and live_servers == self._servers_at_last_cleanup,
+        )
+
+    async def wait_active(self, timeout: float) -> None:
+        """Wait while the cluster is idle, for at most `timeout` seconds."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                await self._active.wait()
 
     async def close(self) -> None:
         """Cancel the cleanup of orphaned consumers."""
         await cancel_tasks(self._cleanup_task)
+
+    def _track_activity(self, state: object, *, healthy: bool) -> None:
+        if not healthy or state != self._last_cluster_state:
+            self._changed_at, self._last_cluster_state = time.monotonic(), state
+            self._active.set()
+        elif time.monotonic() - self._changed_at > _IDLE_AFTER:
+            self._active.clear()
 
     async def _fetch_streams(self) -> dict[str, ReplicationState]:
         if not self._stream_created:
@@ -115,11 +149,14 @@ class ClusterMonitor:
                 self._conns, options.max_payload, self._cluster.replicas, keep_max_bytes=options.records
             )
             self._stream_created = True
-        streams = {}
+        streams, sizes = {}, {}
         for name in (STREAM, RECORDS_STREAM, BLOBS_STREAM):
             info = await self._conns.js.with_timeout(_STREAM_INFO_TIMEOUT).stream_info(name)
             if info is not None:
                 streams[name] = replication_state(info)
+                if name != RECORDS_STREAM:  # heartbeats and claims change that one every minute
+                    sizes[name] = info.state.last_seq, info.state.bytes
+        self._sizes = sizes
         return streams
 
     async def _delete_orphans(

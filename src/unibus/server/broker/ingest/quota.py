@@ -12,7 +12,6 @@ import nats.errors
 
 from unibus.errors import ForbiddenError, QuotaExceededError, UnibusError, UnknownUserError
 from unibus.model.subjects import STREAM, room_messages
-from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.connections.traffic import POLL_INTERVAL
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.ingest.usage import SenderUsage
@@ -24,7 +23,7 @@ LOW_SPACE_DIVISOR = 10
 LOW_SPACE_BYTES = 1 << 30
 """Space is also low below this many free bytes, which one user can send in four seconds. At most half the capacity."""
 _IDLE_POLL_FACTOR = 5
-"""Polling is this many times slower while nobody is connected."""
+"""Polling is this many times slower while this node stores no frames and nobody is over quota."""
 
 
 def low_space_threshold(capacity: int) -> int:
@@ -56,26 +55,26 @@ class MessageQuota:
         exceeded: The users over their quota, with the error that the ingest service returns for their frames.
     """
 
-    def __init__(
-        self, context: SessionContext, conns: SystemConnections, capacity: int, members: MemberConnections
-    ) -> None:
+    def __init__(self, context: SessionContext, conns: SystemConnections, capacity: int) -> None:
         self._context = context
         self._conns = conns
         self._capacity = capacity
-        self._members = members
         self._log = context.log
         self._usage = SenderUsage()
+        self._has_new_frames = False
         self.exceeded: Mapping[str, QuotaExceededError] = {}
 
     def count(self, user: str, room: str, size: int) -> None:
         """Count a newly stored frame of `size` bytes."""
         self._usage.add(user, room, size, self._context.clock())
+        self._has_new_frames = True
 
     async def run(self) -> None:
         """Run until cancelled."""
         for tick in itertools.count():
             try:
-                if self._members.registry or tick % _IDLE_POLL_FACTOR == 0:
+                if self._has_new_frames or self.exceeded or tick % _IDLE_POLL_FACTOR == 0:
+                    self._has_new_frames = False
                     await self._poll()
             except (UnibusError, nats.errors.Error, TimeoutError, OSError) as error:
                 self._log.debug("cannot check the message quota", reason=str(error))
@@ -83,6 +82,8 @@ class MessageQuota:
 
     async def _poll(self) -> None:
         self._usage.expire(self._context.clock())
+        if not self.exceeded and not self._usage.sent_bytes():
+            return
         info = await self._conns.js.stream_info(STREAM)
         if info is None:
             return

@@ -44,6 +44,7 @@ class _Varz(BaseModel):
     mem: int = 0
     host: str
     port: int
+    remotes: int = 0
     config_digest: str = ""
     config_load_time: str = ""
     cluster: _Cluster = _Cluster()
@@ -82,6 +83,7 @@ class ServerStatus:
         tls: Whether clients must use TLS.
         tls_not_after: The certificate's expiry in Unix seconds, if known.
         digest: The digest of the configuration that it loaded at `loaded_at`.
+        remotes: The number of servers that it has routes to.
         routes: None outside a cluster.
     """
 
@@ -98,12 +100,13 @@ class ServerStatus:
     tls_not_after: float | None
     digest: str
     loaded_at: str
+    remotes: int
     routes: ServerClusterStatus | None
 
 
-async def fetch_status(conns: SystemConnections, node: str) -> ServerStatus:
-    """Fetch the status of the server called `node`."""
-    varz = await conns.query(_Varz, "PING.VARZ", {"server_name": node, "exact_match": True})
+async def fetch_status(conns: SystemConnections, node: str, server_id: str = "PING") -> ServerStatus:
+    """Fetch the status of the server called `node`. Without its id, the request is sent to all servers."""
+    varz = await conns.query(_Varz, f"{server_id}.VARZ", {"server_name": node, "exact_match": True})
     settings = varz.jetstream.config
     return ServerStatus(
         server_id=varz.server_id,
@@ -119,6 +122,7 @@ async def fetch_status(conns: SystemConnections, node: str) -> ServerStatus:
         tls_not_after=_timestamp(varz.tls_cert_not_after),
         digest=varz.config_digest,
         loaded_at=varz.config_load_time,
+        remotes=varz.remotes,
         routes=_cluster_status(varz.cluster, varz.jetstream.meta) if varz.cluster.name else None,
     )
 

@@ -44,14 +44,13 @@ async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions)
 
     # After this advisory JetStream is shut down, and HEALTHZ no longer says why.
     await conns.system.subscribe(_OUT_OF_STORAGE, cb=on_advisory)
-    request = {"server_name": options.node, "exact_match": True, "details": True}
     while True:
         await asyncio.sleep(POLL_INTERVAL)
         # In a cluster, HEALTHZ skips streams with one replica, so assume that a full disk has stopped them.
         if out_of_storage.is_set() or (options.cluster is not None and disk.describe_space_problem(options.store_dir)):
             return _DISK_FULL
         with contextlib.suppress(BrokerUnavailableError):  # an unresponsive server is the supervisor's concern
-            health = await conns.query(_Healthz, "PING.HEALTHZ", request)
+            health = await conns.query(_Healthz, f"{conns.server_id}.HEALTHZ", {"details": True})
             for entry in health.errors:
                 if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
                     return entry.error.rpartition(": ")[2]

@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 import nats.errors
 from nats.aio.msg import Msg
@@ -38,6 +38,7 @@ _SCRUB_SUBJECT = "unibus.scrub.now.{}"
 _STATUS_TIMEOUT = 1.0
 _POLL_INTERVAL = 1.0
 _MEMBERSHIP_INTERVAL = 5.0
+_IDLE_POLL_DELAY, _IDLE_MEMBERSHIP_DELAY = 4.0, 60.0
 _MIN_RETRY_DELAY = 0.25
 _RETRY_DELAY_FRACTION = 0.1
 """Unfinished work is retried after this fraction of the time for which it has been unfinished."""
@@ -114,14 +115,19 @@ class Scrubber:
             ]
         return [*problems, self._rebuild_error] if self._rebuild_error else problems
 
-    async def run(self) -> None:
-        """Scrub and exchange status reports until cancelled."""
+    async def run(self, wait_active: Callable[[float], Awaitable[None]]) -> None:
+        """Scrub and exchange status reports until cancelled.
+
+        `wait_active` waits up to a number of seconds while the cluster is idle.
+        """
         if self._cluster is None:
             await self._scrub_periodically()
         else:
             await self._conns.core.subscribe(_STATUS_SUBJECT.format(self._server), cb=self._on_status_request)
             await self._conns.core.subscribe(_SCRUB_SUBJECT.format(self._server), cb=self._on_scrub_request)
-            await wait_first(self._poll_peers(), self._watch_membership(), self._scrub_periodically())
+            await wait_first(
+                self._poll_peers(wait_active), self._watch_membership(wait_active), self._scrub_periodically()
+            )
 
     async def check_readable(self, server: str | None = None) -> None:
         """Check that the messages replica on `server` can be trusted.
@@ -340,10 +346,11 @@ class Scrubber:
             log = self._log.error if state == "damaged" else self._log.info
             log(f"replica {state}", content=status.content, detail=detail or None)
 
-    async def _watch_membership(self) -> None:
+    async def _watch_membership(self, wait_active: Callable[[float], Awaitable[None]]) -> None:
         """Scrub early when this server has gained a replica, or has left a stream and must rejoin it."""
         while True:
             await asyncio.sleep(_MEMBERSHIP_INTERVAL)
+            await wait_active(_IDLE_MEMBERSHIP_DELAY)
             with contextlib.suppress(BrokerUnavailableError):
                 for stream in await self._fetch_streams():
                     state, member = self._state(stream.name), self._server in stream.members
@@ -352,7 +359,7 @@ class Scrubber:
                     if joined or left:
                         self._wake.set()
 
-    async def _poll_peers(self) -> None:
+    async def _poll_peers(self, wait_active: Callable[[float], Awaitable[None]]) -> None:
         while True:
             reports = {peer: report for peer in self._peers() if (report := await self._fetch_report(peer))}
             if self._unfinished_since is not None and reports.keys() - self._peer_reports.keys():
@@ -360,6 +367,8 @@ class Scrubber:
                 self._wake.set()
             self._peer_reports = reports
             await asyncio.sleep(_POLL_INTERVAL)
+            if all(status.state == "intact" for status in self.replicas):
+                await wait_active(_IDLE_POLL_DELAY)
 
     async def _fetch_report(self, server: str) -> _Report | None:
         if server == self._server:

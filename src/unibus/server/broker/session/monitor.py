@@ -60,8 +60,13 @@ class ServerMonitor:
 
     async def refresh(self) -> ServerStatus:
         """Fetch the status again."""
-        self.status = await fetch_status(self.conns, self.name)
+        self.status = await fetch_status(self.conns, self.name, self.status.server_id)
         return self.status
+
+    async def wait_active(self, timeout: float) -> None:
+        """Wait while this server's cluster is idle, for at most `timeout` seconds. This spares polls over routes."""
+        if self.cluster is not None:
+            await self.cluster.wait_active(timeout)
 
     async def wait_reloaded(self, before: ServerStatus) -> None:
         """Wait until the server has reloaded its configuration since `before`."""

@@ -128,7 +128,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
     scope.on_close(ingest_connections.close)
 
     scrubber = Scrubber(conns, options, endpoint.name, monitor.peers, context.loss_detector, log)
-    scope.tasks.spawn(scrubber.run(), "scrubber")
+    scope.tasks.spawn(scrubber.run(monitor.wait_active), "scrubber")
     identity = NodeIdentity(options.node, status.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(
         conns, context.policy, options.mode, log, identity, context.hooks.on_delivery_rejected, scrubber.check_readable
@@ -185,7 +185,6 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: Serve
         await context.loss_detector.check_replica(conns, endpoint.name)
         cluster = ClusterMonitor(conns, options, options.cluster, context.loss_detector, log)
         scope.on_close(cluster.close)
-        scope.tasks.spawn(cluster.links.run(), "link monitor")
         scope.tasks.spawn(ensure_unique_name(conns, status.server_id, options.node), "node name check")
     return ServerMonitor(context, conns, endpoint.name, status, digest, cluster)
 
@@ -203,7 +202,7 @@ def _start_limits(context: SessionContext, scope: SessionScope, monitor: ServerM
     if not context.options.records:
         return None
     limits = StreamLimits(monitor.conns, monitor.name, monitor.server_ids, context.log)
-    scope.tasks.spawn(limits.run(), "storage limits")
+    scope.tasks.spawn(limits.run(monitor.wait_active), "storage limits")
     return limits
 
 
@@ -219,6 +218,6 @@ def _start_enforcement(
     )
     scope.tasks.spawn(rate_watch, "rate limit watch")
     scope.tasks.spawn(watch_staleness(members, context.stale_reason, context.monotonic, log), "staleness watch")
-    quota = MessageQuota(context, conns, monitor.status.max_bytes, members)
+    quota = MessageQuota(context, conns, monitor.status.max_bytes)
     scope.tasks.spawn(quota.run(), "quota")
     return quota

@@ -6,7 +6,7 @@ stream must accept a write before it can be listed, backed up or cleaned.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from nats.js.api import StreamInfo
@@ -24,6 +24,7 @@ BLOBS_STREAM = "OBJ_unibus-blobs"
 BLOBS_NEARLY_FULL = "blob storage is nearly full"
 MIN_RESERVE_BYTES = 64 << 20
 POLL_INTERVAL = 1.0
+_MAX_IDLE_DELAY = 60.0
 _WARNING_RATIO = 0.9
 
 
@@ -102,14 +103,15 @@ class StreamLimits:
         usage = f"{format_size(self.used.blobs)} of {format_size(self.current.blobs)}"
         return [f"{BLOBS_NEARLY_FULL} ({usage}): delete blobs, or raise --nats-max-store or --nats-blob-percent"]
 
-    async def run(self) -> None:
-        """Poll until cancelled."""
+    async def run(self, wait_active: Callable[[float], Awaitable[None]]) -> None:
+        """Poll until cancelled. `wait_active` waits up to a number of seconds while the cluster is idle."""
         while True:
             try:
                 await self.refresh()
             except BrokerUnavailableError as error:
                 self._log.debug("cannot check the storage limits", reason=error.message)
             await asyncio.sleep(POLL_INTERVAL)
+            await wait_active(_MAX_IDLE_DELAY)
 
     async def refresh(self) -> Sizes:
         """Read the usage and return the limits. The stream's leader also updates `max_bytes` if it differs."""

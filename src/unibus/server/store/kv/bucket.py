@@ -6,7 +6,7 @@ current go to the stream leader. Listings and direct gets may come from a laggin
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Any, NamedTuple
 
 import nats.errors
@@ -75,6 +75,11 @@ class RecordBucket:
         self._name = name
         self._gate = WriteGate(monotonic)
 
+    @property
+    def paused(self) -> bool:
+        """Whether `create` is waiting for the cluster to respond to a write. A `put` that succeeds ends that."""
+        return self._gate.paused
+
     async def ensure(self, replicas: int) -> str:
         """Create the bucket or reset its settings, except the replica count, and return its creation time."""
         desired_config = stream_config(self._name, replicas)
@@ -137,16 +142,35 @@ class RecordBucket:
 
     async def fetch_after(self, sequence: int) -> list[StreamMessage]:
         """Fetch the messages after `sequence`, in order, from a possibly lagging replica."""
-        return await self._get({"seq": sequence + 1, "next_by_subj": self._prefix + ">"})
+        query = {
+            "seq": sequence + 1,
+            "next_by_subj": self._prefix + ">",
+            "batch": _MAX_FETCH_MESSAGES,
+            "max_bytes": _MAX_FETCH_BYTES,
+        }
+        try:
+            return [message async for message in self._js.direct_get(self._stream, query)]
+        except TimeoutError as error:
+            raise StorageUnavailableError("timed out reading records from nats-server: try again") from error
 
     async def next_from_leader(self, sequence: int, pattern: str) -> StreamMessage | None:
         """Return the leader's first message after `sequence` whose key matches, or None if there is none."""
         with _storage_errors():
             return await self._js.get_message(self._stream, subject=self._prefix + pattern, sequence=sequence + 1)
 
-    async def latest(self, pattern: str) -> list[StreamMessage]:
-        """Fetch the newest message of each matching key from a possibly lagging replica."""
-        return await self._get({"multi_last": [self._prefix + pattern]})
+    async def poll(self, node: str, key: str, value: bytes) -> bytes:
+        """Send the heartbeat of `key` to the node with the key `node` without storing it, and return its reply."""
+        subject = f"unibus.poll.{self._name}.{node}.{key}"
+        return (await self._client.request(subject, value, timeout=REQUEST_TIMEOUT)).data
+
+    async def answer_polls(self, node: str, answer: Callable[[str, bytes], bytes]) -> None:
+        """Reply to each poll of the node with the key `node`. `answer` receives the sender's key and heartbeat."""
+        prefix = f"unibus.poll.{self._name}.{node}."
+
+        async def on_poll(msg: Msg) -> None:
+            await msg.respond(answer(msg.subject.removeprefix(prefix), msg.data))
+
+        await self._client.subscribe(prefix + ">", cb=on_poll)
 
     async def subscribe(self, callback: Callable[[StreamMessage], None]) -> Callable[[], Coroutine[Any, Any, None]]:
         """Call `callback` for each newly stored message. Messages arrive in order but may be lost.
@@ -191,13 +215,6 @@ class RecordBucket:
             raise _storage_error(error) from error
         except nats.errors.NoRespondersError as error:
             raise NoQuorumError(NO_QUORUM) from error
-
-    async def _get(self, selector: Mapping[str, object]) -> list[StreamMessage]:
-        query = {**selector, "batch": _MAX_FETCH_MESSAGES, "max_bytes": _MAX_FETCH_BYTES}
-        try:
-            return [message async for message in self._js.direct_get(self._stream, query)]
-        except TimeoutError as error:
-            raise StorageUnavailableError("timed out reading records from nats-server: try again") from error
 
     def _decode_feed_message(self, msg: Msg) -> StreamMessage:
         self._gate.record_response()  # the leader republishes only after a quorum has the message

@@ -19,9 +19,10 @@ from unibus.errors import StorageUnavailableError
 from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import Append, Entry, LogCounts
 from unibus.server.store.kv.entry import node_key
-from unibus.server.store.kv.follower import AppliedEntry, StoredHeartbeat
+from unibus.server.store.kv.follower import AppliedEntry
 from unibus.server.store.kv.node import Dial, KvNode
 from unibus.server.store.kv.replica import open_replica
+from unibus.server.store.kv.roster import LatestHeartbeat
 from unibus.server.store.kv.status import build_status
 from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, check_appends, cluster_request
 from unibus.server.store.sqlite.errors import CLOSED
@@ -82,9 +83,9 @@ class KvStore:
             replicas: Replica count for a new bucket.
             log: The logger.
             clock: Returns Unix seconds.
-            heartbeat: Returns the payload that this node publishes every second.
+            heartbeat: Returns the payload that this node sends every second.
             durable: Returns whether nats-server syncs to disk before acknowledging.
-            lease: Seconds for which the replica counts as current after an acknowledged write.
+            lease: Seconds for which the replica counts as current after that was last proven.
             bucket: The bucket's name.
             monotonic: The clock that measures the lease.
 
@@ -103,6 +104,7 @@ class KvStore:
             node=node,
             replicas=replicas,
             log=log,
+            clock=clock,
             monotonic=monotonic,
             lease=lease,
             heartbeat=heartbeat,
@@ -127,9 +129,13 @@ class KvStore:
         """Call `callback` in order for each entry that becomes readable from now on. It must not raise."""
         self._callbacks.append(callback)
 
-    def nodes(self) -> Mapping[str, StoredHeartbeat]:
+    def nodes(self) -> Mapping[str, LatestHeartbeat]:
         """Return each node's latest heartbeat."""
-        return dict(self._node.nodes)
+        return self._node.roster.heartbeats()
+
+    def receiving_from(self) -> tuple[str, ...] | None:
+        """Return the nodes whose route to this node works, or None if that is unknown."""
+        return self._node.roster.receiving_from()
 
     async def remove_node(self, name: str) -> None:
         """Remove a decommissioned node's heartbeat, cluster-wide."""

@@ -4,7 +4,7 @@ Keys are relative to the bucket prefix. All except `node` are written only once:
 
     log.<log>.<position>   one entry
     claim.<hash>           an empty value with a TTL, keyed by the base64url SHA-256 of its name
-    node.<node>            a node's latest heartbeat, opaque to the store
+    node.<node>            a node's latest stored heartbeat, opaque to the store
 
 Integers are big endian, and every field is prefixed with its 4-byte length:
 
@@ -101,6 +101,15 @@ def claim_key(name: str) -> str:
 def node_key(name: str) -> str:
     """Return the key of a node's heartbeat."""
     return f"node.{escape(name)}"
+
+
+def parse_node_key(key: str) -> str | None:
+    """Return the node in a heartbeat's key, or None if no node writes that key."""
+    kind, _, token = key.partition(".")
+    try:
+        return unescape(token) if kind == "node" else None
+    except DecodeError:
+        return None
 
 
 def pack(append: Append, tag: bytes) -> bytes:

@@ -8,7 +8,7 @@ import asyncio
 import hashlib
 import math
 from collections import deque
-from collections.abc import Callable, MutableMapping, Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -18,14 +18,10 @@ from unibus.errors import StorageUnavailableError
 from unibus.server.store.interface import Append, PositionConflictError
 from unibus.server.store.jetstream import StreamMessage
 from unibus.server.store.kv.bucket import RecordBucket
-from unibus.server.store.kv.entry import (
-    DecodeError,
-    parse_log_key,
-    unescape,
-    unpack,
-)
+from unibus.server.store.kv.entry import DecodeError, parse_log_key, unpack
 from unibus.server.store.kv.progress import ReplicaProgress
 from unibus.server.store.kv.replica import SqliteReplica
+from unibus.server.store.kv.roster import Roster
 from unibus.server.store.sqlite.plan import Checkpoint
 
 MAX_QUEUED_BYTES = 64 * 1024 * 1024
@@ -35,14 +31,6 @@ _MAX_BATCH = 512
 _OVERHEAD = 2048  # approximate memory per message, excluding its payload
 REPLACED = "the cluster's record bucket was replaced"
 _POLL_INTERVAL = 0.02  # seconds between polls of a lagging server
-
-
-class StoredHeartbeat(NamedTuple):
-    """A node's latest heartbeat, with the Unix time and sequence at which it was stored."""
-
-    value: bytes
-    timestamp: float
-    sequence: int
 
 
 class AppliedEntry(NamedTuple):
@@ -82,7 +70,7 @@ class BucketFollower:
         replica: SqliteReplica,
         progress: ReplicaProgress,
         stream: str,
-        nodes: MutableMapping[str, StoredHeartbeat],
+        roster: Roster,
         on_applied: Callable[[Sequence[AppliedEntry]], None],
         log: FilteringBoundLogger,
     ) -> None:
@@ -90,7 +78,7 @@ class BucketFollower:
         self._replica = replica
         self._progress = progress
         self._stream = stream
-        self._nodes = nodes
+        self._roster = roster
         self._on_applied = on_applied
         self._log = log
         self._queue: deque[StreamMessage] = deque()
@@ -99,11 +87,14 @@ class BucketFollower:
         self._last_timestamp = math.inf
         self._wake = asyncio.Event()
 
-    async def load(self) -> None:
-        """Load the latest heartbeats."""
-        self._nodes.clear()
-        for message in await self._bucket.latest("node.*"):
-            self._apply_heartbeat(message)
+    async def load_roster(self, until: int) -> None:
+        """Read the nodes that registered up to the sequence `until` from the leader. A replica might omit one."""
+        messages: list[StreamMessage] = []
+        sequence = 0
+        while sequence < until and (message := await self._bucket.next_from_leader(sequence, "node.*")) is not None:
+            messages.append(message)
+            sequence = message.sequence
+        self._roster.load(messages)
 
     def on_message(self, message: StreamMessage) -> None:
         """Queue a republished message.
@@ -113,6 +104,8 @@ class BucketFollower:
         """
         if message.sequence <= self._progress.applied and message.timestamp > self._last_timestamp:
             raise StreamReplacedError(REPLACED)
+        if not message.deleted:
+            self._roster.refresh(message.key, message.data, direct=False)
         self._enqueue(message)
 
     async def run(self) -> None:
@@ -178,7 +171,7 @@ class BucketFollower:
                     continue
                 batch.append((message, _decode(message)))
             else:
-                self._apply_heartbeat(message)
+                self._roster.apply(message)
         self._advance(messages[-1], await self._commit(batch) if batch else [])
 
     def _advance(self, message: StreamMessage, entries: Sequence[AppliedEntry]) -> None:
@@ -210,16 +203,3 @@ class BucketFollower:
             )
             return []
         return entries
-
-    def _apply_heartbeat(self, message: StreamMessage) -> None:
-        kind, _, token = message.key.partition(".")
-        if kind != "node":
-            return
-        try:
-            name = unescape(token)
-        except DecodeError:
-            return  # not written by a node
-        if message.deleted:
-            self._nodes.pop(name, None)
-        else:
-            self._nodes[name] = StoredHeartbeat(message.data, message.timestamp, message.sequence)

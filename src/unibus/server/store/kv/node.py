@@ -1,11 +1,13 @@
 """Maintains one node's connection to the record bucket.
 
-The node follows the bucket, publishes a heartbeat every second, and tracks whether its replica is provably current. It
-never silently discards a replica that holds records the cluster has lost.
+The node follows the bucket and proves every second that its replica is current: by polling all nodes, or else by
+writing its heartbeat (docs/decisions/0071-idle-clusters.md). It never silently discards a replica that holds records
+the cluster has lost.
 """
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
@@ -18,20 +20,16 @@ from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store.kv.bucket import NO_QUORUM, RecordBucket
 from unibus.server.store.kv.entry import node_key
-from unibus.server.store.kv.follower import (
-    REPLACED,
-    AppliedEntry,
-    BucketFollower,
-    StoredHeartbeat,
-    StreamReplacedError,
-    digest,
-)
+from unibus.server.store.kv.follower import REPLACED, AppliedEntry, BucketFollower, StreamReplacedError, digest
 from unibus.server.store.kv.progress import ReplicaProgress
 from unibus.server.store.kv.replica import SqliteReplica, replace_replica
+from unibus.server.store.kv.roster import Roster
 from unibus.server.store.sqlite.errors import CLOSED
 from unibus.server.store.sqlite.plan import Checkpoint
 
 HEARTBEAT_INTERVAL = 1.0
+_POLL_TIMEOUT = 0.5
+_WRITE_INTERVAL = 60.0  # bounds how old a dead node's heartbeat looks after a restart, and tests that writes work
 _RETRY_INTERVAL = 0.1  # after a failed heartbeat
 _RECONNECT_DELAYS = (0.1, 0.1, 0.1, 0.2, 0.2, 0.5, 0.5, 1.0)
 _STABLE_SECONDS = 10.0  # after following for this long, a repeated error is logged again
@@ -56,13 +54,14 @@ class KvNode:
         node: str,
         replicas: int,
         log: FilteringBoundLogger,
+        clock: Callable[[], float],
         monotonic: Callable[[], float],
         lease: float,
         heartbeat: Callable[[], bytes],
     ) -> None:
         self.replica = replica
         self.progress = ReplicaProgress(lease)
-        self.nodes: dict[str, StoredHeartbeat] = {}
+        self.roster = Roster(clock, monotonic)
         self.on_applied: Callable[[Sequence[AppliedEntry]], None] = lambda _: None
         """Called with entries once they are in the replica."""
         self._path = path
@@ -77,6 +76,8 @@ class KvNode:
         self._follower: BucketFollower | None = None
         self._error: StorageUnavailableError = _lag_error("it has just started")
         self._sync_lock = asyncio.Lock()
+        self._write_due = asyncio.Event()
+        self._written_at = -math.inf
         self._closing = False
         self._task = asyncio.create_task(self._run(), name="kv node")
 
@@ -100,7 +101,7 @@ class KvNode:
         return self._now()
 
     async def send_heartbeat(self) -> int:
-        """Publish a heartbeat and return its sequence. The lease is renewed once the replica applies it.
+        """Write a heartbeat and return its sequence. The lease is renewed once the replica applies it.
 
         Raises:
             StreamReplacedError: The stream's sequence went backwards.
@@ -109,11 +110,12 @@ class KvNode:
         sequence = await self.bucket.put(self._key, self._heartbeat())
         if sequence <= before:
             raise StreamReplacedError(REPLACED)
+        self._written_at = started_at
         self.progress.record_ack(sequence, started_at)
         return sequence
 
     async def sync(self) -> None:
-        """Wait until the replica has applied a write that started after this call."""
+        """Wait until the replica has everything that was acknowledged before this call."""
         requested_at = self._now()
         async with self._sync_lock:  # queued callers share the next heartbeat
             if not self.progress.renewed_since(requested_at):
@@ -185,19 +187,28 @@ class KvNode:
         stream = await bucket.ensure(self._replicas)
         # A write needs a quorum, which ensures that the following reads do not go to a deposed leader.
         try:
-            await bucket.put(self._key, self._heartbeat())
+            registered_at = await bucket.put(self._key, self._heartbeat())
         except TimeoutError as error:
             raise NoQuorumError(NO_QUORUM) from error
         await self._reconcile_replica(bucket, stream)
-        follower = BucketFollower(bucket, self.replica, self.progress, stream, self.nodes, self.on_applied, self._log)
+        follower = BucketFollower(bucket, self.replica, self.progress, stream, self.roster, self.on_applied, self._log)
         wait_feed = await bucket.subscribe(follower.on_message)
-        await follower.load()
+        await follower.load_roster(registered_at)
+
+        def answer(key: str, heartbeat: bytes) -> bytes:
+            self.roster.refresh(key, heartbeat, direct=True)
+            # A replica that is catching up may lack writes that this node acknowledged before it reconnected.
+            return _position(stream, max(self.progress.applied, registered_at))
+
+        await bucket.answer_polls(self._key, answer)
+        self._write_due.set()
         self._bucket, self._follower = bucket, follower
         self._error = _lag_error(_CATCHING_UP)
         await wait_first(
             asyncio.create_task(wait_feed(), name="kv feed"),
             asyncio.create_task(follower.run(), name="kv follower"),
             asyncio.create_task(self._heartbeat_loop(), name="kv heartbeat"),
+            asyncio.create_task(self._poll_loop(bucket, stream), name="kv poll"),
         )
         raise nats.errors.ConnectionClosedError
 
@@ -218,12 +229,36 @@ class KvNode:
                 checkpoint = Checkpoint(stream, 0, b"")
         self.progress.restart(checkpoint.sequence)
 
+    async def _poll_loop(self, bucket: RecordBucket, stream: str) -> None:
+        while True:
+            started_at = self._now()
+            is_current = await self._poll(bucket, stream)
+            if not is_current or bucket.paused or started_at - self._written_at > _WRITE_INTERVAL:
+                self._write_due.set()
+            elif not self._write_due.is_set():  # a node whose writes fail must not look healthy
+                self.progress.renew(started_at)
+            await asyncio.sleep(started_at + HEARTBEAT_INTERVAL - self._now())
+
+    async def _poll(self, bucket: RecordBucket, stream: str) -> bool:
+        """Send a heartbeat to every node, and return whether they and the leader all end where this replica does."""
+        keys, heartbeat = [node_key(name) for name in self.roster.heartbeats()], self._heartbeat()
+        applied = self.progress.applied
+        requests = [bucket.next_from_leader(applied, ">"), *(bucket.poll(key, self._key, heartbeat) for key in keys)]
+        try:
+            async with asyncio.timeout(_POLL_TIMEOUT):
+                newer, *positions = await asyncio.gather(*requests, return_exceptions=True)
+        except TimeoutError:
+            return False
+        is_complete = self._key in keys and len(keys) >= self._replicas
+        return is_complete and newer is None and all(position == _position(stream, applied) for position in positions)
+
     async def _heartbeat_loop(self) -> None:
         failing_since: float | None = None
         while True:
-            delay = HEARTBEAT_INTERVAL
+            await self._write_due.wait()
             try:
                 sequence = await self.send_heartbeat()
+                self._write_due.clear()
                 self._error, failing_since = _lag_error(_CATCHING_UP), None
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(HEARTBEAT_INTERVAL):
@@ -235,12 +270,15 @@ class KvNode:
                 failing_since = self._now() if failing_since is None else failing_since
                 if self._now() - failing_since > _QUORUM_TIMEOUT:
                     raise _copy_error(self._error) from error
-                delay = _RETRY_INTERVAL
-            await asyncio.sleep(delay)
+                await asyncio.sleep(_RETRY_INTERVAL)
 
     def _invalidate(self, reason: str) -> None:
         self.progress.invalidate()
         self._error = _lag_error(reason)
+
+
+def _position(stream: str, sequence: int) -> bytes:
+    return f"{stream} {sequence}".encode()
 
 
 def _copy_error(error: StorageUnavailableError) -> StorageUnavailableError:

@@ -2,8 +2,8 @@
 
 The read lease is the time for which the replica may serve reads without new proof that it is current. Writes are
 applied in order, so once a write that this node started at time T is applied locally, the replica has everything that
-was acknowledged before T. That renews the lease from T; an acknowledgement alone does not. Callers pass times in
-seconds from one monotonic clock.
+was acknowledged before T. That renews the lease from T; an acknowledgement alone does not. So does a poll that
+started at T and found every node at this replica's position. Callers pass times in seconds from one monotonic clock.
 """
 
 import asyncio
@@ -28,13 +28,13 @@ class ReplicaProgress:
         return self._lease_start is not None and now - self._lease_start <= self._lease
 
     def renewed_since(self, timestamp: float) -> bool:
-        """Return whether a write that started after `timestamp` has renewed the lease."""
+        """Return whether a write or poll that started after `timestamp` has renewed the lease."""
         return self._lease_start is not None and self._lease_start > timestamp
 
     def record_ack(self, sequence: int, started_at: float) -> None:
         """Record an acknowledged write, which renews the lease once it is applied."""
         if sequence <= self.applied:
-            self._renew(started_at)
+            self.renew(started_at)
         else:
             heapq.heappush(self._pending_acks, (sequence, started_at))
 
@@ -42,7 +42,7 @@ class ReplicaProgress:
         """Record that the replica has everything up to `applied`."""
         self.applied = applied
         while self._pending_acks and self._pending_acks[0][0] <= applied:
-            self._renew(heapq.heappop(self._pending_acks)[1])
+            self.renew(heapq.heappop(self._pending_acks)[1])
         while self._waiters and self._waiters[0][0] <= applied:
             future = heapq.heappop(self._waiters)[2]
             if not future.done():
@@ -70,7 +70,8 @@ class ReplicaProgress:
         """Wait until the lease is renewed or revoked."""
         await self._changed.wait()
 
-    def _renew(self, started_at: float) -> None:
+    def renew(self, started_at: float) -> None:
+        """Record that the replica has everything that was acknowledged before `started_at`."""
         self._lease_start = started_at if self._lease_start is None else max(self._lease_start, started_at)
         self._notify()
 

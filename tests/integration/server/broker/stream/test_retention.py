@@ -40,6 +40,17 @@ async def test_size_limit(harness: BrokerHarness) -> None:
         assert len(await others.bodies(10)) == 10
 
 
+async def test_disk_use_levels_off(harness: BrokerHarness, tmp_path: Path) -> None:
+    """nats-server frees space in blocks of 8 MiB. Another room's frames, which stay, must not pin those blocks."""
+    async with harness.connect(harness.member(ROOM, OTHER_ROOM)) as connection:
+        for _ in range(32):
+            await connection.publish(OTHER_ROOM, b"stays")
+            for _ in range(8):
+                await connection.publish(ROOM, bytes(256 << 10))
+            await harness.broker.apply_retention(ROOM, None, 300 << 10)
+    assert 0 < sum(path.stat().st_size for path in tmp_path.rglob("*.blk")) < 20 << 20  # noqa: ASYNC240 - a few files
+
+
 async def test_age_limit(harness: BrokerHarness, clock: SettableClock) -> None:
     member = harness.member(ROOM, OTHER_ROOM)
     async with harness.connect(member) as connection:

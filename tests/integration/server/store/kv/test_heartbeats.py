@@ -3,8 +3,14 @@
 import asyncio
 from pathlib import Path
 
-from tests.support.store.kv_servers import open_kv_store, run_servers
+import pytest
+from nats.aio.msg import Msg
+
+from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, jetstream, open_kv_store, put_raw, run_servers
+from unibus.errors import StorageUnavailableError
+from unibus.server.store.interface import Append
 from unibus.server.store.kv.engine import KvStore
+from unibus.server.store.kv.entry import TAG_BYTES, pack
 
 
 async def wait_for_nodes(store: KvStore, *names: str) -> None:
@@ -26,3 +32,51 @@ async def test_removed_node_disappears_everywhere(tmp_path: Path) -> None:
             await wait_for_nodes(second, "one", "two")
             async with open_kv_store(server, tmp_path / "d", "b", name="four") as fourth:
                 await wait_for_nodes(fourth, "one", "two", "four")
+
+
+@pytest.mark.system
+async def test_unannounced_write_is_found_without_a_request(
+    server: JetStreamServer, bucket: str, tmp_path: Path
+) -> None:
+    """Only the leader knows of it, as when its node died and its republished message was lost."""
+    async with open_kv_store(server, tmp_path / "replica", bucket) as store:
+        config = (await jetstream(server, f"STREAM.INFO.KV_{bucket}"))["config"]
+        await jetstream(server, f"STREAM.UPDATE.KV_{bucket}", {**config, "republish": None})
+        applied = asyncio.Event()
+        store.on_entry(lambda *_: applied.set())
+        await put_raw(server, bucket, "log.log.1", pack(Append("log", 1, b"v"), bytes(TAG_BYTES)))
+        await asyncio.wait_for(applied.wait(), TIMEOUT)
+
+
+@pytest.mark.system
+async def test_writes_resume_after_one_was_lost(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+    client = await server.dial()
+    async with open_kv_store(server, tmp_path / "replica", bucket) as store:
+        config = (await jetstream(server, f"STREAM.INFO.KV_{bucket}"))["config"]
+        await client.subscribe(f"$KV.{bucket}.claim.*")  # receives the write instead of the stream, and never replies
+        subjects = [f"$KV.{bucket}.node.*", f"$KV.{bucket}.log.>"]
+        await jetstream(server, f"STREAM.UPDATE.KV_{bucket}", {**config, "subjects": subjects})
+        with pytest.raises(StorageUnavailableError, match="outcome of the write is unknown"):
+            await store.claim("nonce", 2**40)
+        await store.append(Append("log", 1, b"v"))
+    await client.close()
+
+
+@pytest.mark.system
+async def test_peer_that_is_ahead_of_the_leader_forces_writes(
+    server: JetStreamServer, bucket: str, tmp_path: Path
+) -> None:
+    """That is how a deposed leader looks to a node that still reaches it and the new one's clients."""
+
+    async def answer(poll: Msg) -> None:
+        info = await jetstream(server, f"STREAM.INFO.KV_{bucket}")
+        await poll.respond(f"{info['created']} {info['state']['last_seq'] + 1}".encode())
+
+    client = await server.dial()
+    async with open_kv_store(server, tmp_path / "replica", bucket):
+        await client.subscribe(f"unibus.poll.{bucket}.node.peer.>", cb=answer)
+        await put_raw(server, bucket, "node.peer", b"")
+        writes = await client.subscribe(f"unibus.feed.{bucket}.node.{server.name}")
+        for _ in range(2):
+            await writes.next_msg(TIMEOUT)
+    await client.close()

@@ -10,7 +10,7 @@ from nats.aio.client import Client
 from unibus._util import nats_compat
 from unibus.errors import StorageUnavailableError, UnibusError
 
-_POLL_INTERVAL = 0.1  # seconds
+_RETRY_INTERVAL = 0.1  # seconds
 
 
 class BlobConnection:
@@ -34,10 +34,12 @@ class BlobConnection:
         """Connect and reconnect until cancelled."""
         try:
             while True:
-                if self._client is None or self._client.is_closed:
-                    with contextlib.suppress(UnibusError, OSError, nats.errors.Error):
+                with contextlib.suppress(UnibusError, OSError, nats.errors.Error):
+                    if self._client is None or self._client.is_closed:
                         self._client = await self._dial()
-                await asyncio.sleep(_POLL_INTERVAL)
+                    async for _ in (await self._client.subscribe(self._client.new_inbox())).messages:
+                        pass  # nothing arrives, but the iteration ends when the connection closes
+                await asyncio.sleep(_RETRY_INTERVAL)
         finally:
             if self._client is not None:
                 await nats_compat.close(self._client)

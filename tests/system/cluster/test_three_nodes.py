@@ -255,10 +255,10 @@ async def test_quorum_loss_fails_closed_and_recovers(shared_cluster: Cluster) ->
         assert await request_errors(shared_cluster, survivor, ada.id) == [None, None]
 
 
-async def startup_error(node: ClusterNode, *flags: str) -> str:
+async def startup_error(node: ClusterNode, *flags: str, status: int = 1) -> str:
     """Start a node that must exit, and return its last line of output."""
     daemon = await node.spawn(*flags)
-    assert await daemon.wait() == 1
+    assert await daemon.wait() == status
     return daemon.stderr.splitlines()[-1]
 
 
@@ -269,7 +269,7 @@ async def test_mismatched_settings_prevent_startup(shared_cluster: Cluster) -> N
     try:
         node.env = {name: value for name, value in environment.items() if not name.startswith("UNIBUS_TLS")}
         assert "tls is off here and on on n" in await startup_error(node)
-        assert "--bus-auth enforce" in await startup_error(node, "--bus-auth", "off")
+        assert "--bus-auth enforce" in await startup_error(node, "--bus-auth", "off", status=78)
         status, text = await run_until_exit(node.data_dir, "--store", "kv")  # without its cluster flags
         assert (status, "belongs to a cluster node" in text) == (78, True)
     finally:

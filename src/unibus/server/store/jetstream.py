@@ -77,6 +77,13 @@ class StreamMessage:
         return "KV-Operation" in self.headers
 
 
+class Replication(NamedTuple):
+    """A stream's info. While it is `moving` to other replicas, those that it lists may not vote yet."""
+
+    info: StreamInfo
+    moving: bool
+
+
 class SubjectListing(NamedTuple):
     """Message counts by subject. The counts include every write up to the sequence `last`."""
 
@@ -112,6 +119,15 @@ class JetStream:
     async def stream_info(self, stream: str) -> StreamInfo | None:
         """Return the stream's state and replicas, or None if it does not exist."""
         return await self._run(lambda: _none_if_missing(self._context.stream_info(stream)))
+
+    async def replication(self, stream: str) -> Replication | None:
+        """Like `stream_info`, but also tell whether the set of replicas is changing."""
+        # nats.js drops `cluster.desired`.
+        response = await self.request_or_none(f"STREAM.INFO.{stream}")
+        if response is None:
+            return None
+        moving = "desired" in response.get("cluster", {})
+        return Replication(StreamInfo.from_response(response), moving)
 
     async def stream_config(self, stream: str) -> dict[str, Any] | None:
         """Return the stream's complete configuration, for `update_stream`, or None if it does not exist."""

@@ -57,7 +57,7 @@ class ClusterMonitor:
         self._cluster = cluster
         self._options = options
         self._log = log
-        self._stream_created = self._loss_checked = False
+        self._stream_created = self._loss_checked = self._moving = False
         self._servers_at_last_cleanup: frozenset[str] = frozenset()
         self._cleanup_task: asyncio.Task[None] | None = None
         self._sizes: dict[str, tuple[int, int]] = {}
@@ -107,7 +107,7 @@ class ClusterMonitor:
         except BrokerUnavailableError as error:
             reason = f"waiting for the cluster: {error.message}"
         self._set_reason(reason)
-        self.status = view.build_status(routes, peers, streams)
+        self.status = view.build_status(routes, peers, streams, moving=self._moving)
         self.peers = {peer.name: peer.server for peer in peers}
         live_servers = frozenset((server_status.server_id, *self.peers.values()))
         if (
@@ -122,7 +122,7 @@ class ClusterMonitor:
         is_settled = all(state.replicas >= routes.size and not state.behind for state in streams.values())
         self._track_activity(
             (live_servers, streams, self._sizes),
-            healthy=is_settled and not reason and live_servers == self._servers_at_last_cleanup,
+            healthy=is_settled and not self._moving and not reason and live_servers == self._servers_at_last_cleanup,
         )
 
     async def wait_active(self, timeout: float) -> None:
@@ -149,15 +149,17 @@ class ClusterMonitor:
                 self._conns, options.max_payload, self._cluster.replicas, keep_max_bytes=options.records
             )
             self._stream_created = True
-        streams, sizes = {}, {}
-        for name in (STREAM, RECORDS_STREAM, BLOBS_STREAM):
-            info = await self._conns.js.with_timeout(_STREAM_INFO_TIMEOUT).stream_info(name)
-            if info is not None:
-                streams[name] = replication_state(info)
-                if name != RECORDS_STREAM:  # heartbeats and claims change that one every minute
-                    sizes[name] = info.state.last_seq, info.state.bytes
-        self._sizes = sizes
-        return streams
+        js = self._conns.js.with_timeout(_STREAM_INFO_TIMEOUT)
+        found = {
+            name: stream for name in (STREAM, RECORDS_STREAM, BLOBS_STREAM) if (stream := await js.replication(name))
+        }
+        self._moving = any(stream.moving for stream in found.values())
+        self._sizes = {
+            name: (info.state.last_seq, info.state.bytes)
+            for name, (info, _) in found.items()
+            if name != RECORDS_STREAM  # heartbeats and claims change it every minute
+        }
+        return {name: replication_state(stream.info) for name, stream in found.items()}
 
     async def _delete_orphans(
         self, live_servers: frozenset[str], leader: str | None, on_deleted: Callable[[str], None]

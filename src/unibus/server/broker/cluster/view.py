@@ -70,15 +70,22 @@ def find_stream_problem(messages: ReplicationState | None) -> str:
 
 
 def build_status(
-    routes: ServerClusterStatus, peers: Sequence[RoutePeer], streams: Mapping[str, ReplicationState]
+    routes: ServerClusterStatus,
+    peers: Sequence[RoutePeer],
+    streams: Mapping[str, ReplicationState],
+    *,
+    moving: bool = False,
 ) -> ClusterStatus:
-    """Build the cluster's part of `/healthz`. If JetStream described no `streams`, there is no quorum."""
+    """Build the cluster's part of `/healthz`. If JetStream described no `streams`, there is no quorum.
+
+    `moving` means that replicas are still being added or removed. Losing a node then can cost the quorum.
+    """
     return ClusterStatus(
         name=routes.cluster,
         size=routes.size,
         leader=routes.leader,
         quorum=bool(streams) and all(state.quorum for state in streams.values()),
-        ha=STREAM in streams and all(state.replicas >= 3 for state in streams.values()),
+        ha=STREAM in streams and not moving and all(state.replicas >= 3 for state in streams.values()),
         route_tls=routes.tls,
         route_tls_not_after=routes.tls_not_after,
         peers=[RouteStatus(**asdict(peer)) for peer in peers],

@@ -12,13 +12,12 @@ from typing import Any, NamedTuple
 import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
-from nats.js.api import StreamInfo
 from nats.js.errors import APIError, ServiceUnavailableError
 
 from unibus._util.tasks import wait_first
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store import jetstream
-from unibus.server.store.jetstream import JetStream, Publication, StreamMessage
+from unibus.server.store.jetstream import JetStream, Publication, Replication, StreamMessage
 from unibus.server.store.kv.gate import WriteGate
 
 REQUEST_TIMEOUT = 2.0
@@ -105,10 +104,10 @@ class RecordBucket:
             )
         return str(info["created"])
 
-    async def info(self, timeout: float) -> StreamInfo:
+    async def info(self, timeout: float) -> Replication:
         """Return the stream's state and replicas, as its leader sees them."""
         with _storage_errors():
-            info = await self._js.with_timeout(timeout).stream_info(self._stream)
+            info = await self._js.with_timeout(timeout).replication(self._stream)
         if info is None:
             raise StorageUnavailableError("the cluster's record bucket is missing: restore a backup")
         return info

@@ -189,11 +189,11 @@ class KvStore:
 
     async def status(self) -> StoreStatus:
         self._require_open()
-        info = None
+        info, moving = None, False
         with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
-            info = await self._node.bucket.info(_STATUS_TIMEOUT)
+            info, moving = await self._node.bucket.info(_STATUS_TIMEOUT)
         durable = await self._durable()
-        return build_status(info, self.stale_reason(), self._node.progress.applied, durable=durable)
+        return build_status(info, self.stale_reason(), self._node.progress.applied, durable=durable, moving=moving)
 
     async def close(self) -> None:
         if self._closing is None:

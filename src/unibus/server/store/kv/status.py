@@ -10,7 +10,9 @@ _MAX_IDLE = 5_000_000_000  # nanoseconds
 _MAX_LAG = 100  # operations
 
 
-def build_status(info: StreamInfo | None, stale_reason: str | None, applied: int, *, durable: bool) -> StoreStatus:
+def build_status(
+    info: StreamInfo | None, stale_reason: str | None, applied: int, *, durable: bool, moving: bool = False
+) -> StoreStatus:
     """Build the store's status. A lag of a few writes is not reported as a problem.
 
     Args:
@@ -18,6 +20,7 @@ def build_status(info: StreamInfo | None, stale_reason: str | None, applied: int
         stale_reason: Why this node cannot serve, if it cannot.
         applied: The last sequence in the local replica.
         durable: Whether nats-server syncs before acknowledging.
+        moving: Whether replicas are still being added or removed.
     """
     reasons = [stale_reason] if stale_reason else []
     if info is None:
@@ -39,7 +42,7 @@ def build_status(info: StreamInfo | None, stale_reason: str | None, applied: int
         leader=cluster.leader or None,
         quorum=stale_reason is None,
         lag=max(0, info.state.last_seq - applied),
-        ha=min(replicas, node_count) >= MIN_HA_REPLICAS,
+        ha=min(replicas, node_count) >= MIN_HA_REPLICAS and not moving,
         reasons=reasons,
     )
 

@@ -35,6 +35,16 @@ async def test_removed_node_disappears_everywhere(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
+async def test_replaced_heartbeats_do_not_fill_the_disk(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+    """nats-server frees space in blocks of 4 MiB. The records in between, which stay, must not pin those blocks."""
+    async with open_kv_store(server, tmp_path / "replica", bucket) as store:
+        for position in range(1, 65):
+            await put_raw(server, bucket, "node.other", bytes(512 << 10))
+            await store.append(Append("log", position, b"stays"))
+    assert 0 < sum(path.stat().st_size for path in server.directory.rglob(f"KV_{bucket}/msgs/*.blk")) < 16 << 20
+
+
+@pytest.mark.system
 async def test_unannounced_write_is_found_without_a_request(
     server: JetStreamServer, bucket: str, tmp_path: Path
 ) -> None:

@@ -322,7 +322,7 @@ def test_example_publishes_only_what_clients_use(site: Site, proxy: str) -> None
             return response.status, response.read()
 
     disguised = ("v1/../metrics", "v1/%2e%2e/metrics", "v1/..%2fmetrics", "metrics/../v1/", "metrics?/v1/", "/metrics")
-    for path in ("", "metrics", "openapi.json", "bus/metrics", *disguised):
+    for path in ("", "metrics", "openapi.json", "bus/metrics", "v1/..", "v1/x/../..", *disguised):
         assert get(f"/bus/{path}")[0] == 404, path
     assert get("/metrics")[0] == 404
     status, body = get("/bus/v1/bus")

@@ -10,7 +10,7 @@ import json
 import re
 import sys
 import unicodedata
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 
 import click
@@ -21,6 +21,7 @@ from unibus._util.files import shell_quote
 # `json.dumps` escapes only the C0 controls. `print_json` also escapes DEL, the C1 controls and format characters.
 _ESCAPED = re.compile(r"[^\x20-\x7e]")
 
+_REPEATED_OPTIONS = "unibus.repeated_options"
 _MAX_TIMESTAMP = 253402128000  # two days before the year 10000, so `datetime` accepts it in any time zone
 
 
@@ -52,14 +53,28 @@ def sanitize(text: str) -> str:
     )
 
 
-def with_global_options(text: str) -> str:
-    """Insert the current global options into each `unibus COMMAND` in `text`.
+def repeat_in_advice(*commands: str) -> Callable[[click.Context, click.Parameter, object], object]:
+    """Return an option callback that makes `with_global_options` repeat the option after each of `commands`."""
 
-    Without them, a suggested command would use a different node or identity.
+    def record(context: click.Context, option: click.Parameter, value: object) -> object:
+        if context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
+            text = f"{option.opts[0]} {shell_quote(str(value))}"
+            context.meta.setdefault(_REPEATED_OPTIONS, []).extend((command, text) for command in commands)
+        return value
+
+    return record
+
+
+def with_global_options(text: str) -> str:
+    """Insert the current global options, and those marked by `repeat_in_advice`, into each `unibus COMMAND` in `text`.
+
+    Without them, a suggested command would use a different node, identity or cluster.
     """
     context = click.get_current_context(silent=True)
     if context is None:  # asyncio may log after the command has returned
         return text
+    for command, option in reversed(context.meta.get(_REPEATED_OPTIONS, [])):  # a subcommand's before its group's
+        text = text.replace(f"unibus {command}", f"unibus {command} {option}")
     root = context.find_root()
     options = "".join(
         f"--{name.replace('_', '-')} {shell_quote(str(value))} "

@@ -2,6 +2,7 @@
 
 import os
 import time
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -9,7 +10,7 @@ import click
 from click.decorators import pass_meta_key
 
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import format_table, print_note, sanitize
+from unibus.cli.output import format_table, print_note, sanitize, with_global_options
 
 pass_base = pass_meta_key("unibus.deploy", doc_description="the deploy directory")
 
@@ -59,7 +60,7 @@ def certs(context: click.Context, cli: CliContext, base: Path, *, renew: bool, f
     if renew + force + check > 1:
         raise click.UsageError("--renew, --force and --check are mutually exclusive")
     if check:
-        rows = check_certs(base, now=time.time())
+        rows = [replace(row, problem=with_global_options(row.problem)) for row in check_certs(base, now=time.time())]
         cells = [
             (row.name, "-" if row.expires is None else _format_date(row.expires), row.problem or "ok") for row in rows
         ]
@@ -93,7 +94,7 @@ def _print_written(cli: CliContext, base: Path, names: list[str]) -> None:
 def print_warnings(warnings: tuple[str, ...]) -> None:
     """Print each warning to standard error."""
     for warning in warnings:
-        print_note(f"warning: {sanitize(warning)}")
+        print_note(f"warning: {sanitize(with_global_options(warning))}")
 
 
 def _format_date(timestamp: int) -> str:

@@ -11,6 +11,7 @@ from unibus.cli.cluster.generate import certs, env, nodes
 from unibus.cli.cluster.hosts import bundle, deploy, roll
 from unibus.cli.cluster.local import local
 from unibus.cli.cluster.up import up
+from unibus.cli.output import repeat_in_advice
 
 
 @click.group("cluster")
@@ -20,6 +21,7 @@ from unibus.cli.cluster.up import up
     type=click.Path(path_type=Path, file_okay=False),
     default=Path("deploy"),
     show_default=True,
+    callback=repeat_in_advice("cluster"),
     help="Directory that contains cluster/nodes.env and tls/.",
 )
 @click.pass_context

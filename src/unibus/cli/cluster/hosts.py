@@ -15,18 +15,24 @@ import click
 from unibus._util.files import shell_quote
 from unibus.cli.cluster.generate import pass_base, print_warnings
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, print_note, sanitize
+from unibus.cli.output import examples, print_note, repeat_in_advice, sanitize, with_global_options
 
 if TYPE_CHECKING:
     from unibus.deploy.nodes import ClusterSpec, NodeSpec
     from unibus.deploy.runner import ClusterRunner
 
 ssh_config_option = click.option(
-    "--ssh-config", type=click.Path(path_type=Path, dir_okay=False, exists=True), help="Alternative ssh config file."
+    "--ssh-config",
+    type=click.Path(path_type=Path, dir_okay=False, exists=True),
+    callback=repeat_in_advice("cluster up", "cluster deploy", "cluster roll"),
+    help="Alternative ssh config file.",
 )
 yes_option = click.option("--yes", is_flag=True, help="Apply the changes. The default is a dry run.")
 checkout_option = click.option(
-    "--checkout", type=click.Path(path_type=Path, file_okay=False), help="Path of the unibus source tree."
+    "--checkout",
+    type=click.Path(path_type=Path, file_okay=False),
+    callback=repeat_in_advice("cluster up", "cluster deploy", "cluster bundle"),
+    help="Path of the unibus source tree.",
 )
 timeout_option = click.option(
     "--node-timeout",
@@ -103,7 +109,8 @@ def deploy(
     if not steps:
         print_note("all nodes are up to date; nothing to do")
     elif yes:
-        print_note("installed, but nothing was started: run unibus cluster roll --yes to start the nodes one at a time")
+        advice = with_global_options("run unibus cluster roll --yes to start the nodes one at a time")
+        print_note(f"installed, but nothing was started: {advice}")
     else:
         print_note("dry run, nothing was changed: pass --yes to apply")
 

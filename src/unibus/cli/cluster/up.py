@@ -19,7 +19,7 @@ from unibus.cli.cluster.hosts import (
     yes_option,
 )
 from unibus.cli.context import CLUSTER_REQUEST_TIMEOUT, CliContext, pass_cli, run
-from unibus.cli.output import examples, format_table, print_note
+from unibus.cli.output import examples, format_table, print_note, with_global_options
 from unibus.cli.users.profile import print_enrollment
 from unibus.errors import ConstraintError
 
@@ -117,6 +117,7 @@ def _finish(cli: CliContext, runner: "ClusterRunner", admin: str | None) -> None
         headline = f"you are {admin}, the first admin of bus {result.profile.bus}"
         print_enrollment(cli, result, headline, "user invite", "room create NAME")
     elif not initialized:
-        print_note("the cluster has no bus yet: import one, or run unibus cluster up --yes --admin HANDLE")
+        advice = with_global_options("import one, or run unibus cluster up --yes --admin HANDLE")
+        print_note(f"the cluster has no bus yet: {advice}")
     if problems := find_unapplied_settings(cluster, health):
         raise ConstraintError("; ".join(problems))

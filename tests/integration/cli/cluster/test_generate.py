@@ -6,11 +6,15 @@ import stat
 import subprocess
 from pathlib import Path
 
+import click
 import pytest
 
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.example_cluster import NAMES, NODES, create_deploy_dir
 from tests.support.paths import ROOT
+from unibus.cli.cluster.group import command as cluster_group
+from unibus.cli.cluster.hosts import roll
+from unibus.cli.output import with_global_options
 from unibus.deploy.layout import node_files
 
 GENERATED_FILES = {file.local for name in NAMES for file in node_files(name)}
@@ -45,6 +49,24 @@ def test_commands_reject_placeholders(operator: CliUser) -> None:
 
 def test_missing_nodes_file(operator: CliUser) -> None:
     assert "cannot read elsewhere/cluster/nodes.env" in operator.run_error("cluster", "--dir", "elsewhere", "nodes")
+
+
+def test_advice_keeps_the_directory_and_ssh_config(operator: CliUser) -> None:
+    (operator.home / "deploy").rename(operator.home / "other one")
+    operator.write("ssh.conf", "ProxyCommand false\n")
+    options = ("cluster", "--dir", "other one")
+    operator.run_ok(*options, "certs")
+    (operator.home / "other one/cluster/out/homer/server.crt").unlink()
+    assert operator.run_error(*options, "certs").endswith("run unibus cluster --dir 'other one' certs --renew")
+
+    with click.Context(cluster_group) as group:
+        cluster_group.parse_args(group, [*options[1:], "roll"])
+        ssh_config = operator.home / "ssh.conf"
+        with roll.make_context("roll", ["--ssh-config", str(ssh_config)], parent=group):
+            assert with_global_options("run unibus cluster certs, then unibus cluster up --yes") == (
+                "run unibus cluster --dir 'other one' certs, "
+                f"then unibus cluster --dir 'other one' up --ssh-config {ssh_config} --yes"
+            )
 
 
 def test_nodes_lists_cluster(operator: CliUser) -> None:

@@ -319,7 +319,7 @@ report() {
 			"$checkout" "$(client_options)"
 	elif [[ ${changes[*]} == *"set UNIBUS_TLS="* ]]; then
 		printf '\nthe address has changed. update your profile (for other users, see docs/how-to/tls.md):\n'
-		printf '  cd %q && .venv/bin/unibus%s profile save default\n' "$checkout" "$(client_options)"
+		printf '  cd %q && .venv/bin/unibus%s profile save\n' "$checkout" "$(client_options)"
 	fi
 	if [ -z "$domain" ] && ! is_lingering; then
 		printf '\nthe service runs only while you are logged in. to keep it running:\n  loginctl enable-linger\n'

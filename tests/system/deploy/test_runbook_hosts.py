@@ -190,7 +190,7 @@ def test_replace_ca(operator: Operator) -> None:
         run("unibus cluster env --new-secret")
         run("unibus cluster up --yes --allow-downtime")
         operator.run_ok("cp deploy/tls/ca.crt .")
-        run("unibus profile save default --ca ca.crt")
+        run("unibus profile save --ca ca.crt")
     operator.run_ok("unibus user list")
 
 

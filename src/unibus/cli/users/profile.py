@@ -50,19 +50,21 @@ def remove(cli: CliContext, name: str) -> None:
 
 @command.command(
     "save",
-    epilog=examples("unibus profile save bob --identity bob.nk", "unibus profile save default --url https://new:8470"),
+    epilog=examples("unibus profile save bob --identity bob.nk", "unibus profile save --url https://new:8470"),
 )
-@click.argument("name")
+@click.argument("name", required=False)
 @pass_cli
-def save(cli: CliContext, name: str) -> None:
+def save(cli: CliContext, name: str | None) -> None:
     """Test the current settings and save them.
 
-    Use this after an admin has added your card, or when the bus has a new address.
+    Use this after an admin has added your card, or when the bus has a new address. NAME defaults to the profile that
+    is in use.
     """
 
     async def get_bus_id(client: "unibus.Client") -> str:
         return client.id
 
+    name = name or cli.profile.name
     for saved in unibus.list_profiles():
         if saved.name == name and saved.identity.resolve() != cli.identity_path.resolve():
             raise unibus.errors.InvalidInputError(

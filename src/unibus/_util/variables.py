@@ -27,8 +27,14 @@ def find_unknown(variables: Iterable[str]) -> dict[str, str | None]:
     names = {variable.removeprefix(PREFIX) for variable in variables if variable.startswith(PREFIX)} - _KNOWN_NAMES
     if "SERVICE_HOST" in " ".join(names):
         names = {name for name in names if not _SERVICE_LINK.fullmatch(name)}
-    matches = {name: difflib.get_close_matches(name.upper(), _KNOWN_NAMES, 1, 0.82) for name in sorted(names)}
-    return {PREFIX + name: PREFIX + match[0] if match else None for name, match in matches.items()}
+    return {PREFIX + name: _find_similar(name.upper()) for name in sorted(names)}
+
+
+def _find_similar(name: str) -> str | None:
+    # difflib rates swapped letters in a short name, such as TSL, as too different.
+    swapped = [known for known in _KNOWN_NAMES if sorted(known) == sorted(name)]
+    matches = difflib.get_close_matches(name, _KNOWN_NAMES, 1, 0.82) or swapped
+    return PREFIX + matches[0] if matches else None
 
 
 def describe_unknown(name: str, similar: str | None) -> str:

@@ -33,6 +33,7 @@ def test_kubernetes_service_links_are_not_reported() -> None:
     ("variables", "message"),
     [
         ({"UNIBUS_HTTP_BND": "127.0.0.1:1"}, "unknown variable UNIBUS_HTTP_BND: did you mean UNIBUS_HTTP_BIND?"),
+        ({"UNIBUS_TSL": "auto"}, "unknown variable UNIBUS_TSL: did you mean UNIBUS_TLS?"),
         ({"UNIBUS_NATS_BLOB_PERCENT": "10"}, "--nats-blob-percent requires --store kv"),
         ({"UNIBUS_DECRYPT_WITH": "backup.key"}, "--decrypt-with requires --import"),
         ({"UNIBUS_TLS": "auto", "UNIBUS_TLS_CERT": "node.crt"}, "--tls auto creates its own certificate"),

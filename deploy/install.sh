@@ -116,11 +116,21 @@ reject_setting() {
 	[ -z "$match" ] || fail "$2: remove ${match%%[=$'\n']*} from $settings"
 }
 
+# Fail if the Caddyfile $2 has its own site for the name $1. With two, Caddy would not start, nor serve any other site.
+reject_existing_site() {
+	! grep -qsxF "import $site" -- "$2" || return 0
+	local output
+	output=$(caddy adapt --adapter caddyfile --config <(printf 'import %s\n%s {\n}\n' "$2" "$1") 2>&1) || true
+	[[ $output != *"ambiguous site definition"* ]] ||
+		fail "$2 already has a site for $1: remove it, choose another name, or share it as in docs/how-to/proxy.md"
+}
+
 configure_domain() {
 	reject_setting 'UNIBUS_TLS\w*=.|--tls[a-z-]*' "with --domain, Caddy handles TLS"
 	reject_setting '--(http-bind|nats-bind|public-url|trusted-proxy)' "--domain sets this"
 	command -v caddy >/dev/null || command -v apt-get >/dev/null ||
 		fail "--domain needs Caddy: install your distribution's caddy package"
+	reject_existing_site "$1" /etc/caddy/Caddyfile
 	save_setting UNIBUS_HTTP_BIND 127.0.0.1:8470
 	grep -qsE '^[^#]*(UNIBUS_NATS_URL|--nats-url)' -- "$settings" || save_setting UNIBUS_NATS_BIND 127.0.0.1:4250
 	save_setting UNIBUS_PUBLIC_URL "https://$1"

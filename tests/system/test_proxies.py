@@ -329,6 +329,16 @@ def test_example_publishes_only_what_clients_use(site: Site, proxy: str) -> None
     assert (status, b"eyJ" in body) == (200, False)  # no record, which would have the first admin's handle
 
 
+@pytest.mark.parametrize(("domain", "status"), [("example.org", 1), ("bus.example.org", 0)])
+def test_installer_rejects_a_name_that_caddy_already_serves(tmp_path: Path, domain: str, status: int) -> None:
+    caddyfile = tmp_path / "Caddyfile"
+    caddyfile.write_text("{\n\tadmin off\n}\nexample.org, www.example.org {\n\trespond hello\n}\n")
+    script = 'source "$1" --help; reject_existing_site "$2" "$3"'
+    command: list[str | Path] = ["/bin/bash", "-c", script, "-", ROOT / "deploy/install.sh", domain, caddyfile]
+    result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
+    assert (result.returncode, "already has a site" in result.stderr) == (status, status == 1)
+
+
 def after(wait: Callable[[], object], function: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a function that runs in a thread so that it calls `wait` first."""
 

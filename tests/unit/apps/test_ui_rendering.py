@@ -88,6 +88,8 @@ def test_markdown_shows_labels_titles_and_list_numbers() -> None:
     [
         ("[https://bank.example](https://evil.example)", "evil.example"),
         ("[Log in at **bank.example**](https://bank.example.evil.example)", "bank.example.evil.example"),
+        ("[evil.example https://bank.example](https://evil.example)", "evil.example"),
+        ("[bank\u2024example](https://evil.example)", "evil.example"),
         ("<https://bank.example@evil.example>", "evil.example"),
         ("<https://bank.example:443@evil.example>", "evil.example"),
         ("https://\u0430pple.com", "xn--pple-43d.com"),
@@ -111,6 +113,7 @@ def test_json_changes_only_in_white_space() -> None:
     [
         ("a\u202e12\u200b\x1b\r", "a⟨U+202E⟩12⟨U+200B⟩⟨U+001B⟩⟨U+000D⟩"),
         ("1\u200f 2 a\u200db", "1⟨U+200F⟩ 2 a⟨U+200D⟩b"),
+        ("pay 1\u200f9\u200f.50 \u05d0", "pay 1⟨U+200F⟩9⟨U+200F⟩.50 \u05d0"),
         ("😀\U000e0041\ufe01", "😀⟨U+E0041⟩⟨U+FE01⟩"),
         ("a" + "\u0301\u200d" * 10, "a" + "\u0301\u200d" * 4 + "⟨+12 marks⟩"),
     ],

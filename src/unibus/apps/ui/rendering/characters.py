@@ -27,6 +27,9 @@ _RIGHT_TO_LEFT = re.compile(r"[\u05d0-\u05f2\u0620-\u064a\u066e-\u08ff]")
 # Joiners, skin tones and four letters also extend the character before them.
 _EXTENDERS = "\u200c\u200d\U0001f3fb\U0001f3fc\U0001f3fd\U0001f3fe\U0001f3ff\u0e33\u0eb3\uff9e\uff9f"
 _DIRECTION_MARKS = "\u061c\u200e\u200f"
+# A direction mark within a number reorders its digits. Arabic dates have one before each slash.
+_BETWEEN_DIGITS = re.compile(r"(?<=\d)[^\w /\n]+(?=\d)")
+_SPELLED_MARKS = {ord(mark): f"⟨U+{ord(mark):04X}⟩" for mark in _DIRECTION_MARKS}
 
 
 def reveal(text: str) -> str:
@@ -40,6 +43,8 @@ def reveal(text: str) -> str:
         return f"⟨0x{ord(char) & 0xFF:02X}⟩" if "\udc80" <= char <= "\udcff" else f"⟨U+{ord(char):04X}⟩"
 
     revealed = _HIDDEN.sub(spell, text)
+    if allowed:
+        revealed = _BETWEEN_DIGITS.sub(lambda match: match[0].translate(_SPELLED_MARKS), revealed)
     return revealed if revealed.isascii() else _limit_marks(revealed)
 
 

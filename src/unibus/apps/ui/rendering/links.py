@@ -2,6 +2,7 @@
 
 import html
 import re
+import unicodedata
 from urllib.parse import urlsplit
 
 from markdown_it.common.normalize_url import normalizeLink
@@ -16,6 +17,12 @@ def _host(url: str) -> str:
         return urlsplit(normalizeLink(url)).hostname or ""
     except ValueError:
         return ""
+
+
+def _named_hosts(label: str) -> set[str]:
+    """Return the first host in each word. Normalizing turns imitations of a dot, such as U+2024, into one."""
+    matches = map(_HOST.search, unicodedata.normalize("NFKC", label).lower().split())
+    return {_WWW_AND_PORT.sub("", match[0]) for match in matches if match}
 
 
 def is_allowed(url: str) -> bool:
@@ -35,7 +42,7 @@ def close_link(url: str, label: str, title: str = "") -> str:
     if title or url not in {label, f"mailto:{label}"}:
         destination = f'{url} "{title}"' if title else url
         markup += f' <span class="destination">({html.escape(destination)})</span>'
-    host, claimed = _host(url), _HOST.search(label)
-    if host and claimed and _WWW_AND_PORT.sub("", claimed[0].lower()) != host.removeprefix("www."):
+    host = _host(url)
+    if host and _named_hosts(label) - {host.removeprefix("www.")}:
         markup += f' <span class="link-warning">Warning: opens {html.escape(host)}</span>'
     return markup

@@ -601,13 +601,14 @@ class Room:
         return await self._blobs.put(source, name, media_type=media_type, resume=resume, progress=progress)
 
     async def get_blob(
-        self, blob: Blob | str, path: Path | str, *, progress: TransferProgress = ignore_progress
+        self, blob: Blob | str, path: Path | str | BinaryIO, *, progress: TransferProgress = ignore_progress
     ) -> Blob:
         """Download and decrypt a file. An interrupted download resumes on the next call.
 
         Args:
             blob: The blob or its id.
-            path: The file to create. It appears only after the whole blob is verified.
+            path: The file to create. It appears only after the whole blob is verified. Or a binary stream to
+                write to, whose content must be discarded if this raises.
             progress: Called with the bytes downloaded and the total.
 
         Returns:
@@ -618,7 +619,7 @@ class Room:
             InvalidInputError: `path` exists or cannot be written.
             BlobInvalidError: The blob failed verification.
         """
-        return await self._blobs.get(blob, Path(path), progress)
+        return await self._blobs.get(blob, path, progress)
 
     async def blobs(self, *, on_rejected: Callable[[RejectedFrame], None] | None = None) -> list[Blob]:
         """List the room's files.

@@ -100,6 +100,17 @@ async def test_active_content_is_never_served_with_its_type(http: ClientSession,
         assert response.status == 400
 
 
+async def test_a_preview_is_not_written_to_disk(
+    http: ClientSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files, image = f"/api/rooms/{await call(http, 'rooms', name='previews')}/files", os.urandom(500_000)
+    async with http.post(files, params={"name": "a.png"}, data=image) as response:
+        blob = await response.json()
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    async with http.get(f"{files}/{blob}?preview") as response:
+        assert await response.read() == image
+
+
 async def test_retry_finds_a_stored_message_but_not_an_imitation(http: ClientSession, bus: BusEndpoint) -> None:
     room = await call(http, "rooms", name="retries")
     await call(http, f"rooms/{room}/add", handle="bob")

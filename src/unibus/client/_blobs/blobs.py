@@ -6,6 +6,8 @@ encrypted with the room's key after the last part is uploaded, so a member remov
 
 import asyncio
 import contextlib
+import io
+import os
 import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -13,7 +15,7 @@ from typing import BinaryIO
 
 from yarl import URL
 
-from unibus.client._blobs.download import download_blob
+from unibus.client._blobs.download import download_blob, stream_blob
 from unibus.client._blobs.manifests import Blob, manifest_envelope, open_manifest, seal_manifest, validate_manifest
 from unibus.client._blobs.parts import PartBuilder
 from unibus.client._blobs.resume import FileUploadJournal, UploadJournal
@@ -99,10 +101,14 @@ class RoomBlobs:
             journal.discard()
         return blob_id
 
-    async def get(self, blob: Blob | str, path: Path, progress: TransferProgress = ignore_progress) -> Blob:
+    async def get(self, blob: Blob | str, target: Path | str | BinaryIO, progress: TransferProgress) -> Blob:
         """Implement `Room.get_blob`."""
-        metadata = await self.find(blob)
-        await download_blob(self._context.api, self._room.id, metadata, path, _plaintext_progress(progress))
+        _check_target(target)
+        api, metadata, progress = self._context.api, await self.find(blob), _plaintext_progress(progress)
+        if isinstance(target, str | os.PathLike):
+            await download_blob(api, self._room.id, metadata, Path(target), progress)
+        else:
+            await stream_blob(api, self._room.id, metadata, target, progress)
         return metadata
 
     async def find(self, blob: Blob | str) -> Blob:
@@ -210,6 +216,12 @@ def _plaintext_progress(progress: TransferProgress) -> TransferProgress:
 def _is_binary_stream(source: object) -> bool:
     read = getattr(source, "read", None)
     return read is not None and isinstance(read(0), bytes)
+
+
+def _check_target(target: object) -> None:
+    is_stream = hasattr(target, "write") and not isinstance(target, io.TextIOBase)
+    if not is_stream and not isinstance(target, str | os.PathLike):
+        raise InvalidInputError(f"path must be a path or a binary stream, not {type(target).__name__}")
 
 
 def _blob_id(blob: Blob | str) -> str:

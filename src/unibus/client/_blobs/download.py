@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from hashlib import sha256
 from io import FileIO
 from pathlib import Path
+from typing import BinaryIO
 
 import aiohttp
 
@@ -37,9 +38,9 @@ _STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read
 
 
 class BlobDownload:
-    """Decrypts one blob into a file. `position` counts ciphertext bytes. The synchronous methods block."""
+    """Decrypts one blob into a file or stream. `position` counts ciphertext bytes. The synchronous methods block."""
 
-    def __init__(self, blob: Blob, file: FileIO) -> None:
+    def __init__(self, blob: Blob, file: BinaryIO) -> None:
         self._blob = blob
         self._file = file
         self._hasher = sha256()
@@ -96,16 +97,15 @@ class BlobDownload:
 
     def _start_writeback(self) -> None:
         """Have the kernel write to disk during the download, instead of all at once in the final fsync."""
-        if hasattr(os, "posix_fadvise"):  # not available on every client platform
+        if isinstance(self._file, FileIO) and hasattr(os, "posix_fadvise"):  # not on every client platform
             with contextlib.suppress(OSError):  # only a hint; the fsync reports real errors
                 os.posix_fadvise(self._file.fileno(), 0, self._written, os.POSIX_FADV_DONTNEED)
 
     def finish(self) -> None:
-        """Write the last chunk, verify the blob's hash and size, and sync the file."""
+        """Write the last chunk, and verify the blob's hash and size."""
         self._write(self._plaintext[: self._decryptor.finish(self._plaintext)])
         if b64u(self._hasher.digest()) != self._blob.id or self._written != self._blob.size:
             raise BlobInvalidError("the downloaded data decrypts, but its hash does not match the blob id")
-        os.fsync(self._file.fileno())
 
     def _write(self, view: memoryview) -> None:
         try:
@@ -125,12 +125,20 @@ async def download_blob(api: ControlApi, room: str, blob: Blob, path: Path, prog
             await asyncio.to_thread(download.resume)
             await _receive(api, room, blob, download, progress)
             await asyncio.to_thread(download.finish)
+            await asyncio.to_thread(os.fsync, file.fileno())
         except BlobInvalidError:
             close_on_windows(file)
             partial.unlink()
             raise
         close_on_windows(file)
         _rename_exclusive(partial, path)
+
+
+async def stream_blob(api: ControlApi, room: str, blob: Blob, stream: BinaryIO, progress: TransferProgress) -> None:
+    """Download `blob` into `stream`, whose content is verified only when this returns."""
+    download = BlobDownload(blob, stream)
+    await _receive(api, room, blob, download, progress)
+    await asyncio.to_thread(download.finish)
 
 
 def _rename_exclusive(partial: Path, path: Path) -> None:

@@ -110,6 +110,8 @@ async def test_reencrypted_content_is_detected(scenario: BlobScenario, tmp_path:
     scenario.blob_dir(blob).joinpath("data").write_bytes(seal_chunks(key, b"pay eve", 0, final=True))
     with pytest.raises(BlobInvalidError, match="does not match the blob id"):
         await scenario.rooms["bob"].get_blob(blob, tmp_path / "target")
+    with pytest.raises(BlobInvalidError, match="does not match the blob id"):
+        await scenario.rooms["bob"].get_blob(blob, io.BytesIO())
     assert list_names(tmp_path) == ["data"]
 
 

@@ -1,9 +1,9 @@
-"""Uploads and downloads, which pass through private temporary files."""
+"""Uploads and downloads, which pass through memory, or through an unnamed temporary file if they are large."""
 
 import asyncio
 import mimetypes
 import tempfile
-from pathlib import Path
+from typing import BinaryIO, cast
 
 from aiohttp import web
 
@@ -12,7 +12,12 @@ from unibus.apps.ui.views.messages import preview_type
 from unibus.errors import InvalidInputError, StorageUnavailableError, describe_os_error
 
 CHUNK_BYTES = 2**20
+MAX_MEMORY_BYTES = 64 * 2**20  # above the size of any preview, so that reading a room writes nothing to disk
 routes = RouteTable()
+
+
+def _open_buffer() -> BinaryIO:
+    return cast("BinaryIO", tempfile.SpooledTemporaryFile(MAX_MEMORY_BYTES))
 
 
 @routes.post("/api/rooms/{room}/files")
@@ -20,7 +25,7 @@ async def _upload(call: Call) -> str:
     room, name = call.room, call.request.query.get("name", "")
     transfer = call.session.track_transfer(call.request.query.get("transfer", ""))
     try:
-        with tempfile.TemporaryFile() as file, transfer as progress:
+        with _open_buffer() as file, transfer as progress:
             async for chunk in call.request.content.iter_chunked(CHUNK_BYTES):
                 await asyncio.to_thread(file.write, chunk)
             file.seek(0)
@@ -39,11 +44,10 @@ async def _download(call: Call) -> web.StreamResponse:
     if media_type is None:
         raise InvalidInputError("this file is not the image that its message describes")
     response = web.StreamResponse(headers={"Content-Type": media_type, "Content-Disposition": "attachment"})
-    with tempfile.TemporaryDirectory() as directory, call.session.track_transfer(blob.id) as progress:
-        path = Path(directory, "download")
-        await room.get_blob(blob, path, progress=progress)
+    with _open_buffer() as file, call.session.track_transfer(blob.id) as progress:
+        await room.get_blob(blob, file, progress=progress)
+        file.seek(0)
         await response.prepare(call.request)
-        with await asyncio.to_thread(path.open, "rb") as file:
-            while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES):
-                await response.write(chunk)
+        while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES):
+            await response.write(chunk)
     return response

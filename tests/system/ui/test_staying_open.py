@@ -1,5 +1,6 @@
 """Tabs that stay open through restarts and outages, and next to each other."""
 
+import re
 from functools import partial
 from pathlib import Path
 
@@ -42,6 +43,9 @@ async def test_tab_survives_a_restart_and_tells_an_impostor_nothing(
     await say(page, "queued")
     await composer(page).fill("half written")
     stored = await page.evaluate("Object.values(localStorage)")
+    # Browsers write both of these to disk.
+    assert not re.search("queued|half written", await page.evaluate("JSON.stringify(sessionStorage)"))
+    await expect(composer(page)).to_have_attribute("autocomplete", "off")
 
     received: list[web.Request] = []
 
@@ -118,5 +122,6 @@ async def test_order_is_kept_through_failures(
     await say(page, "C")
     await say(page, "D")
     await check_screen(page, "blocked", "Waiting for the message above")
+    await page.reload()
     await press(page, "Retry")
     await expect(bodies(page)).to_have_text(["A", "B", "C", "D"])

@@ -121,7 +121,7 @@ export function Command({ label, command }) {
   const [copied, setCopied] = useState(false);
   const copy = () => navigator.clipboard.writeText(command).then(() => setCopied(true));
   return html`
-    <textarea class="mono" aria-label=${label} readonly rows="5" value=${command} />
+    <textarea class="mono" aria-label=${label} autocomplete="off" readonly rows="5" value=${command} />
     <button type="button" onClick=${copy}><${Icon} icon=${copied ? "check" : "copy"} />${copied ? "Copied" : "Copy"}</button>`;
 }
 

@@ -1,6 +1,7 @@
 // Authenticates with the local server, follows its state, and finds it again after a restart. See launch.py.
 import { useEffect, useState } from "preact/hooks";
 import { fetchApi, setToken, sleep } from "./api.js";
+import { unlockStash } from "./stash.js";
 import { followShared } from "./tabs.js";
 
 const RETRY_MS = 1000;
@@ -27,8 +28,10 @@ async function fetchResumeKey() {
   return crypto.subtle.importKey("raw", secret, { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
 }
 
+const hmac = (key, text) => crypto.subtle.sign("HMAC", key, encoder.encode(text));
+
 async function sign(key, text) {
-  const signature = new Uint8Array(await crypto.subtle.sign("HMAC", key, encoder.encode(text)));
+  const signature = new Uint8Array(await hmac(key, text));
   return Array.from(signature, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
@@ -84,6 +87,7 @@ async function followServer(setState) {
     addEventListener("storage", () => location.reload()); // another tab has received a token
     return;
   }
+  await unlockStash(await hmac(key, "stash"));
   for (;;) {
     try {
       await followLaunch(key, await verifyServer(key), setState);

@@ -1,18 +1,22 @@
 // The box in which the user writes. Its draft lasts as long as the tab.
+// Without autocomplete="off", browsers save a field's text to disk, to restore the session.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html, Icon, IconButton } from "../components.js";
+import { getStashed, stash } from "../stash.js";
 import { endsInFence, MarkdownPreview, useMarkdown } from "./markdown.js";
 import { useMentionCompletion } from "./mentions.js";
 import { pastedFiles, StagedFiles } from "./staging.js";
 
 export function Composer({ room, store, reply, setReply, onSend, files, setFiles }) {
   const key = `draft:${room.id}`;
-  const [text, setText] = useState(sessionStorage.getItem(key) ?? "");
+  const [text, setText] = useState(getStashed(key) ?? "");
   const [markdown, toggleMarkdown] = useMarkdown();
   const input = useRef();
   const picker = useRef();
   const mentions = useMentionCompletion(room, input);
-  useLayoutEffect(() => sessionStorage.setItem(key, text), [text]);
+  useLayoutEffect(() => {
+    stash(key, text);
+  }, [text]);
   useLayoutEffect(() => input.current.focus(), [reply, files, markdown]);
 
   function submit() {
@@ -65,7 +69,7 @@ export function Composer({ room, store, reply, setReply, onSend, files, setFiles
       <div class="row">
         <input type="file" multiple hidden ref=${picker} onChange=${onPick} />
         <${IconButton} icon="paperclip" label="Attach files" onClick=${() => picker.current.click()} />
-        <textarea ref=${input} aria-label="Message" dir="auto" onPaste=${onPaste}
+        <textarea ref=${input} aria-label="Message" dir="auto" autocomplete="off" onPaste=${onPaste}
           placeholder=${files.length ? "Add a caption" : `Message ${room.name}`} rows=${text.split("\n").length}
           value=${text} onInput=${onInput} onKeyDown=${onKeyDown} ...${mentions.attributes} />
         <${IconButton} icon="type" label="Format with Markdown" aria-pressed=${markdown} onClick=${toggleMarkdown} />

@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { post, request, sleep } from "../api.js";
 import { useWindowEvent } from "../components.js";
+import { getStashed, stash, stashUnlocked } from "../stash.js";
 
 const RETRY_MS = 500;
 
@@ -19,9 +20,11 @@ const RETRY_MS = 500;
  */
 
 /** @type {Entry[]} */
-let entries = JSON.parse(sessionStorage.getItem("outbox") ?? "[]");
+let entries = [];
 const scheduled = new Set();
 let online = false;
+
+stashUnlocked.then(() => entries.push(...JSON.parse(getStashed("outbox") ?? "[]")));
 
 /** A room's texts are sent in order, and do not wait for its files. */
 const queueOf = (entry) => `${entry.file ? "files" : "texts"} ${entry.room}`;
@@ -32,7 +35,7 @@ export const isBlocked = (entry) => Boolean(firstInQueue(entry)?.error);
 
 function save() {
   dispatchEvent(new Event("outbox"));
-  sessionStorage.setItem("outbox", JSON.stringify(entries.filter((entry) => !entry.position)));
+  return stash("outbox", JSON.stringify(entries.filter((entry) => !entry.position)));
 }
 
 async function upload({ id, room, file, name }) {
@@ -47,7 +50,7 @@ async function attempt(entry) {
   if (entry.file) entry.blob ??= await navigator.locks.request("upload", () => upload(entry));
   const { id, text, markdown, reply_to, blob, attempted } = entry;
   entry.attempted = true;
-  save();
+  await save();
   entry.position = await post(`rooms/${entry.room}/messages`, { id, text, markdown, reply_to, blob, attempted });
 }
 

@@ -49,7 +49,7 @@ function Results({ state, room, store, query, onReveal }) {
 export function Search(props) {
   const [query, setQuery] = useState("");
   return html`
-    <input aria-label="Search for" placeholder="Type and press Enter"
+    <input aria-label="Search for" autocomplete="off" placeholder="Type and press Enter"
       onKeyDown=${(event) => event.key === "Enter" && setQuery(event.target.value.trim())} />
     ${
       query

@@ -1,6 +1,9 @@
 """Attaching and viewing files, and using the composer and the timeline with the keyboard."""
 
+import io
+
 import pytest
+import segno
 from playwright.async_api import Page, expect
 
 from tests.system.ui.pages import Chat, bodies, check_variants, composer, press
@@ -50,6 +53,16 @@ async def test_paste_caption_cancel_and_view(chat: Chat) -> None:
     await expect(image).to_have_js_property("width", 1600)
     await page.keyboard.press("Escape")
     await expect(page.get_by_role("button", name="Open image.png")).to_be_focused()
+
+
+async def test_a_small_file_with_a_huge_image_is_not_drawn(chat: Chat) -> None:
+    page, room = chat
+    image = io.BytesIO()
+    segno.make_qr("a").save(image, kind="png", scale=200)  # 5,800 pixels square
+    blob_id = await room.put_blob(io.BytesIO(image.getvalue()), "huge.png")
+    await room.send("look", attachment=await room.blob(blob_id))
+    await check_variants(page, "huge-image", "This image is too large to preview")
+    await expect(page.locator(".timeline img")).to_have_count(0)
 
 
 async def test_enter_inside_a_code_fence(chat: Chat) -> None:

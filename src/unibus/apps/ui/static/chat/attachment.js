@@ -4,6 +4,16 @@ import { request } from "../api.js";
 import { ErrorText, html, Icon, IconButton, openDialog, saveFile, useSeen } from "../components.js";
 import { formatSize } from "../format.js";
 
+const MAX_PREVIEW_PIXELS = 25e6; // a PNG of 31 KB can have 256 million, and stop the page for many seconds
+
+/** Loading an image that is not shown reads only its header. */
+function countPixels(src) {
+  const image = Object.assign(new Image(), { src });
+  return new Promise((resolve) => {
+    image.onload = image.onerror = () => resolve(image.naturalWidth * image.naturalHeight);
+  });
+}
+
 function Viewer({ url, name }) {
   const [actualSize, setActualSize] = useState(false);
   return html`
@@ -13,11 +23,13 @@ function Viewer({ url, name }) {
     <label><input type="checkbox" role="switch" onChange=${() => setActualSize(!actualSize)} />Actual size</label>`;
 }
 
-function Preview({ url, name, onError }) {
+/** It keeps its height after a failure, so that the messages below it do not move. */
+function Preview({ url, name, error, onError }) {
+  if (error) return html`<div class="preview failed"><${ErrorText} error=${error} /></div>`;
   const open = () => openDialog({ title: name, body: html`<${Viewer} url=${url} name=${name} />` });
   return html`
     <button class="preview" aria-label="Open ${name}" disabled=${!url} onClick=${open}>
-      ${url && html`<img src=${url} alt="Preview of ${name}" onError=${onError} />`}
+      ${url && html`<img src=${url} alt="Preview of ${name}" decoding="async" onError=${onError} />`}
     </button>`;
 }
 
@@ -25,28 +37,32 @@ export function Attachment({ room, file, progress }) {
   const element = useRef();
   const seen = useSeen(element);
   const [preview, setPreview] = useState();
+  const [previewError, setPreviewError] = useState();
   const [error, setError] = useState();
   const path = `rooms/${room}/files/${file.id}`;
 
   async function loadPreview() {
     const response = await request(`${path}?preview`);
-    return URL.createObjectURL(await response.blob());
+    const url = URL.createObjectURL(await response.blob());
+    if ((await countPixels(url)) <= MAX_PREVIEW_PIXELS) return url;
+    URL.revokeObjectURL(url);
+    throw new Error("this image is too large to preview");
   }
   useEffect(() => {
     if (!seen || !file.preview) return;
-    const loading = loadPreview().catch(setError);
+    const loading = loadPreview().catch(setPreviewError);
     loading.then(setPreview);
     return () => loading.then(URL.revokeObjectURL);
   }, [seen]);
 
-  const onError = () => setError(new Error("this file is not a valid image"));
+  const onError = () => setPreviewError(new Error("this file is not a valid image"));
   function download() {
     setError(null);
     saveFile(path, file.name).catch(setError);
   }
   return html`
     <div class="card attachment" ref=${element}>
-      ${file.preview && !error && html`<${Preview} url=${preview} name=${file.name} onError=${onError} />`}
+      ${file.preview && html`<${Preview} url=${preview} name=${file.name} error=${previewError} onError=${onError} />`}
       <div class="row">
         <${Icon} icon="file" />
         <div class="grow"><strong>${file.name}</strong><small>${formatSize(file.size)}</small></div>

@@ -454,3 +454,25 @@ def test_sandbox_confines_compromised_daemon(host: ServiceHost) -> None:
     main = f"/proc/{host.daemon_pid}/status"
     status = dict(line.split(":\t", 1) for line in host.manager.run_as_root("cat", main).stdout.splitlines())
     assert (status["NoNewPrivs"], status["Seccomp"], status["CapBnd"]) == ("1", "2", "0" * 16)
+
+
+def test_web_interface_unit(host: ServiceHost) -> None:
+    unit = "unibus-ui.service"
+    host.install()
+    host.shell("unibus init ada")
+    host.shell(f'systemctl --user enable --now "$PWD/deploy/{unit}"')
+
+    def find_link() -> str:
+        ports = "src 127.0.0.1 and sport ge 20000 and sport lt 32768"
+        wait_until(lambda: bool(host.manager.run("ss", "-Hltn", ports).stdout), "the interface")
+        return str(json.loads(host.shell("unibus ui --no-browser --json"))["url"])
+
+    origin, _, token = find_link().partition("#token=")
+    host.shell(f"curl -sN -H 'Authorization: Bearer {token}' {origin}api/events | grep -qE '\"phase\": ?\"ready\"'")
+
+    host.send_signal(signal.SIGKILL, int(host.manager.show(unit, "MainPID")))
+    wait_until(lambda: host.manager.show(unit, "NRestarts") == "1", "a restart")
+    assert find_link().startswith(origin)
+
+    host.shell("unibus ui --stop")
+    wait_until(lambda: host.manager.show(unit, "ActiveState") == "inactive", "the unit to stop")

@@ -93,15 +93,11 @@ def fingerprint(cli: CliContext, handle: str | None) -> None:
     from unibus import fingerprint as compute_fingerprint
 
     async def fetch_keys() -> tuple[str, bytes]:
-        async with cli.connect() as client:
+        async with cli.connect() as client:  # an identity file does not say which user it belongs to
             entry = client.find_user(handle or client.user)
             return entry.user, entry.card_key
 
-    if handle is None and cli.profile.pinned_bus() is None:  # not on a bus yet, so show what its card would give
-        identity = cli.load_identity()
-        user, card_key = identity.device.nkey, identity.sealing.public
-    else:
-        user, card_key = run(fetch_keys())
+    user, card_key = run(fetch_keys())
     groups = compute_fingerprint(user, card_key)
     lines = (" ".join(groups[start : start + 4]) for start in range(0, len(groups), 4))
     cli.print_result({"user": user, "fingerprint": " ".join(groups)}, *lines)

@@ -23,5 +23,12 @@ def test_first_device_has_the_fingerprint_of_its_card(ada: CliUser) -> None:
     assert ada.run_json("identity", "fingerprint") == [{"user": identity.device.nkey, "fingerprint": " ".join(groups)}]
 
 
+def test_device_that_has_never_connected_has_its_users_fingerprint(add_user: UserFactory) -> None:
+    hedy = add_user("hedy-f")
+    hedy.run_ok("device", "add", "spare", "--file", "spare.nk")
+    result = hedy.run("--identity", "spare.nk", "identity", "fingerprint")
+    assert (result.status, result.out) == (0, hedy.run_ok("identity", "fingerprint"))
+
+
 def test_fingerprint_of_unknown_user(ada: CliUser) -> None:
     assert ada.run_error("identity", "fingerprint", "nobody") == "there is no user 'nobody': see unibus user list"

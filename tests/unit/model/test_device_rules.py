@@ -43,7 +43,7 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
-from unibus.model.directory.rules import DEVICE_INVITE_TTL
+from unibus.model.directory.rules import DEVICE_INVITE_TTL, get_usable_invite
 from unibus.model.records import DIRECTORY, TYP
 
 
@@ -199,6 +199,19 @@ def test_revoked_device_loses_its_signature_and_invites(scene: Scene, first: boo
         with pytest.raises(InviteRevokedError):
             scene.request(token, scene.stranger)
     scene.request(own_invite, scene.stranger)
+
+
+@pytest.mark.parametrize("by", ["phone", "recovery", "admin"])
+def test_admin_invite_does_not_outlive_a_device_that_may_hold_its_token(scene: Scene, by: str) -> None:
+    token, other_admins = scene.invite(scene.recovery, "admin"), scene.invite(scene.admin.add(None), "admin")
+    if by == "admin":
+        scene.admin.append(scene.lock(scene.laptop))
+    else:
+        getattr(scene, by).revoke(scene.laptop)
+    with pytest.raises(InviteRevokedError):
+        get_usable_invite(scene.directory, token.key.public, SIGNED_AT)
+    for usable in (other_admins, scene.invite(scene.recovery, "admin")):
+        get_usable_invite(scene.directory, usable.key.public, SIGNED_AT)
 
 
 def test_revoking_a_user_ends_all_their_keys(scene: Scene) -> None:

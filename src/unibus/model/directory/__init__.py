@@ -158,7 +158,9 @@ class Directory(DirectoryState):
             self.devices[device] = replace(
                 self.devices[device], revoked=record.sequence, revoked_at=record.at, revoked_by=record.device
             )
-        self._withdraw_invites_by(devices)
+        # The recovery key signs on one of the user's devices, so the tokens of its invites may have been stolen too.
+        recovery_keys = (self.recovery_key(self.user_of(device)) for device in devices)
+        self._withdraw_invites_by(devices | {key.id for key in recovery_keys if key is not None})
         self.last_revocation = record.sequence
 
     def _add_user_key(self, record: Record, body: UserRekey) -> None:

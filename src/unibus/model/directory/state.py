@@ -102,8 +102,9 @@ class UserKey:
 class Invite:
     """An invite. Times are in Unix seconds, and `used_by` is the user who redeemed it.
 
-    It is withdrawn automatically when its inviter's role changes, when `device`, which signed it, is revoked, or when
-    its handle is assigned again. `request` is the card of the device that redeemed a device invite.
+    It is withdrawn automatically when its inviter's role changes, when `device`, which signed it, is revoked (for a
+    recovery key: any device of its user), or when its handle is assigned again. `request` is the card of the device
+    that redeemed a device invite.
     """
 
     invite: str

@@ -72,7 +72,8 @@ export class Directory {
 
   revokeDevices(devices, { seq, at }) {
     for (const device of devices) Object.assign(this.devices.get(device), { until: seq, revokedAt: at });
-    for (const invite of this.invites.values()) if (devices.includes(invite.device)) invite.withdrawn = true;
+    const signers = [...devices, ...devices.map((device) => this.recoveryKey(this.userOf(device)))];
+    for (const invite of this.invites.values()) if (signers.includes(invite.device)) invite.withdrawn = true;
   }
 
   /** Return whether the user was an active admin after record `seq`. */

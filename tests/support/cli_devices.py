@@ -30,6 +30,10 @@ class Terminal:
         """Wait for a prompt, and type a line."""
         self.wait_for(prompt)
         self.wait_for(": ")
+        self.type(line)
+
+    def type(self, line: str) -> None:
+        """Type a line."""
         os.write(self._controller, f"{line}\n".encode())
 
     def finish(self) -> int:

@@ -128,7 +128,7 @@ async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[R
 
 
 def close_stdout() -> None:
-    """Close standard output before waiting for a join, because `unibus join -` reads to the end of its input."""
+    """Close standard output before waiting for a join, because the next command in a pipe may read to its end."""
     sys.stdout.flush()
     with Path(os.devnull).open("wb") as null:
         os.dup2(null.fileno(), sys.stdout.fileno())

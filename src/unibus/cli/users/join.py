@@ -11,6 +11,13 @@ from unibus.cli.output import examples, print_note
 from unibus.cli.users.profile import print_enrollment
 
 
+def _read_line() -> str:
+    """Read the first line with text. The input may stay open: `sudo` or `ssh` around a waiting inviter holds it."""
+    while (line := sys.stdin.buffer.readline(65536)).isspace():
+        pass
+    return line.decode(errors="replace")
+
+
 @click.command("join", epilog=examples("unibus join unibus1.… --handle cyd"))
 @click.argument("token")
 @click.option("--handle", help="Your user name on the bus, unless the invite sets one.")
@@ -22,7 +29,7 @@ def command(cli: CliContext, token: str, handle: str | None, url: str | None) ->
     TOKEN can be - to read it from standard input. Creates an identity if you have none, and saves a profile. Add
     --profile NAME to join with a separate identity, for a bot or a second bus.
     """
-    text = sys.stdin.buffer.read(65536).decode(errors="replace") if token == "-" else token  # noqa: S105 - no secret
+    text = _read_line() if token == "-" else token  # noqa: S105 - no secret
     invite = unibus.read_token(text)
     if invite.user is not None and handle is not None:
         raise click.UsageError("this token links a device to an existing user, who has a handle: omit --handle")

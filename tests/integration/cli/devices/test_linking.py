@@ -89,6 +89,14 @@ def test_interrupted_or_killed_steps_can_be_repeated(machine: MachineFactory) ->
 
 
 @pytest.mark.system
+def test_join_does_not_wait_for_the_end_of_its_input(machine: MachineFactory) -> None:
+    ada, laptop = machine("member"), machine()
+    with waiting(ada, "token", "device", "add", "laptop") as (_, token), on_terminal(laptop, "join", "-") as screen:
+        screen.type(f"\n{token}")
+        screen.wait_for("type these digits")
+
+
+@pytest.mark.system
 def test_expired_token(machine: MachineFactory, monkeypatch: pytest.MonkeyPatch) -> None:
     old = machine("member")
     monkeypatch.setattr(devices, "DEVICE_INVITE_TTL", 3)

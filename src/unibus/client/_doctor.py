@@ -96,7 +96,8 @@ async def _run_checks(
         finally:
             await api.close()
     except UnknownUserError:
-        yield Check("identity", "fail", "unknown to this bus, or revoked; ask for an invite, or run unibus recover")
+        advice = "ask for an invite, link it from another of your devices, or if you have none, run unibus recover"
+        yield Check("identity", "fail", f"unknown to this bus, or revoked; {advice}")
     except UnibusError as error:
         yield Check("identity", "fail", error.message)
     else:

@@ -18,6 +18,7 @@ from unibus.cli.users.invite import address_options, close_stdout, print_invite
 from unibus.cli.users.revocation import exit_if_incomplete, format_review, review_fields
 from unibus.errors import (
     ConstraintError,
+    ForbiddenError,
     InvalidInputError,
     InviteExpiredError,
     InviteRevokedError,
@@ -107,7 +108,7 @@ def _add_file(cli: CliContext, name: str, path: Path) -> None:
     async def add_identity(client: "Client") -> "Device":
         try:
             return await client.devices.add(name, (unibus.new_identity if is_new else unibus.load_identity)(path))
-        except (InvalidInputError, ConstraintError, LimitReachedError):
+        except (InvalidInputError, ConstraintError, ForbiddenError, LimitReachedError):
             if is_new:  # after any other error it may have been added, and the next attempt needs the file
                 path.unlink()  # noqa: ASYNC240 - nothing else runs on the event loop
             raise

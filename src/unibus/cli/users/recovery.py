@@ -10,7 +10,7 @@ from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_note, with_global_options
 from unibus.cli.prompts import ask
 from unibus.cli.users.recovery_code import read_code, recovery_file_option, require_code
-from unibus.errors import InvalidInputError, KeyStoreError, UnibusError, describe_os_error
+from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, UnibusError, describe_os_error
 
 _PURPOSE = (
     "With this code, `unibus recover` restores your user if your devices are lost or stolen.",
@@ -45,6 +45,7 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
     saved = read_code(path) if path and path.exists() else None
 
     async def check_existing(client: "unibus.Client") -> tuple[bool, bool]:
+        _refuse_backup_user(client)  # before a code that would not work is shown or saved
         has_code = client.directory.recovery_key(client.user) is not None
         return has_code, saved is not None and client.devices.is_recovery_code(saved)
 
@@ -73,6 +74,11 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
     outcome = "replaced" if has_code else "created"
     location = f", which is in {path}: move that file off this machine" if path else ""
     cli.print_result({"recovery_code": outcome}, f"{outcome} your recovery code{location}")
+
+
+def _refuse_backup_user(client: "unibus.Client") -> None:
+    if client.directory.is_backup_user(client.user):
+        raise ForbiddenError("a backup user cannot have a recovery code: if its key is lost, invite a new one")
 
 
 def _show_and_confirm(cli: CliContext, code: str) -> None:

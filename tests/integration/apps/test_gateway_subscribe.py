@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from tests.support.gateway import AppBus, run_bus, run_gateway, serve_gateway
-from unibus import Room, connect
+from unibus import Identity, Room, connect
 from unibus.apps.gateway.routes import subscribe
 
 
@@ -51,6 +51,20 @@ async def poll(phone: aiohttp.ClientSession, topics: str, query: str = "") -> li
 
 async def poll_texts(phone: aiohttp.ClientSession, topics: str, query: str = "") -> list[str]:
     return [event["message"] for event in await poll(phone, topics, query)]
+
+
+async def test_message_from_a_revoked_device_is_marked(
+    bus: AppBus, phone: aiohttp.ClientSession, rooms: list[Room]
+) -> None:
+    room, stolen = rooms[0], Identity.from_secret(b"stolen".ljust(32))
+    async with connect(bus.url, bus.ada) as ada:
+        await ada.devices.add("stolen", stolen)
+        async with connect(bus.url, stolen) as thief:
+            await (await thief.room(room.name)).send("forged")
+        await ada.devices.revoke(["stolen"])
+        await (await ada.room(room.name)).send("genuine")
+    events = await poll(phone, room.name)
+    assert [(event["message"], event.get("revoked")) for event in events] == [("forged", True), ("genuine", None)]
 
 
 async def test_android_app(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:

@@ -29,7 +29,7 @@ from unibus.errors import InvalidInputError
 from unibus.formats import format_size
 
 if TYPE_CHECKING:
-    from unibus import EphemeralMessage, Message, Position, RejectedFrame, Room, StartPosition, UnibusError
+    from unibus import Client, EphemeralMessage, Message, Position, RejectedFrame, Room, StartPosition, UnibusError
 
 DEFAULT_LAST = 10
 WATCHED_MESSAGES = 10_000
@@ -78,6 +78,8 @@ def command(
 
     On a terminal, or with --no-follow, it begins with the last 10 messages. Otherwise it prints only new ones.
     Without --no-follow, it waits while the bus is unreachable.
+
+    A message is marked if the device that sent it has been revoked since, because a thief may have written it.
     """
     options = {"-n": last, "--since": since, "--durable": durable}
     starts = [name for name, value in options.items() if value is not None]
@@ -93,7 +95,7 @@ def command(
         start = "now" if since is None else parse_since(since, started)
         printed_count, day, watcher = 0, datetime.now().astimezone().date(), _DeletionWatcher()
         async with AsyncExitStack() as stack:
-            target, waited = await _open_room(cli, stack, room, wait=not no_follow)
+            client, target, waited = await _open_room(cli, stack, room, wait=not no_follow)
             start = started if waited and start == "now" else start  # others may have reached the bus first
             stack.push_async_callback(cancel_tasks, asyncio.create_task(watcher.run(target)))
             stream: AsyncGenerator[Message | EphemeralMessage, None]
@@ -114,7 +116,8 @@ def command(
                 async for message in messages:
                     if not cli.json and (sent_day := local_time(message.sent_at.timestamp()).date()) != day:
                         print_line(str(day := sent_day))
-                    print_message(message, as_json=cli.json, with_position=positions and not signals)
+                    revoked = isinstance(message, unibus.Message) and message.device in client.directory.revoked_devices
+                    print_message(message, as_json=cli.json, with_position=positions and not signals, revoked=revoked)
                     watcher.add(message)
                     printed_count += 1
                     # A durable cursor records a message only when the iterator resumes, so it must not be abandoned.
@@ -124,17 +127,19 @@ def command(
     run(run_until_stdout_closes(print_messages))
 
 
-async def _open_room(cli: CliContext, stack: AsyncExitStack, name: str, *, wait: bool) -> "tuple[Room, bool]":
-    """Return the room, which stays connected until `stack` closes, and whether there was an outage."""
+async def _open_room(cli: CliContext, stack: AsyncExitStack, name: str, *, wait: bool) -> "tuple[Client, Room, bool]":
+    """Return a client and its room, which stay connected until `stack` closes, and whether there was an outage."""
     attempts = 0
 
-    async def attempt() -> "Room":
+    async def attempt() -> "tuple[Client, Room]":
         nonlocal attempts
         attempts += 1
         await stack.aclose()  # the previous attempt's client
-        return await (await stack.enter_async_context(cli.connect())).room(name)
+        client = await stack.enter_async_context(cli.connect())
+        return client, await client.room(name)
 
-    return await (unibus.retry_outages(attempt) if wait else attempt()), attempts > 1
+    client, room = await (unibus.retry_outages(attempt) if wait else attempt())
+    return client, room, attempts > 1
 
 
 def parse_since(text: str, now: datetime) -> "StartPosition":
@@ -204,8 +209,10 @@ class _DeletionWatcher:
             self._printed = deque((item for item in self._printed if not hides(*item[:2])), WATCHED_MESSAGES)
 
 
-def print_message(message: "Message | EphemeralMessage", *, as_json: bool, with_position: bool = False) -> None:
-    """Print a message or signal as one line."""
+def print_message(
+    message: "Message | EphemeralMessage", *, as_json: bool, with_position: bool = False, revoked: bool = False
+) -> None:
+    """Print a message or signal as one line. `revoked` means that the device that signed it is revoked now."""
     position, content_type, reply_to, attachment, headers = (  # signals have none of these
         getattr(message, name, None) for name in ("position", "content_type", "reply_to", "attachment", "headers")
     )
@@ -217,7 +224,8 @@ def print_message(message: "Message | EphemeralMessage", *, as_json: bool, with_
         ]
         text = sanitize(" ".join(filter(None, parts)))
         prefix = f"{position!s:<8}  " if with_position else ""
-        print_line(f"{prefix}{local_time(message.sent_at.timestamp()):%H:%M:%S}  {message.handle}  {text}")
+        sender = f"{message.handle} (revoked device)" if revoked else message.handle
+        print_line(f"{prefix}{local_time(message.sent_at.timestamp()):%H:%M:%S}  {sender}  {text}")
         return
     optional = {
         "id": getattr(message, "id", None),
@@ -226,6 +234,7 @@ def print_message(message: "Message | EphemeralMessage", *, as_json: bool, with_
         "attachment": attachment and attachment.model_dump(),
         "headers": headers,
         "bot": getattr(message, "bot", None),
+        "revoked": revoked,
     }
     print_json(
         {

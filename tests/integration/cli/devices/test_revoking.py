@@ -46,10 +46,21 @@ def test_stolen_device_is_cut_off_and_its_changes_are_listed(root: CliUser, mach
     friend.run_ok("send", "ops", "after")
     (ada.home / "desktop.nk").replace(ada.identity)  # as for a bot, which keeps its state file
     assert history(ada, "ops") == ["before", "after"]
+    lines = friend.run_ok("tail", "ops", "--no-follow").splitlines()[-2:]
+    assert [line.split("  ")[1] for line in lines] == [f"{ada.handle} (revoked device)", friend.handle]
+    assert [row.get("revoked") for row in friend.run_json("tail", "ops", "--no-follow")] == [True, None]
     assert re.search(r"^spare .* revoked .* by desktop$", ada.run_ok("device", "list"), re.MULTILINE)
     assert re.search(
         rf"{ada.handle}/desktop +device.revoke {ada.handle}/(first,spare|spare,first) ", root.run_ok("audit")
     )
+
+
+def test_backup_user_is_left_with_no_useless_secret(machine: MachineFactory) -> None:
+    backup = machine("backup")
+    assert "can only back up" in fail(backup, "device", "add", "second", "--file", "second.nk")
+    assert "cannot have a recovery code" in fail(backup, "recovery", "new", "--file", "code")
+    assert not (backup.home / "second.nk").exists()
+    assert not (backup.home / "code").exists()
 
 
 def test_script_never_drops_an_unnamed_device(machine: MachineFactory) -> None:

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from aiohttp import WSCloseCode, hdrs, web
 
-from unibus import Position, RejectedFrame
+from unibus import Client, Position, RejectedFrame
 from unibus._util.tasks import wait_first
 from unibus.apps._web import ServerSentEvent, cancel_on_shutdown
 from unibus.apps.gateway import events
@@ -55,6 +55,7 @@ class _Subscription:
     matches: Callable[[Event], bool]
     follow: bool
     starts_now: bool
+    client: Client
 
     def status(self, kind: str) -> Event:
         return events.describe_event(kind, self.request.match_info["topics"], self.feed.end, time.time())
@@ -73,6 +74,8 @@ class _Subscription:
                     rejection = rejections.popleft()
                     await send(self.status("warning") | {"error": rejection.error.code, "message": rejection.summary})
                 event = events.describe_message(self.topics[message.room], message, files[message.room])
+                if message.device in self.client.directory.revoked_devices:
+                    event["revoked"] = True
                 if self.matches(event):
                     await send(event)
                 await asyncio.sleep(0)  # a frame can hold thousands of messages
@@ -114,7 +117,9 @@ class SubscribeRoutes:
         with self._access.reserve(token, STREAM_LOAD * len(topics)):
             rooms = [await self._bus.room(room_id) for room_id in topics]
             feed = await self._bus.call(open_feed(rooms, since))
-            subscription = _Subscription(request, topics, feed, matches, follow, since == "none")
+            subscription = _Subscription(
+                request, topics, feed, matches, follow, since == "none", await self._bus.client()
+            )
             cancel_on_shutdown(request)
             if request.match_info["format"] == "ws":
                 return await self._stream_websocket(subscription)

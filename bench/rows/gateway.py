@@ -43,7 +43,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         if ntfy := await stack.enter_async_context(run_ntfy(directory, plan)):
             # ntfy commits each message separately, so it gets fewer.
             measure = partial(_publish, ntfy.port, ntfy.pid, plan.requests // 10, {})
-            variants.append(Variant("ntfy", measure, (">= 2",)))
+            variants.append(Variant("ntfy", measure, (">= 5",)))
         metrics = Metric("HTTP publish, 32 at once", "messages/s"), Metric("gateway peak memory", "MB", "<= 120")
         yield Case(metrics, tuple(variants))
 

@@ -13,7 +13,7 @@ from bench.testbed import Testbed
 from unibus import Client, Identity, Room, connect
 from unibus.client._state.trust_store import TrustStore
 
-TARGET = (">= 0.6",)
+TARGET = (">= 0.7",)
 
 
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:

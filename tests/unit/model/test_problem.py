@@ -23,6 +23,7 @@ CLIENT_ONLY_CODES = {
 } | {
     "backup-invalid",
     "check-incomplete",
+    "configuration-invalid",
     "cursor-in-use",
     "job-failed",
     "key-store",

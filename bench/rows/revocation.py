@@ -208,7 +208,9 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
             await room.remove(users.pop().device.nkey)
             return (time.perf_counter() - started,)
 
-        yield Case((Metric(f"removal from {plan.members:,} members", "s", "< 0.5"),), (Variant("unibus", remove_member),))
+        yield Case(
+            (Metric(f"removal from {plan.members:,} members", "s", "< 0.5"),), (Variant("unibus", remove_member),)
+        )
 
 
 @asynccontextmanager

@@ -95,7 +95,7 @@ async def test_spares_from_before_and_during_a_revocation_do_not_survive(
 
     before_each_append(theft.owner, add_spare, monkeypatch)
     revocation = await theft.owner.devices.revoke(["first"], keep=["tablet"])
-    assert revocation.devices == ("first", "spare-of-spare", "during")
+    assert revocation.devices == ("first", "spare", "spare-of-spare", "during")
     assert device_names(theft.owner) == ["second", "tablet"]
 
 

@@ -271,7 +271,10 @@ def _without_none(overrides: dict[str, Path | str | None]) -> dict[str, Any]:
 
 
 def _same_files(a: Profile, b: Profile) -> bool:
-    return (realpath(a.identity), realpath(a.state_path)) == (realpath(b.identity), realpath(b.state_path))
+    try:
+        return (realpath(a.identity), realpath(a.state_path)) == (realpath(b.identity), realpath(b.state_path))
+    except KeyStoreError:  # without a home directory, there may be no default state file to compare with
+        return False
 
 
 def _find_config_dir() -> Path | None:

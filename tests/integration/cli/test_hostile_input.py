@@ -144,5 +144,7 @@ def test_no_home_directory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> N
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr(os, "getuid", lambda: 1_234_567)
     assert unibus.resolve_profile(identity="ada.nk").state_path == Path("ada.nk.state")
+    os.mkfifo("secret")  # like a mounted secret, it can have no state file beside it
+    assert unibus.resolve_profile(url="http://a.example", identity="secret", state="state").state_path == Path("state")
     with pytest.raises(UnibusError, match="HOME"):
         unibus.save_profile(unibus.Profile("work", str(LOCAL), Path("ada.nk")))

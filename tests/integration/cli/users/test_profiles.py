@@ -86,7 +86,7 @@ def test_another_identity_uses_the_profiles_bus(admin: CliUser) -> None:
 
 def test_save_updates_the_profile_in_use(admin: CliUser, tmp_path: Path) -> None:
     user = CliUser(tmp_path)
-    url = user.run_json("join", invite(admin, "hal").text, "--profile", "work")[0]["url"]
+    url = user.run_json("join", invite(admin, "max").text, "--profile", "work")[0]["url"]
     new_url = f"{url},https://127.0.0.1:1"
     user.run_ok("profile", "save", "--url", new_url)
     assert [(profile["name"], profile["url"]) for profile in user.run_json("profile", "list")] == [("work", new_url)]

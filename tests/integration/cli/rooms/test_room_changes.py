@@ -29,8 +29,10 @@ def test_reader_cannot_send(ada: CliUser, dee: CliUser, room: str) -> None:
 
 
 def test_rotate(ada: CliUser, dee: CliUser, room: str) -> None:
+    epoch = dee.run_json("room", "show", room)[0]["epoch"]
+    assert isinstance(epoch, int)
     assert ada.run_ok("room", "rotate", room) == f"{room} has a new key\n"
-    assert dee.run_json("room", "show", room)[0]["epoch"] == 2
+    assert dee.run_json("room", "show", room)[0]["epoch"] == epoch + 1
 
 
 def test_retention(ada: CliUser, dee: CliUser, room: str) -> None:

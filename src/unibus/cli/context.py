@@ -5,7 +5,7 @@ import os
 import signal
 import stat
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager, closing
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -15,7 +15,7 @@ import click
 import unibus
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus.cli.output import format_table, print_json, print_line, print_note
-from unibus.cli.start import exit_on_interrupt
+from unibus.cli.start import defer_interrupt
 
 if TYPE_CHECKING:
     import ssl
@@ -166,17 +166,15 @@ def _report_first_contact(bus_id: str) -> None:
 
 def run(operation: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine in a new event loop and return its result."""
-    with closing(operation):  # avoids a "never awaited" warning after an early Ctrl-C
-        with exit_on_interrupt():
+    with closing(operation), ExitStack() as stack:  # closing avoids a "never awaited" warning after an early Ctrl-C
+        with defer_interrupt():  # the caller may have to undo an earlier step
             import asyncio  # importing it at the top would double the time of --help
 
             from unibus.cli.log_handler import configure_logging
 
             configure_logging()
-            runner = asyncio.Runner()
-            runner.get_loop()
-        with runner:
-            return runner.run(operation)
+            runner = stack.enter_context(asyncio.Runner())
+        return runner.run(operation)
 
 
 def run_with_cleanup(operation: Coroutine[Any, Any, T]) -> T:

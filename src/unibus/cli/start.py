@@ -6,8 +6,8 @@ Keep top-level imports fast: until `exit_on_interrupt` takes effect, Ctrl-C prin
 import os
 import signal
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from importlib import import_module
 
 
@@ -25,12 +25,29 @@ def daemon() -> None:
     _run("unibus.server.daemon.main")
 
 
+def exit_on_interrupt() -> AbstractContextManager[None]:
+    """Make Ctrl-C terminate the process silently. During imports, Python may drop it or print a traceback.
+
+    No cleanup runs, so use it only before the command has changed anything.
+    """
+    return _handle_interrupt(signal.SIG_DFL)
+
+
 @contextmanager
-def exit_on_interrupt() -> Iterator[None]:
-    """Make Ctrl-C terminate the process silently. During imports, Python may drop it or print a traceback."""
+def defer_interrupt() -> Iterator[None]:
+    """Raise the `KeyboardInterrupt` for Ctrl-C only after the block, which must be short."""
+    received: list[int] = []
+    with _handle_interrupt(lambda signum, _frame: received.append(signum)):
+        yield
+    if received:
+        raise KeyboardInterrupt
+
+
+@contextmanager
+def _handle_interrupt(handler: Callable[[int, object], None] | signal.Handlers) -> Iterator[None]:
     previous = signal.getsignal(signal.SIGINT)
     if previous is signal.default_int_handler:  # keep SIGINT ignored if the shell started us that way
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.signal(signal.SIGINT, handler)
     try:
         yield
     finally:

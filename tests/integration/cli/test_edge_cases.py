@@ -49,10 +49,16 @@ def test_follower_keeps_running_on_read_write_pipe(ada: CliUser, room: str) -> N
 
 
 @pytest.mark.parametrize(
-    ("program", "module"),
-    [(UNIBUS, b"inspect"), (UNIBUS, b"asyncio.constants"), (DAEMON, b"inspect")],  # imported by click, and by commands
+    ("program", "module", "status"),
+    [
+        (UNIBUS, b"inspect", -signal.SIGINT),  # imported by click
+        (DAEMON, b"inspect", -signal.SIGINT),
+        (UNIBUS, b"asyncio.constants", 130),  # imported by a running command, which must be able to clean up
+    ],
 )
-def test_interrupt_during_import_prints_no_traceback(cli_user: CliUser, program: Path, module: bytes) -> None:
+def test_interrupt_during_import_prints_no_traceback(
+    cli_user: CliUser, program: Path, module: bytes, status: int
+) -> None:
     with subprocess.Popen(
         [sys.executable, "-X", "importtime", program, "room", "list"],
         cwd=cli_user.home,
@@ -66,7 +72,7 @@ def test_interrupt_during_import_prints_no_traceback(cli_user: CliUser, program:
                 break
         interrupt(process)
         output = process.stderr.read()
-        assert process.wait(COMMAND_TIMEOUT) == -signal.SIGINT
+        assert process.wait(COMMAND_TIMEOUT) == status
     assert b"Traceback" not in output
 
 

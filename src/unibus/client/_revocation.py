@@ -48,7 +48,8 @@ class Revocation:
         rooms: The affected rooms that the revoker is in, sorted by name. Archived rooms are left out.
         errors: Why some of the revoker's rooms could not be fetched.
         devices: The names of the revoked devices.
-        added: The handles of the other active users whom those devices added or invited to the bus. Review them.
+        added: The handles of the other active users whom those devices added or invited to the bus, or who joined with
+            an invite from the recovery code, whose token one of them may have held. Review them.
     """
 
     handle: str
@@ -69,7 +70,9 @@ async def update_rooms(context: ClientContext, revoked: User, devices: Collectio
     `devices` are those of `revoked` that were revoked, whose changes need a review.
     """
     directory, ids = context.directory, {device.id for device in devices}
-    users = (device.user for device in directory.devices.values() if device.added_by in ids)
+    users = [device.user for device in directory.devices.values() if device.added_by in ids]
+    codes = {device.id for device in directory.devices_of(revoked.user) if device.is_recovery}
+    users += [invite.used_by for invite in directory.invites.values() if invite.device in codes and invite.used_by]
     added = {
         directory.handle_of(user)
         for user in users

@@ -167,6 +167,6 @@ async def test_recovery_code_and_lock(node: RestartableNode, open_page: OpenPage
     await check_variants(new, "recover", "does not accept this recovery code")
     await new.get_by_label("Recovery code").fill(code)
     await press(new, "Recover my user")
-    await check_variants(new, "recovered", "Review bob, whom a revoked device added or invited to the bus")
+    await check_variants(new, "recovered", "Review bob, whom a revoked device may have added to the bus")
     await expect(bodies(new)).to_have_text(["history", "back"])
     await see(ada, "This device was revoked")

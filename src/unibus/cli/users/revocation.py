@@ -23,7 +23,7 @@ def format_review(result: "Revocation", *, of_devices: bool = False) -> list[str
     rows = [[room.name, room.status, "; ".join(_remaining_steps(room, actor, read_only))] for room in result.rooms]
     lines = ["", *format_table(["room", "key", "to do"], rows)] if rows else []
     if result.added:
-        lines += ["", f"review {', '.join(result.added)}, whom {actor} added or invited to the bus"]
+        lines += ["", f"review {', '.join(result.added)}, whom {actor} may have added to the bus"]
     return lines
 
 

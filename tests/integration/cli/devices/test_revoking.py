@@ -39,7 +39,7 @@ def test_stolen_device_is_cut_off_and_its_changes_are_listed(root: CliUser, mach
             stolen.kill()
     assert output.startswith("revoked first, spare\n")
     assert f"ops   rotated  review {friend.handle}, whom a revoked device added" in output
-    assert "review accomplice, whom a revoked device added or invited to the bus" in output
+    assert "review accomplice, whom a revoked device may have added to the bus" in output
     assert re.search(r"a revoked device created your recovery code, dated 20\d\d-", output)
     assert f"an admin must run `unibus user revoke {ada.handle}`" in output
 

@@ -94,3 +94,16 @@ async def test_spare_that_the_thief_has_revoked_is_still_reviewed(endpoint: BusE
             await thief.devices.revoke(["spare"])
         revocation = await ada.devices.revoke(["laptop"])
         assert (revocation.devices, revocation.added) == (("laptop", "spare"), ("eve",))
+
+
+async def test_user_who_joined_with_an_invite_of_the_recovery_code_is_reviewed(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap()
+    code, laptop = unibus.new_recovery_code(), first_identity("laptop of a test")
+    async with endpoint.connect_as("ada") as ada:
+        await ada.devices.set_recovery_code(code)
+        await ada.devices.add("laptop", laptop)
+        async with unibus.connect(endpoint.url, laptop) as on_laptop:
+            await on_laptop.add_user("bob", first_identity("bob").card(), "admin", recovery_code=code)
+            token = await on_laptop.invite(role="admin", recovery_code=code)
+        await unibus.join_bus(token, first_identity("accomplice"), "eve")
+        assert (await ada.devices.revoke(["laptop"])).added == ("eve",)

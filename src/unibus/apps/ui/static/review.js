@@ -15,7 +15,7 @@ function RoomOutcome({ room: { name, status, error, added, ownerless }, actor, r
 /** Show the library's `Revocation`. `actor` names who was revoked, and `readOnly` is said of rooms that were skipped. */
 export const Review = ({ revocation: { rooms, errors, added }, actor, readOnly }) => html`
   ${errors.map((error) => html`<p class="notice bad">${capitalize(error)}</p>`)}
-  ${added.length > 0 && html`<p class="notice warn">Review ${added.join(", ")}, whom ${actor} added or invited to the bus.</p>`}
+  ${added.length > 0 && html`<p class="notice warn">Review ${added.join(", ")}, whom ${actor} may have added to the bus.</p>`}
   ${rooms.map((room) => html`<${RoomOutcome} room=${room} actor=${actor} readOnly=${readOnly} />`)}`;
 
 export const DeviceReview = ({ revocation }) => html`

@@ -12,7 +12,7 @@ from unibus._util.tasks import for_each
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
 from unibus.client._logs.replica import LogReplica
-from unibus.client._state.trust_store import REVOKED_DEVICE, TrustStore
+from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.client.identities.identity_file import load_identity
 from unibus.client.profiles import Profile, resolve_profile
 from unibus.crypto.nkeys import DeviceId
@@ -57,6 +57,8 @@ class RolledBackLog:
         could_return: Revoked or removed users and devices that are not in the server's log, by handle or short key.
             They have no access now, but a malicious server can bring back the records that added them, without the
             later ones.
+        forgotten: The names of this user's devices that are not in the server's log, and so no longer work. Their
+            recovery code is listed as "recovery code".
     """
 
     room: str | None
@@ -65,6 +67,7 @@ class RolledBackLog:
     server_records: int
     undone: tuple[UndoneChange, ...]
     could_return: tuple[str, ...]
+    forgotten: tuple[str, ...] = ()
 
 
 async def accept_rollback(
@@ -125,36 +128,34 @@ def _find_rolled_back(trusted: TrustStore, replica: LogReplica) -> Iterator[tupl
         state, room = replica.get_state(log), None if log == DIRECTORY else log.removeprefix(ROOM_PREFIX)
         name = state.name if isinstance(state, VerifiedRoom) else room and trusted.get_room_name(room)
         previous_roles = trusted.changed_roles.get(log, {})
-        could_return = tuple(
-            _describe(user, replica.directory)
-            for user, role in previous_roles.items()
-            if role is None and not _has_joined(user, state)
-        )
+        missing = {user: role for user, role in previous_roles.items() if not _has_joined(user, state)}
+        could_return = tuple(_describe(user, replica.directory) for user, role in missing.items() if role is None)
+        forgotten = tuple(sorted(name for key, name in missing.items() if name and key.startswith(DEVICE_PREFIX)))
         if state is None:
             yield log, RolledBackLog(room, name, head.sequence, 0, (), could_return)
         elif state.head_at(head.sequence) != head:
             undone = tuple(_find_undone(previous_roles, state, replica.directory))
-            yield log, RolledBackLog(room, name, head.sequence, state.head.sequence, undone, could_return)
+            yield log, RolledBackLog(room, name, head.sequence, state.head.sequence, undone, could_return, forgotten)
 
 
 def _describe(user: str, directory: Directory) -> str:
-    name = directory.handle_of(user.removeprefix(REVOKED_DEVICE))
-    return f"device:{name}" if user.startswith(REVOKED_DEVICE) else name
+    name = directory.handle_of(user.removeprefix(DEVICE_PREFIX))
+    return f"device:{name}" if user.startswith(DEVICE_PREFIX) else name
 
 
 def _has_joined(user: str, state: Directory | VerifiedRoom | None) -> bool:
     if isinstance(state, VerifiedRoom):
         return user in state.roles or state.is_former_member(user)
-    return state is not None and DeviceId(user.removeprefix(REVOKED_DEVICE)) in state.devices
+    return state is not None and DeviceId(user.removeprefix(DEVICE_PREFIX)) in state.devices
 
 
 def _find_undone(
     previous_roles: Mapping[str, str | None], state: Directory | VerifiedRoom, directory: Directory
 ) -> Iterator[UndoneChange]:
     for user, previous_role in previous_roles.items():
-        if user.startswith(REVOKED_DEVICE):
-            device = directory.devices.get(DeviceId(user.removeprefix(REVOKED_DEVICE)))
-            if device is not None and device.revoked is None:
+        if user.startswith(DEVICE_PREFIX):
+            device = directory.devices.get(DeviceId(user.removeprefix(DEVICE_PREFIX)))
+            if previous_role is None and device is not None and device.revoked is None:
                 owner = directory.users[device.user]
                 yield UndoneChange(owner.user, owner.handle, owner.role, None, device.name)
         elif directory.is_active(user):

@@ -63,23 +63,33 @@ def _print_logs(logs: "Sequence[RolledBackLog]") -> None:
         for change in log.undone
     ]
     if undone:
-        print_line("")
-        for line in format_table(("REGAINED ACCESS", "TO", "AS", "REPEAT WITH"), undone):
-            print_line(line)
+        _print_section(("REGAINED ACCESS", "TO", "AS", "REPEAT WITH"), undone)
         print_note("until an admin or the room's owner repeats these changes, those users can read and send again")
     could_return = [(handle, _label(log)) for log in logs for handle in log.could_return]
     if could_return:
-        print_line("")
-        for line in format_table(("COULD REGAIN ACCESS", "TO"), could_return):
-            print_line(line)
+        _print_section(("COULD REGAIN ACCESS", "TO"), could_return)
         print_note(
             "their joining and their removal were both lost, and a malicious server can bring back only the joining; "
             "the owner of each room that still exists should run `unibus room rotate`"
         )
+    forgotten = [(name, with_global_options(_add_command(name))) for log in logs for name in log.forgotten]
+    if forgotten:
+        _print_section(("NO LONGER WORKS", "REPLACE WITH"), forgotten)
+
+
+def _print_section(header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    for line in ("", *format_table(header, rows)):
+        print_line(line)
 
 
 def _label(log: "RolledBackLog") -> str:
     return "the bus" if log.room is None else f"room {log.name or log.room}"
+
+
+def _add_command(name: str) -> str:
+    from unibus.model.directory.state import RECOVERY_NAME
+
+    return "unibus recovery new" if name == RECOVERY_NAME else f"unibus device add {name}"
 
 
 def _repeat_command(log: "RolledBackLog", change: "UndoneChange") -> str:

@@ -36,7 +36,7 @@ from yarl import URL
 from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._http.api import ControlApi
 from unibus.client._http.pages import read_pages
-from unibus.client._state.trust_store import REVOKED_DEVICE, TrustStore
+from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import (
@@ -422,8 +422,7 @@ class LogReplica:
         if isinstance(state, Directory):
             if known := self._trust_store.heads.get(log):
                 _warn_about_new_devices(state, self.device, known.sequence)
-            revoked_devices = dict.fromkeys(REVOKED_DEVICE + device.nkey for device in state.revoked_devices)
-            self._trust_store.record_head(log, state.head, {**state.changed_roles, **revoked_devices})
+            self._trust_store.record_head(log, state.head, {**state.changed_roles, **_list_devices(state, self.device)})
             self._trust_store.record_revocation(state.last_revocation, time.time())
         else:
             self._trust_store.record_head(log, state.head, dict(state.changed_roles))
@@ -432,6 +431,13 @@ class LogReplica:
                 self._trust_store.record_settled_revocation(log, settled_revocation)
             self._trust_store.record_room(state.id, state.head.sequence, state.name if is_member else None)
         await self._trust_store.save()
+
+
+def _list_devices(directory: Directory, device: DeviceId) -> dict[str, str | None]:
+    """Return the entries of `TrustStore.changed_roles` for devices."""
+    own = directory.devices.get(device)
+    names: dict[DeviceId, str | None] = {item.id: item.name for item in directory.devices_of(own.user)} if own else {}
+    return {DEVICE_PREFIX + key.nkey: name for key, name in (names | dict.fromkeys(directory.revoked_devices)).items()}
 
 
 def _warn_about_new_devices(directory: Directory, device: DeviceId, after: int) -> None:

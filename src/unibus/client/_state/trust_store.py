@@ -32,7 +32,7 @@ REVOCATION_GRACE_PERIOD = 10.0
 """Seconds until a revocation is *settled*: until then, a room record that the user signed just before may arrive."""
 FALLBACK_TTL = 3600
 """Seconds for which the WebSocket is preferred after the NATS port failed. It expires, as networks change."""
-REVOKED_DEVICE = "device/"
+DEVICE_PREFIX = "device/"
 
 
 class KnownRevocation(NamedTuple):
@@ -93,7 +93,8 @@ class TrustStore:
         self.changed_roles = state.changed_roles
         """By log, as of its head: the users whose role has changed, with None for a revocation or removal.
 
-        The directory's entry also has None for `REVOKED_DEVICE` followed by the nkey of each revoked device.
+        The directory's entry also has `DEVICE_PREFIX` and the nkey of each revoked device, with None, and of each of
+        this user's active devices, with its name.
         """
 
     @property

@@ -327,6 +327,21 @@ async def test_a_revoked_device_that_a_restore_brought_back_is_listed(bus: Scena
             pass
 
 
+async def test_own_devices_and_recovery_code_that_a_restore_forgot_are_listed(bus: Scenario) -> None:
+    await bus.ada.backup(bus.directory / "backup")
+    await bus.ada.devices.add("tablet", identity("ada's tablet"))
+    await asyncio.to_thread(bus.app.run, "device", "add", "laptop", "--file", "laptop.nk")
+    await asyncio.to_thread(bus.app.run, "recovery", "new", "--file", "code")
+    await bus.restore_backup()
+
+    result = await asyncio.to_thread(bus.app.run, "rollback", "accept")
+    assert result.out.split("\n\n")[1].splitlines() == [
+        "NO LONGER WORKS  REPLACE WITH",
+        "laptop           unibus device add laptop",
+        "recovery code    unibus recovery new",
+    ]
+
+
 async def test_readers_wait_while_the_bus_is_empty(bus: Scenario, caplog: pytest.LogCaptureFixture) -> None:
     await bus.ops.send("before")
     await bus.ada.backup(bus.directory / "backup")

@@ -139,6 +139,10 @@ def _other_changes(bus: DeviceBus) -> None:
     bus.append("ada/old-code", RecoveryReplace.model_validate(successor))
     bus.append("gus", bus.invite("of a promoted user"))
     bus.append("ada/code", UserRole(user=bus.user("gus"), role="admin"))
+    for name in ("gus", "gus/phone", "gus/code"):
+        bus.append("gus", bus.add(name, garbage=True))
+    bus.append("gus/code", bus.invite("of a recovery key", "admin"))
+    bus.append("eve", _lock(bus, "gus", "gus/phone"))
     bus.append("ada", bus.invite("for a user", "member"))
     bus.append("ada", bus.admit("hal"))
     for name in ("dan", "dan/phone", "hal", "hal/phone", "fay", *(f"fay/{n}" for n in range(1, MAX_DEVICES))):
@@ -180,15 +184,19 @@ def _invite_rows(bus: DeviceBus) -> list[Row]:
     def invite(**changes: object) -> StrictModel:
         return bus.invite("new").model_copy(update=changes)
 
+    def join(invite: str) -> UserJoin:
+        body = bus.request(invite, "zoe")
+        return UserJoin(invite=body.invite, handle="zoe", card=bus.admit("zoe").card, proof=body.proof)
+
     by, other = "bob/new", bus.request("open", "zoe")
-    join = UserJoin(invite=other.invite, handle="zoe", card=bus.admit("zoe").card, proof=other.proof)
     return [
         ("a device invite for over ten minutes", "bob/phone", bus.invite("new", seconds=601), ConstraintError),
         ("a device invite with a handle", "bob/phone", invite(handle="zoe"), ConstraintError),
         ("an invite with a device's key", "bob/phone", invite(invite=bus.nkey("bob/laptop")), ConstraintError),
         ("a member withdraws another's device invite", "fay", _withdraw(bus, "open"), ForbiddenError),
         ("a device invite is withdrawn twice", "bob/phone", _withdraw(bus, "rejected"), ForbiddenError),
-        ("a device invite admits a user", "zoe", join, ForbiddenError),
+        ("a device invite admits a user", "zoe", join("open"), ForbiddenError),
+        ("a recovery key's invite after a device was revoked", "zoe", join("of a recovery key"), InviteRevokedError),
         ("a user's invite links a device", "ada/new", bus.request("for a user", "ada/new"), ForbiddenError),
         ("a second request", by, request("used"), InviteUsedError),
         ("a request with a revoked device's invite", by, request("of a revoked device"), InviteRevokedError),

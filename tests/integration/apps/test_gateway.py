@@ -322,6 +322,7 @@ async def test_https_and_shutdown_with_an_open_stream(app_bus: AppBus, gateway: 
             await response.read()
 
 
+@pytest.mark.system
 async def test_outage_is_a_503_at_startup_and_later(tmp_path: Path) -> None:
     data = tmp_path / "data"
     daemon = Daemon(await fork(data), data)

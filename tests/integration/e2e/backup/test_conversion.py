@@ -92,6 +92,7 @@ async def get_status(url: str, headers: dict[str, str]) -> int:
         return response.status
 
 
+@pytest.mark.system
 async def test_in_place_serves_at_once_but_rejects_replays(
     source_bus: SourceBus, operator: CliUser, options: Options, tmp_path: Path
 ) -> None:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal, Protocol
 
 from unibus.client._bot_chain import handling
@@ -130,9 +131,10 @@ class Queue:
                     await message.reply(reply)
 
         await self._log.session.sealer.prepare(False)  # checks write access
-        state = await self._log.open(start, refuse_old_jobs=since is None)
+        open_queue = partial(self._log.open, start, refuse_old_jobs=since is None)
+        state = await open_queue()
         on_ready()
-        await Worker(self._log, state, start, run_job, limits, stop or asyncio.Event()).run()
+        await Worker(self._log, state, open_queue, run_job, limits, stop or asyncio.Event()).run()
 
     def _check_is_worker(self) -> None:
         if self._handle not in self._log.workers:
@@ -172,11 +174,12 @@ class Queue:
         async with aclosing(self._log.read_frames(job.place[0] for job in claimed.values())) as messages:
             async for message in messages:
                 if (job := claimed.get(message.id)) is not None:
+                    worker = job.worker if job.wait else ""  # a revoked device's lease has no length
                     yield Job(
                         message,
-                        "failed" if job.id in failed else "running" if job.worker else "waiting",
+                        "failed" if job.id in failed else "running" if worker else "waiting",
                         job.attempts,
-                        job.worker or None,
+                        worker or None,
                         job.error or None,
                     )
         if state.waiting_after < state.last_job:

@@ -288,18 +288,96 @@ async def test_old_jobs_are_checked_again_before_they_run(open_as: Open, handle:
 
 
 async def test_job_from_a_revoked_device_does_not_run(
-    bus: TemporaryBus, room: sync.Room, handle: str, tmp_path: Path
+    bus: TemporaryBus, open_as: Open, handle: str, tmp_path: Path
 ) -> None:
-    laptop, handler = new_identity(tmp_path / "laptop.nk"), Recorder()
+    room, handler = await open_as(handle), Recorder()
+    async with stolen_device(bus, room, handle, tmp_path) as thief:
+        await thief.send("from the thief")
+    async with working(room.queue("q"), handler):
+        (job,) = await wait_for_jobs(room.queue("q"), ["failed"])
+    assert (handler.texts, job.error) == ([], f"it is from a device of {handle} that has been revoked")
+
+
+@asynccontextmanager
+async def stolen_device(bus: TemporaryBus, room: Room, handle: str, tmp_path: Path) -> AsyncIterator[Room]:
+    """Yield the room as opened by another device of `handle`, and revoke that device afterwards."""
+    laptop = new_identity(tmp_path / "laptop.nk")
     async with connect(profile=bus.profile(handle)) as client:
         await client.devices.add("stolen", laptop)
         async with connect(bus.url, laptop) as thief:
-            await (await thief.room(room.id)).send("from the thief")
+            yield await thief.room(room.id)
         await client.devices.revoke(["stolen"])
-        queue = (await client.room(room.id)).queue("q")
-        async with working(queue, handler):
-            (job,) = await wait_for_jobs(queue, ["failed"])
-    assert (handler.texts, job.error) == ([], f"it is from a device of {handle} that has been revoked")
+
+
+@pytest.mark.parametrize("starts", ["before the revocation", "after it"])
+async def test_revocation_ends_leases_and_delays_but_keeps_results(
+    bus: TemporaryBus, open_as: Open, handle: str, tmp_path: Path, caplog: pytest.LogCaptureFixture, *, starts: str
+) -> None:
+    room, handler = await open_as(handle), Recorder()
+    sent = [await room.send(text) for text in ("done", "leased", "delayed")]
+    refs = tuple((item.id, (item.sequence, item.offset)) for item in sent)
+    failure = Failure(id=sent[2].id, sender="", attempts=99, error="forged", delay=86_400)
+    async with AsyncExitStack() as stack:
+        async with stolen_device(bus, room, handle, tmp_path) as thief:
+            await forge(thief, Update(worker="thief", lease=86_400, count=3, claim=refs))
+            await forge(thief, Update(worker="thief", lease=86_400, done=refs[:1], failed=(failure,)))
+            if starts == "before the revocation":
+                await stack.enter_async_context(working(room.queue("q"), handler, attempts=1))
+            await wait_for_jobs(room.queue("q"), ["running", "waiting"])
+        if starts == "after it":
+            await wait_for_jobs(room.queue("q"), ["waiting", "waiting"])
+            await stack.enter_async_context(working(room.queue("q"), handler, attempts=1))
+        await handler.wait_for("delayed")
+        await wait_for_jobs(room.queue("q"))
+    assert handler.texts == ["leased", "delayed"]
+    assert f"the revoked device 'stolen' of {handle} worked on queue q" in caplog.text
+
+
+@pytest.mark.system
+async def test_revocation_voids_a_checkpoint_and_those_built_on_it(
+    bus: TemporaryBus, open_as: Open, handle: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("unibus.client._queues.worker.CHECKPOINT_FRAMES", 2)
+    room, other, handler = await open_as(handle), await open_as(handle), Recorder()
+    await room.send("older than the queue")
+    async with working(room.queue("q"), handler, since="now"):
+        await room.send("done")
+        await wait_for_jobs(room.queue("q"))
+    texts, far = [str(number) for number in range(6)], (2**50, 0)
+    async with AsyncExitStack() as stack:
+        async with stolen_device(bus, room, handle, tmp_path) as thief:
+            sent = await room.send("skipped")
+            await forge(thief, Snapshot(through=(sent.sequence, sent.offset), start=far, cursor=far))
+            await stack.enter_async_context(working(room.queue("q"), handler))
+            for text in texts:  # enough frames for this worker to write a checkpoint, which the next one loads
+                await room.send(text)
+            await stack.enter_async_context(working(other.queue("q"), handler))
+            assert handler.texts == ["done"]
+        await handler.wait_for(texts[-1])
+        await wait_for_jobs(room.queue("q"))
+    assert sorted(handler.texts) == [*texts, "done", "skipped"]
+
+
+async def test_queue_without_claims_is_new_once_its_creator_is_revoked(
+    bus: TemporaryBus, open_as: Open, handle: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("unibus.client._queues.log.MAX_FIRST_JOB_AGE", 0)
+    room = await open_as(handle)
+    await room.send("old")
+    async with stolen_device(bus, room, handle, tmp_path) as old, working(old.queue("q"), Recorder(), since="now"):
+        pass
+    with pytest.raises(InvalidInputError, match="queue 'q' is new"):
+        async with working(room.queue("q"), Recorder()):
+            pass
+
+
+async def test_an_update_cannot_skip_later_jobs(open_as: Open, handle: str) -> None:
+    room, handler, ref = await open_as(handle), Recorder(), (f"{'0' * 40}-0", (2**50, 0))
+    async with working(room.queue("q"), handler):
+        await forge(room, Update(worker="w", lease=1, done=(ref,)))
+        await forge(room, Update(worker="w", lease=1, count=1, claim=(ref,)))
+        await room.send("later")
+        await handler.wait_for("later")
 
 
 async def test_new_worker_reads_from_a_checkpoint(open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -66,7 +66,7 @@ def test_largest_checkpoint_fits_in_a_frame() -> None:
     assert len(claimed(MAX_ACTIVE + 1).active) == MAX_ACTIVE
     error = shorten_error('"\N{COLLISION SYMBOL}\0' * 500)
     job = ClaimedJob(f"{'f' * 40}-4095", (MAX_NUMBER, 4095), 10**6, 10**9, "w" * 40, 1 / 3, "U" * 56, error)
-    snapshot = Snapshot(active=(job,) * MAX_ACTIVE, failed=(job,) * MAX_FAILED)
+    snapshot = Snapshot(active=(job,) * MAX_ACTIVE, failed=(job,) * MAX_FAILED, devices=("U" * 56,) * 200)
     assert len(encode_event("q" * 32, snapshot)) < MAX_MESSAGE_BYTES
 
 

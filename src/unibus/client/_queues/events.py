@@ -96,6 +96,7 @@ class Snapshot(StrictModel):
     active: tuple[ClaimedJob, ...] = ()
     failed: tuple[ClaimedJob, ...] = ()
     has_evicted: bool = False
+    devices: tuple[str, ...] = ()
 
 
 class RequestClaim(StrictModel):

@@ -1,5 +1,6 @@
 """Reads and writes one queue's events in its room, and decides whose events count."""
 
+import asyncio
 import logging
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Set
@@ -22,6 +23,7 @@ from unibus.client.messages import (
     log_rejection,
     queue_of,
 )
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError
 from unibus.model.numbering import MAX_NUMBER
 
@@ -50,6 +52,7 @@ class QueueLog:
         self.name = name
         self.workers = workers
         self.strangers: set[str] = set()
+        self._reported_devices: set[DeviceId] = set()
         self._room = room
 
     async def send(self, event: QueueEvent) -> Receipt:
@@ -97,14 +100,58 @@ class QueueLog:
             state.last_job = state.through
             return
         event = self.event_in(message)
-        if isinstance(event, Update):
-            state.apply(event, time.monotonic())
-        elif isinstance(event, Snapshot):
-            state.frames_since_checkpoint = 0
+        if isinstance(event, Update | Snapshot):
+            if revoked := self._is_revoked(message.device):
+                self._report_revoked(message)
+            else:
+                state.devices.add(message.device.nkey)
+            if isinstance(event, Snapshot):
+                if self._verify_checkpoint(message, event) is not None:
+                    state.frames_since_checkpoint = 0
+            elif all(place < state.through for _, place in event.done + event.claim):  # or it would skip future jobs
+                state.apply(event, time.monotonic(), revoked=revoked)
         elif isinstance(event, Retry):
             state.retry(event.jobs, time.monotonic(), only_from=self.retry_restriction(message.sender))
             if message.handle in self.workers:  # anyone else could name a finished job
                 state.retry_evicted(event.evicted, time.monotonic())
+
+    def _is_revoked(self, device: DeviceId) -> bool:
+        return self.context.directory.active_user_of(device) is None
+
+    def _any_revoked(self, nkeys: Iterable[str]) -> bool:
+        return any(self._is_revoked(DeviceId(nkey)) for nkey in nkeys)
+
+    def _verify_checkpoint(self, message: Message, snapshot: Snapshot) -> Snapshot | None:
+        """Return the checkpoint with its sender among its devices, or None if any of them is revoked."""
+        devices = (*snapshot.devices, message.device.nkey)
+        return None if self._any_revoked(devices) else snapshot.model_copy(update={"devices": devices})
+
+    def _report_revoked(self, message: Message) -> None:
+        if message.device not in self._reported_devices:
+            self._reported_devices.add(message.device)
+            log.warning(
+                "the revoked device %r of %s worked on queue %s from position %s on: its leases and checkpoints are "
+                "ignored, but jobs that it finished or skipped do not run again; if it was stolen, check their results",
+                self.context.directory.devices[message.device].name,
+                message.handle,
+                self.name,
+                message.position,
+            )
+
+    async def wait_for_revocation(self, state: QueueState) -> None:
+        """Return once a device that `state` trusts is revoked."""
+        changed, observers = asyncio.Event(), self.context.replica.observers
+
+        def on_records(*_: object) -> None:
+            changed.set()
+
+        observers.add(on_records)
+        try:
+            while not self._any_revoked(state.devices):
+                await changed.wait()
+                changed.clear()
+        finally:
+            observers.discard(on_records)
 
     def retry_restriction(self, user: str) -> str | None:
         """Return None if `user` may retry any job, as workers and owners may, or else whose jobs."""
@@ -129,16 +176,8 @@ class QueueLog:
         if (snapshot := await self._find_checkpoint()) is None:
             return None
         if snapshot.has_evicted:
-            snapshot = await self._find_first_checkpoint() or snapshot
+            snapshot = Snapshot(through=snapshot.start, start=snapshot.start, start_time=snapshot.start_time)
         return await self._replay(snapshot, keep_evicted=True)
-
-    async def _find_first_checkpoint(self) -> Snapshot | None:
-        async with aclosing(self.read(Bookmark(START), on_rejected=lambda _: None)) as frames:
-            async for _, messages in frames:
-                for event in map(self.event_in, messages):
-                    if isinstance(event, Snapshot):
-                        return event
-        return None
 
     async def _check_first_job(self) -> None:
         """Keep a mistyped name, or a forgotten list of workers, from running a room's whole history again."""
@@ -165,17 +204,17 @@ class QueueLog:
         return state
 
     async def _find_checkpoint(self) -> Snapshot | None:
-        """Search backwards in growing steps. If retention has left only updates, they apply to an empty state."""
+        """Search backwards in growing steps. If retention or a revocation has left only claims, start from nothing."""
         end, count, fallback = None, CHECKPOINT_FRAMES, None
         while end != 0:
             latest, window = None, RewindRange(end, count, min(count * _FRAME_BYTES, MAX_NUMBER), end)
             async with aclosing(self.read(window, on_rejected=lambda _: None)) as frames:
                 async for reader, messages in frames:
                     end = reader.started_after
-                    for event in map(self.event_in, messages):
-                        if isinstance(event, Snapshot):
-                            latest = event
-                        elif isinstance(event, Update):
+                    for message in messages:
+                        if isinstance(event := self.event_in(message), Snapshot):
+                            latest = self._verify_checkpoint(message, event) or latest
+                        elif isinstance(event, Update) and (event.claim or event.done):  # it shows where jobs begin
                             fallback = Snapshot()
             if latest is not None:
                 return latest

@@ -33,6 +33,7 @@ class QueueState:
         active: The jobs that are running or waiting for another attempt, by id.
         failed: The jobs that have no attempt left, oldest first.
         has_evicted: Whether any job has ever been evicted from `failed`.
+        devices: The nkeys of the devices whose events the state trusts. It is void once one of them is revoked.
         evicted: With `keep_evicted`, those evicted since the snapshot. They never affect the rest of the state.
     """
 
@@ -43,6 +44,7 @@ class QueueState:
         self.failed = {job.id: replace(job) for job in snapshot.failed}
         self.has_evicted, self._keep_evicted = snapshot.has_evicted, keep_evicted
         self.evicted: dict[str, ClaimedJob] = {}
+        self.devices = set(snapshot.devices)
         self.frames_since_checkpoint = 0
         self._due_at = {job.id: now + job.wait for job in snapshot.active}
 
@@ -56,6 +58,7 @@ class QueueState:
             active=tuple(map(replace, self.active.values())),
             failed=tuple(map(replace, self.failed.values())),
             has_evicted=self.has_evicted,
+            devices=tuple(sorted(self.devices)),
         )
 
     @property
@@ -85,24 +88,32 @@ class QueueState:
         due = ((job.id, job.revision) for job in others if self._due_at[job.id] <= now)
         return tuple(islice(due, limit)), tuple(islice(waiting, limit if len(self.active) < MAX_ACTIVE else 0))
 
-    def apply(self, update: Update, now: float) -> None:
-        """Apply an update from a trusted worker."""
+    def apply(self, update: Update, now: float, *, revoked: bool = False) -> None:
+        """Apply an update from a listed worker.
+
+        If its device is `revoked`, it imposes no wait and uses no attempt. It still grants the same jobs, because
+        other workers' later claims build on that.
+        """
+        lease = 0.0 if revoked else update.lease
         for job_id, place in update.done:  # also after a lost lease: the work has been done
             self._remove(job_id)
             self.cursor = max(self.cursor, place)  # in case retention has deleted the claim
         for failure in update.failed:
             if (job := self.active.get(failure.id)) and job.worker == update.worker:
-                self._fail(job, failure, now)
+                if revoked and failure.delay is not None:
+                    self._assign(job, "", 0.0, now)
+                else:
+                    self._fail(job, failure, now)
         for job_id in update.renew:
             if (job := self.active.get(job_id)) and job.worker == update.worker:
-                self._assign(job, update.worker, update.lease, now)
+                self._assign(job, update.worker, lease, now)
         free = chain(self._find_unchanged(update.reclaim), self._take_new(update.claim))
         for job in islice(free, update.count):
-            job.attempts += 1
-            self._assign(job, update.worker, update.lease, now)
+            job.attempts += not revoked
+            self._assign(job, update.worker, lease, now)
         if update.leave:
             for job in self.held_by(update.worker).values():
-                job.attempts -= 1
+                job.attempts = max(0, job.attempts - 1)
                 self._assign(job, "", 0.0, now)
 
     def retry(self, job_ids: Iterable[str], now: float, *, only_from: str | None = None) -> None:

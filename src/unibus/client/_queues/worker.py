@@ -12,7 +12,6 @@ import socket
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
-from datetime import datetime
 from functools import partial
 from math import inf
 from typing import NamedTuple
@@ -52,13 +51,13 @@ def new_worker_id() -> str:
 
 
 class Worker:
-    """One worker. `since` is for `QueueLog.open`, in case a restore removes the queue."""
+    """One worker. `reopen` loads the state again, after a restore or a revocation has made it void."""
 
     def __init__(
         self,
         queue: QueueLog,
         state: QueueState,
-        since: Bookmark | datetime | None,
+        reopen: Callable[[], Awaitable[QueueState]],
         handler: Callable[[Message], Awaitable[None]],
         limits: Limits,
         stop: asyncio.Event,
@@ -66,7 +65,7 @@ class Worker:
         self._id = new_worker_id()
         self._queue = queue
         self._state = state
-        self._since = since
+        self._reopen = reopen
         self._handler = handler
         self._limits = limits
         self._stop = stop
@@ -106,8 +105,8 @@ class Worker:
     async def _follow(self) -> None:
         while True:
             with suppress(_RestoredError):
-                await self._apply_events()
-            self._state = await self._queue.open(self._since)
+                await wait_first(self._apply_events(), self._queue.wait_for_revocation(self._state))
+            self._state = await self._reopen()
             self._backlog, self._last_sent = Backlog(self._state.waiting_after), START
             self._reconcile()
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from unibus import errors
     from unibus.client._blobs.manifests import Blob
-    from unibus.client._bot_chain import MAX_BOT_DEPTH
+    from unibus.client._bot_chain import BotChains
     from unibus.client._events import Event
     from unibus.client._http.health import NodeHealth, fetch_health
     from unibus.client._logs.history import RoomChange
@@ -55,12 +55,12 @@ if TYPE_CHECKING:
 
 __version__ = "0.1.0"
 __all__ = [
-    "MAX_BOT_DEPTH",
     "START",
     "AffectedRoom",
     "Attachment",
     "Blob",
     "Bot",
+    "BotChains",
     "Client",
     "Device",
     "DeviceId",
@@ -125,11 +125,11 @@ __all__ = [
 
 _EXPORT_MODULES = {
     "AffectedRoom": "unibus.client._revocation",
-    "MAX_BOT_DEPTH": "unibus.client._bot_chain",
     "START": "unibus.client.messages",
     "Attachment": "unibus.model.headers",
     "Blob": "unibus.client._blobs.manifests",
     "Bot": "unibus.client.bot",
+    "BotChains": "unibus.client._bot_chain",
     "Client": "unibus.client.client",
     "Device": "unibus.model.directory.state",
     "DeviceId": "unibus.crypto.nkeys",

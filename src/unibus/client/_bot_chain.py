@@ -1,29 +1,104 @@
-"""Counts the bot messages in a chain of replies, so that bots cannot answer each other forever."""
+"""Marks a bot's messages with their chain and depth, and cuts chains off, so that bots cannot flood each other."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
+from dataclasses import dataclass
+from hashlib import sha256
 
-from unibus.client.messages import Message
+from unibus.client.messages import BotMark, Message
 from unibus.model.numbering import MAX_NUMBER
 
-MAX_BOT_DEPTH = 5
-"""A message with this `Message.bot_depth` ends its chain: by default, bots do not react to it."""
+DEFAULT_MAX_DEPTH = 5
+MAX_REMEMBERED = 10_000  # pairs of a chain and a sender
+_RESULT_DEPTH = 2  # a person asks, a bot hands out tasks, and other bots send the results
 
-_handled_depth = ContextVar("handled_depth", default=0)
+
+class BotChains:
+    """Decides which messages one bot should leave unanswered. `Bot` and `unibus mcp` use it.
+
+    A chain ends at `max_depth`. It also cannot branch without limit: beyond depth 2, a message is cut off if the bot
+    has answered `max_depth / 2`, rounded up, of that sender's messages in that chain. Messages without the bot mark
+    are never cut off.
+
+    Args:
+        max_depth: The `Message.bot_depth` at which a chain ends.
+    """
+
+    def __init__(self, max_depth: int = DEFAULT_MAX_DEPTH) -> None:
+        self._max_depth = max_depth
+        self._max_answers = (max_depth + 1) // 2  # enough for two bots to take turns up to `max_depth`
+        # The sender is verified and the chain is not, so a false mark uses up only its own sender's share.
+        self._answered = OrderedDict[tuple[str, str], set[str]]()
+
+    def explain_cutoff(self, message: Message) -> str | None:
+        """Check whether the bot may react to a message.
+
+        Args:
+            message: A message that the bot has received.
+
+        Returns:
+            The reason to skip it, or None.
+        """
+        depth, answered = message.bot_depth, self._answered.get((message.bot_chain, message.sender), ())
+        if message.bot and depth >= self._max_depth:
+            return f"cut off a chain of {depth} bot messages; the limit is {self._max_depth}"
+        if depth > _RESULT_DEPTH and len(answered) >= self._max_answers and message.id not in answered:
+            return f"cut off a chain of bot messages: already answered {len(answered)} from {message.handle} in it"
+        return None
+
+    def handling(self, message: Message) -> AbstractContextManager[None]:
+        """Count whatever a `with` block and its tasks send as an answer to a message, in any room.
+
+        Args:
+            message: The message that the block reacts to. Only a client with `bot=True` marks and counts answers.
+
+        Returns:
+            The context manager.
+        """
+        return handling(message, self._record_answer)
+
+    def _record_answer(self, message: Message) -> None:
+        if message.bot:
+            answered = self._answered.setdefault((message.bot_chain, message.sender), set())
+            if len(answered) < self._max_answers:
+                answered.add(message.id)
+            if len(self._answered) > MAX_REMEMBERED:
+                self._answered.popitem(last=False)
+
+
+@dataclass(slots=True)
+class _Cause:
+    message: Message
+    on_answer: Callable[[Message], None]
+    answers: int = 0
+
+
+_cause = ContextVar[_Cause | None]("cause", default=None)
 
 
 @contextmanager
-def handling(message: Message) -> Iterator[None]:
-    """Count whatever the block and its tasks send as a reply to `message`, in any room and even without `reply_to`."""
-    token = _handled_depth.set(message.bot_depth)
+def handling(message: Message, on_answer: Callable[[Message], None] = lambda _: None) -> Iterator[None]:
+    """Mark whatever the block and its tasks send as a reply to `message`, in any room and even without `reply_to`."""
+    token = _cause.set(_Cause(message, on_answer))
     try:
         yield
     finally:
-        _handled_depth.reset(token)
+        _cause.reset(token)
 
 
-def next_depth(reply_to: object) -> int:
-    """Return the `bot_depth` of a message that a bot sends now."""
-    depth = max(_handled_depth.get(), reply_to.bot_depth if isinstance(reply_to, Message) else 0)
-    return min(depth + 1, MAX_NUMBER)
+def next_mark(reply_to: object) -> BotMark:
+    """Return the mark of a message that a bot sends now, and count it as an answer."""
+    parent, number = reply_to if isinstance(reply_to, Message) else None, 0
+    if (cause := _cause.get()) is not None:
+        cause.on_answer(cause.message)
+        number, cause.answers = cause.answers, cause.answers + 1
+        if parent is None or parent.bot_depth <= cause.message.bot_depth:
+            parent = cause.message
+    if parent is None:
+        return BotMark(1, None)
+    depth, chain = min(parent.bot_depth + 1, MAX_NUMBER), parent.bot_chain
+    if number:  # each further task gets its own chain; all bots derive the same ones, so their number stays bounded
+        chain = sha256(f"{chain} {depth} {number}".encode()).hexdigest()[:32]
+    return BotMark(depth, chain)

@@ -58,12 +58,3 @@ def explain_command_age(sent_at: datetime, now: datetime, max_age: float | None)
     if age < 0:
         return f"it was signed {-age:.0f} s in the future; check the sender's clock"
     return f"it was signed {age:.0f} s ago, and max_command_age is {max_age:g}; if it is new, check the sender's clock"
-
-
-def explain_bot_mark(depth: int, max_depth: int, *, include_bots: bool) -> str | None:
-    """Return why a message with this `bot_depth` is not handled, or None if it is."""
-    if depth == 0:
-        return None
-    if not include_bots:
-        return "it is from a bot, and include_bots is not set"
-    return f"cut off a chain of {depth} bot messages; max_bot_depth is {max_depth}" if depth >= max_depth else None

@@ -15,8 +15,8 @@ from typing import Any, TypeVar
 from unibus._util.files import replace
 from unibus._util.tasks import BackgroundTasks, wait_first
 from unibus.client._backoff import backoff_delays
-from unibus.client._bot_chain import MAX_BOT_DEPTH, handling
-from unibus.client._bot_policy import AllowList, explain_bot_mark, explain_command_age, explain_earlier
+from unibus.client._bot_chain import DEFAULT_MAX_DEPTH, BotChains
+from unibus.client._bot_policy import AllowList, explain_command_age, explain_earlier
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, bookmark_after
@@ -78,7 +78,7 @@ class Bot:
         prefix: What commands start with.
         handler_timeout: Seconds until a handler is cancelled, or None for no limit.
         include_bots: Also handle messages from bots and AI agents; see `Message.bot`.
-        max_bot_depth: With `include_bots`, the length at which a chain of bot replies is cut off.
+        max_bot_depth: With `include_bots`, the length at which a chain of bot replies is cut off; see `BotChains`.
         include_own: Also handle this identity's own messages. Those that a bot sent need `include_bots` too.
         include_removed: Also handle messages whose sender is no longer in the room, or whose device was revoked since.
         queue: The name of a queue group, whose replicas share the messages and requests; see `Queue`. A handler that
@@ -98,7 +98,7 @@ class Bot:
         prefix: str = "/",
         handler_timeout: float | None = 300.0,
         include_bots: bool = False,
-        max_bot_depth: int = MAX_BOT_DEPTH,
+        max_bot_depth: int = DEFAULT_MAX_DEPTH,
         include_own: bool = False,
         include_removed: bool = False,
         queue: str | None = None,
@@ -122,7 +122,7 @@ class Bot:
         self._prefix = prefix
         self._handler_timeout = handler_timeout
         self._include_bots = include_bots
-        self._max_bot_depth = max_bot_depth
+        self._chains = BotChains(max_bot_depth)
         self._include_own = include_own
         self._include_removed = include_removed
         self._message_handlers: list[_Handler] = []
@@ -306,7 +306,7 @@ class Bot:
                     return
                 if self._include_own or message.sender != self.client.user:
                     reason = _explain_earlier(message, self._first_run, joined)
-                    with self._workers.busy(), handling(message):
+                    with self._workers.busy(), self._chains.handling(message):
                         await self._dispatch(room, message, self._call, reason)
 
     async def _work(self, room: Room, queue: str, joined: datetime) -> None:
@@ -314,7 +314,8 @@ class Bot:
             if self._include_own or message.sender != self.client.user:
                 # A new replica must not skip the backlog, so its own first run does not count here.
                 reason = None if len(self._queue_workers) > 1 else _explain_earlier(message, joined, joined)
-                await self._dispatch(room, message, lambda _label, handler, *arguments: handler(*arguments), reason)
+                with self._chains.handling(message):
+                    await self._dispatch(room, message, lambda _label, handler, *arguments: handler(*arguments), reason)
 
         with self._workers.busy():
             await room.queue(queue, workers=self._queue_workers).work(
@@ -332,8 +333,9 @@ class Bot:
         """Pass a message's handlers to `call`, unless there is a `reason` to skip it."""
         label = f"message {message.position} from {message.handle} in {room.name}"
         word, *rest = message.text.split(maxsplit=1) or [""]
-        reason = reason or explain_bot_mark(message.bot_depth, self._max_bot_depth, include_bots=self._include_bots)
-        reason = reason or self._explain_revoked_device(message)
+        if message.bot and not self._include_bots:
+            reason = reason or "it is from a bot, and include_bots is not set"
+        reason = reason or self._chains.explain_cutoff(message) or self._explain_revoked_device(message)
         if command := self._find_command(word):
             handler, allow = command
             reason = reason or self._explain_refusal(room, message.sender, self._allow, allow)

@@ -132,6 +132,13 @@ class SendOptions(TypedDict, total=False):
     headers: Mapping[str, str] | None
 
 
+class BotMark(NamedTuple):
+    """The headers `bot_depth` and `bot_chain` of a bot's message."""
+
+    depth: int
+    chain: str | None
+
+
 def to_position(value: Position | str) -> Position:
     """Return `value`, parsed if it is a string."""
     return value if isinstance(value, Position) else parse_position(value)
@@ -144,7 +151,7 @@ def encode_message(
     reply_to: "Message | Receipt | str | None" = None,
     attachment: Attachable | None = None,
     headers: Mapping[str, str] | None = None,
-    bot_depth: int | None = None,
+    bot_mark: BotMark | None = None,
 ) -> bytes:
     """Serialize the arguments of `Room.send`."""
     if isinstance(data, dict | list | BaseModel):
@@ -158,7 +165,7 @@ def encode_message(
         **({} if reply_to is None else _reply_fields(reply_to)),
         "attachment": attachment and {"id": attachment.id, "name": attachment.name, "size": attachment.size},
         "headers": dict(headers) if headers else None,
-        "bot_depth": bot_depth,
+        **({} if bot_mark is None else {"bot_depth": bot_mark.depth, "bot_chain": bot_mark.chain}),
     }
     return add_headers(fields, to_bytes(data)) if any(fields.values()) else to_bytes(data)
 
@@ -278,6 +285,11 @@ class Message:
     def bot_depth(self) -> int:
         """How many bot messages in a row led to this one, including itself. It is 0 without the bot mark."""
         return self._block.bot_depth or 0 if self._block else 0
+
+    @property
+    def bot_chain(self) -> str:
+        """The chain of bot messages that the sender says this continues, or else its own id; see `BotChains`."""
+        return (self._block.bot_chain if self._block and self.bot else None) or self.id
 
     @property
     def deleted(self) -> bool:

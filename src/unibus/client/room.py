@@ -12,7 +12,7 @@ from pydantic import ValidationError
 from unibus.client._blobs.blobs import RoomBlobs, ignore_progress
 from unibus.client._blobs.manifests import Blob
 from unibus.client._blobs.upload import TransferProgress
-from unibus.client._bot_chain import next_depth
+from unibus.client._bot_chain import next_mark
 from unibus.client._context import ClientContext
 from unibus.client._deletion import build_deletion, count_remaining, delete_attachments
 from unibus.client._logs.history import RoomChange, fetch_changes
@@ -137,7 +137,7 @@ class Room:
             BrokerUnavailableError: The client is closed.
         """
         if self._bot:
-            return self._outbox.enqueue(encode_message(data, **options, bot_depth=next_depth(options.get("reply_to"))))
+            return self._outbox.enqueue(encode_message(data, **options, bot_mark=next_mark(options.get("reply_to"))))
         if not options:  # the fast paths of bulk sending
             if type(data) is bytes:
                 return self._outbox.enqueue(data)

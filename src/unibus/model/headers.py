@@ -48,6 +48,7 @@ class HeaderBlock(StrictModel):
     reply_hint: _Number | None = None
     attachment: Attachment | None = None
     bot_depth: _Number | None = None
+    bot_chain: _Name | None = None
     queue: _Name | None = None
     headers: dict[_Name, _Value] | None = None
 

@@ -241,5 +241,21 @@ async def test_chain_of_replies_with_a_bot_is_cut_off(app_bus: AppBus) -> None:
         assert (result["messages"], "cut off" in result["warnings"][0]) == ([], True)
 
 
+async def test_chain_that_branches_is_cut_off(app_bus: AppBus) -> None:
+    async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
+        room = await bot.room(agent.room.id)
+        await room.send("hello")
+        await (await room.history(1))[0].reply("hello")
+        (cause,) = await room.history(1)
+        await agent.call("read_history")
+        for _ in range(3):
+            await cause.reply("hello")
+            (message,) = (await agent.call("wait_for_message"))["messages"]
+            await agent.call("send_message", text="hello", reply_to=message["id"])
+        await cause.reply("hello")
+        result = await agent.call("wait_for_message")
+        assert (result["messages"], "already answered 3" in result["warnings"][0]) == ([], True)
+
+
 def test_rooms_must_be_named(app_bus: AppBus) -> None:
     assert "--room" in app_bus.app.run_error("mcp", status=2)

@@ -3,6 +3,8 @@
 import asyncio
 import threading
 import time
+from contextlib import ExitStack
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -178,6 +180,48 @@ def test_chain_of_bots_is_cut_off(
             chain = room.messages(room.send(text), limit=5, timeout=TIMEOUT)
             assert [(message.text, message.bot_depth) for message in chain] == [(text, n) for n in range(1, 6)]
     assert "cut off a chain of 5 bot messages" in caplog.text
+
+
+@pytest.mark.system
+def test_three_bots_that_answer_everything(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    with ExitStack() as stack:
+        for number in range(3):
+            bus.add_user(user := f"{handle}-{number}")
+            room.add(user)
+            stack.enter_context(bus.run_bot(echo_bot(include_bots=True), user))
+        room.send("hello")
+        for _ in range(5):  # once all have answered a marker, they have handled everything before it
+            sent = room.send("marker")
+            answers = (message for message in room.messages(sent, timeout=TIMEOUT) if message.reply_to == sent.id)
+            assert len(list(islice(answers, 3))) == 3
+    count = sum(message.bot and message.text == "hello" for message in room.messages("start", follow=False))
+    assert 21 <= count <= 33  # the order decides; with only the depth limited, it is 93
+
+
+def test_bot_hands_out_tasks_and_collects_the_results(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    manager, tasks = Bot(handle, rooms=[room.id], include_bots=True), [str(number) for number in range(8)]
+
+    @manager.on_message
+    async def manage(message: Message) -> None:
+        if message.text == "go":
+            await message.reply("plan")
+        elif message.text == "plan":
+            for task in tasks:
+                await message.reply(task)
+        else:
+            await message.reply(f"got {message.text}")
+
+    worker = Bot(include_bots=True)
+
+    @worker.on_message
+    async def work(message: Message) -> None:
+        if message.bot:
+            await message.reply(message.text)
+
+    room.add("bob")
+    with bus.run_bot(manager, "bob"), bus.run_bot(worker, handle):
+        results = (message for message in room.messages(room.send("go"), timeout=TIMEOUT) if message.bot_depth == 5)
+        assert [message.text for message in islice(results, len(tasks))] == [f"got {task}" for task in tasks]
 
 
 def test_help_lists_the_senders_commands(bus: TemporaryBus, room: sync.Room, handle: str) -> None:

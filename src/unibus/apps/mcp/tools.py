@@ -4,7 +4,7 @@ import asyncio
 import json
 import secrets
 from collections.abc import Awaitable, Callable
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -14,7 +14,7 @@ from typing import Annotated, Literal, TypeVar
 
 from pydantic import Field
 
-from unibus import MAX_BOT_DEPTH, START, Client, Message, RejectedFrame, Room, parse_position
+from unibus import START, BotChains, Client, Message, RejectedFrame, Room, parse_position
 from unibus.apps.mcp import results
 from unibus.apps.mcp.results import Content, Excerpt, MessageList, Reply, RoomInfo, RoomList, SentMessage
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, RequestDeclinedError, TooLargeError
@@ -60,7 +60,8 @@ class Tools:
 
     def __init__(self, session: Callable[[], Awaitable[Session]]) -> None:
         self._session = session
-        self._bot_messages: dict[str, Message] = {}  # by id, so that a reply continues their chain
+        self._chains = BotChains()
+        self._messages: dict[str, Message] = {}  # by id, so that a reply continues their chain
         self._replies: dict[str, Content] = {}
         self._attachment = "", ""  # the blob id and text of the last one, which is likely to be read further
 
@@ -84,7 +85,7 @@ class Tools:
         messages = await session.find(room).history(limit, before or None, on_rejected=partial(_warn, warnings))
         for message in messages:
             session.advance(message)
-            self._remember(message)
+            _put_bounded(self._messages, message.id, message)
         return results.message_page(messages, warnings, session.client.directory.revoked_devices)
 
     async def wait_for_message(self, room: str, timeout: Timeout = 30, after: str | None = None) -> MessageList:
@@ -105,10 +106,10 @@ class Tools:
                         session.cursors[target.id] = message  # its position is lower if the bus went back in time
                     if message.sender == session.client.user:
                         continue
-                    if message.bot_depth >= MAX_BOT_DEPTH:
-                        warnings.append(f"cut off a chain of bot replies at {message.position}: do not continue it")
+                    if reason := self._chains.explain_cutoff(message):
+                        warnings.append(f"skipped {message.position}: {reason}; do not continue the chain")
                         return results.message_page([], warnings)
-                    self._remember(message)
+                    _put_bounded(self._messages, message.id, message)
                     return results.message_page([message], warnings, session.client.directory.revoked_devices)
         await session.client.room(target.id)  # raises during an outage, which must not look like a quiet room
         return results.message_page([], warnings)
@@ -146,7 +147,9 @@ class Tools:
         It is marked as a bot's, so most bots ignore it. To ask a bot, use `request`.
         """
         target = (await self._session()).find(room)
-        receipt = await target.send(text, reply_to=self._bot_messages.get(reply_to, reply_to) if reply_to else None)
+        cause = self._messages.get(reply_to or "")
+        with nullcontext() if cause is None else self._chains.handling(cause):
+            receipt = await target.send(text, reply_to=cause or reply_to or None)
         return SentMessage(id=receipt.id, position=str(receipt))
 
     async def request(self, room: str, handle: str, text: str, timeout: Timeout = 10) -> Reply:
@@ -169,10 +172,6 @@ class Tools:
         if reply_id not in self._replies:
             raise NotFoundError(f"there is no recent reply with the id {reply_id!r}")
         return results.excerpt(Excerpt, self._replies[reply_id], offset, "read_reply again")
-
-    def _remember(self, message: Message) -> None:
-        if message.bot:
-            _put_bounded(self._bot_messages, message.id, message)
 
 
 def _put_bounded(cache: dict[str, T], key: str, value: T) -> None:

@@ -10,25 +10,30 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 import click
 
 import unibus
+from unibus._util.platforms import WINDOWS
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.rooms.queue import queue_options
 from unibus.cli.rooms.tail import parse_since
-from unibus.errors import InvalidInputError, JobError, describe_os_error
+from unibus.errors import InvalidInputError, JobError, NotFoundError, describe_os_error
+from unibus.formats import windows_file_name
 
 if TYPE_CHECKING:
-    from unibus import Message
+    from unibus import Message, Room
 
 MAX_OUTPUT_BYTES = 1_000_000
 SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
 _READ_BYTES = 64 * 1024
-_WATCHDOG = 'read -r _ || kill -s KILL -- "-$1"'  # its input ends without a line only if the worker has died
+_KILL_SCRIPT = 'read -r _ || kill -s KILL -- "-$1"'  # another worker will run the job
+_REMOVE_SCRIPT = 'read -r _; rm -rf -- "$1"'
 
 
 @click.command(
@@ -36,6 +41,7 @@ _WATCHDOG = 'read -r _ || kill -s KILL -- "-$1"'  # its input ends without a lin
     epilog=examples(
         "unibus work jobs --queue upper -- tr a-z A-Z",
         "unibus work builds --queue ci --concurrency 4 --allow alice -- ./build.sh",
+        """unibus work photos --queue sizes -- sh -c 'wc -c < "$UNIBUS_JOB_FILE"'""",
     ),
 )
 @click.argument("room")
@@ -86,6 +92,8 @@ def command(
     COMMAND gets the message on standard input, and UNIBUS_JOB_ID and UNIBUS_JOB_SENDER in its environment. Its output,
     if any, is sent as the reply. If its exit status is not 0, the job is retried. A job can run more than once.
 
+    If the message has an attachment, UNIBUS_JOB_FILE is the path of a copy, which is deleted when COMMAND ends.
+
     The worker waits while the bus is unreachable. After Ctrl-C or SIGTERM, running jobs get 8 s to finish.
     """
     if shutil.which(arguments[0]) is None:
@@ -102,21 +110,18 @@ def command(
 
     async def work() -> None:
         async with cli.connect(bot=True) as client:
-            await (
-                (await client.room(room))
-                .queue(queue, workers=workers)
-                .work(
-                    partial(run_job, arguments),
-                    concurrency=concurrency,
-                    attempts=attempts,
-                    backoff=backoff,
-                    lease=lease,
-                    timeout=timeout,
-                    since=start,
-                    allow=allow or None,
-                    stop=stop,
-                    on_ready=on_ready,
-                )
+            target = await client.room(room)
+            await target.queue(queue, workers=workers).work(
+                partial(run_job, arguments, target),
+                concurrency=concurrency,
+                attempts=attempts,
+                backoff=backoff,
+                lease=lease,
+                timeout=timeout,
+                since=start,
+                allow=allow or None,
+                stop=stop,
+                on_ready=on_ready,
             )
 
     async def work_until_signal() -> None:
@@ -135,13 +140,27 @@ def command(
     run(work_until_signal())
 
 
-async def run_job(arguments: tuple[str, ...], message: "Message") -> bytes | None:
+async def run_job(arguments: tuple[str, ...], room: "Room", message: "Message") -> bytes | None:
     """Run the command with a message as its input, and return its output.
 
     Raises:
-        JobError: It could not be started, failed, or printed too much.
+        JobError: The attachment is gone, or the command could not be started, failed, or printed too much.
     """
     environment = {**os.environ, "UNIBUS_JOB_ID": message.id, "UNIBUS_JOB_SENDER": message.handle}
+    environment.pop("UNIBUS_JOB_FILE", None)
+    if (attachment := message.attachment) is None:
+        return await _run_command(arguments, environment, message)
+    with TemporaryDirectory(prefix="unibus-job-", ignore_cleanup_errors=True) as directory:
+        async with _watchdog(_REMOVE_SCRIPT, directory):
+            path = Path(directory, windows_file_name(attachment.name) if WINDOWS else attachment.name)
+            try:
+                await room.get_blob(attachment.id, path)
+            except NotFoundError as error:
+                raise JobError(f"the attachment {attachment.name!r} was deleted or has expired", retry=False) from error
+            return await _run_command(arguments, environment | {"UNIBUS_JOB_FILE": str(path)}, message)
+
+
+async def _run_command(arguments: tuple[str, ...], environment: dict[str, str], message: "Message") -> bytes | None:
     try:
         # In its own session, it does not get the terminal's Ctrl-C, and can be killed together with its children.
         process = await asyncio.create_subprocess_exec(
@@ -152,7 +171,7 @@ async def run_job(arguments: tuple[str, ...], message: "Message") -> bytes | Non
     writer = asyncio.create_task(_write_input(process, message.data))
     errors = asyncio.create_task(_relay_errors(process, message))
     try:
-        async with _kill_if_orphaned(process):
+        async with _watchdog(_KILL_SCRIPT, str(process.pid)):
             output = await _read_output(process)
             last_error, status = await errors, await process.wait()
     except BaseException:
@@ -170,13 +189,13 @@ async def run_job(arguments: tuple[str, ...], message: "Message") -> bytes | Non
 
 
 @asynccontextmanager
-async def _kill_if_orphaned(process: Process) -> AsyncIterator[None]:
-    """Kill the command and its children if the worker dies within the block, since another worker will run the job."""
+async def _watchdog(script: str, argument: str) -> AsyncIterator[None]:
+    """Run a script that outlives the worker. It gets a line after the block, or no line if the worker dies in it."""
     if sys.platform == "win32":
         yield
         return
     watchdog = await asyncio.create_subprocess_exec(
-        "/bin/sh", "-c", _WATCHDOG, "watchdog", str(process.pid), stdin=PIPE, stderr=DEVNULL, start_new_session=True
+        "/bin/sh", "-c", script, "watchdog", argument, stdin=PIPE, stderr=DEVNULL, start_new_session=True
     )
     try:
         yield

@@ -19,6 +19,7 @@ case $job in
     flood) yes ;;
     hang) sleep 600 & echo $! > child; wait ;;
     quiet) ;;
+    file) basename "${UNIBUS_JOB_FILE-none}"; cat "${UNIBUS_JOB_FILE-/dev/null}" ;;
     *) echo "$job from $UNIBUS_JOB_SENDER, $UNIBUS_JOB_ID" ;;
 esac
 """
@@ -33,6 +34,14 @@ def worker(user: CliUser, room: str, *flags: str) -> Iterator[subprocess.Popen[b
             process.terminate()
             result = user.finish(process)
     assert (result.status, result.out) == (0, "")
+
+
+@pytest.fixture
+def temporary(ada: CliUser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An empty directory for the temporary files of ada's commands."""
+    (directory := tmp_path / "temporary").mkdir()
+    monkeypatch.setitem(ada.environment, "TMPDIR", str(directory))
+    return directory
 
 
 def wait_for_summary(user: CliUser, room: str, summary: str) -> str:
@@ -63,18 +72,44 @@ def test_work_show_and_retry(ada: CliUser, room: str) -> None:
     assert greeting["text"] == f"hello from ada, {sent[-1]['id']}"
 
 
-def test_commands_die_with_a_killed_worker(ada: CliUser, room: str) -> None:
-    ada.run_ok("send", room, "job")
+def test_attachment_is_a_temporary_file(
+    ada: CliUser, room: str, temporary: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ada.write("my photo.png", "pixels")
+    ada.write("deleted.png", "other pixels")
+    for job in (["file", "--file", "my photo.png"], ["file"], ["flood", "--file", "my photo.png"]):
+        ada.run_ok("send", room, *job)
+    ada.run_ok("send", room, "file", "--file", "deleted.png")
+    ada.run_ok("blob", "rm", room, "deleted.png")
+    monkeypatch.setitem(ada.environment, "UNIBUS_JOB_FILE", "inherited")
+    with worker(ada, room, "--attempts", "2", "--backoff", "0"):
+        wait_for_summary(ada, room, "0 waiting, 0 running, 2 failed")
+        assert list(temporary.iterdir()) == []
+    failed = ada.run_json("queue", "show", room, "--queue", "q")[-1]
+    assert (failed["attempts"], failed["error"]) == (1, "the attachment 'deleted.png' was deleted or has expired")
+    replies = ada.run_json("tail", room, "--no-follow")[4:]
+    assert [reply["text"] for reply in replies] == ["my photo.png\npixels", "none"]
+    assert "unknown variable" not in ada.run("whoami").err  # a job's command may run unibus itself
+
+
+def test_commands_and_attachments_go_with_a_killed_worker(ada: CliUser, room: str, temporary: Path) -> None:
+    ada.write("secret", "plaintext")
+    ada.run_ok("send", room, "--file", "secret")
     script = "sleep 120 & sleep 0.5; echo $! >&2; wait"
     with ada.start("work", room, "--queue", "q", "--", "sh", "-c", script) as process:
         assert process.stderr is not None
         child = int(next(line for line in process.stderr if line.startswith(b"job ")).split()[-1])
+        modes = [path.parent.stat().st_mode & 0o777 for path in temporary.glob("*/secret")]
         process.kill()
+    assert modes == [0o700]
     deadline = time.monotonic() + COMMAND_TIMEOUT
     with suppress(FileNotFoundError, ProcessLookupError):
         while Path(f"/proc/{child}/cmdline").read_bytes():  # empty for a zombie
             assert time.monotonic() < deadline
             time.sleep(0.02)
+    while any(temporary.iterdir()):
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
 
 
 def test_usage_errors(ada: CliUser, room: str) -> None:

@@ -10,6 +10,8 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import Page, expect
 
+from tests.support.builders import identity
+from tests.support.devices import random_identity
 from tests.support.ui import RestartableNode, account_of
 from tests.system.ui.pages import (
     OpenPage,
@@ -23,7 +25,7 @@ from tests.system.ui.pages import (
     submit,
     visit,
 )
-from unibus import Client, Room
+from unibus import Client, Room, connect
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.server import serve_ui
 
@@ -117,6 +119,27 @@ async def test_bursts_are_merged_and_bury_nothing(team: Team, open_page: OpenPag
     await team.ops.send("still full", headers=URGENT)
     await wait_notification(page, "2 urgent alerts in ops")
     assert await list_titles(page) == {"2 urgent alerts in ops"}
+
+
+async def test_own_alerts_notify_and_own_chat_does_not(team: Team, node: RestartableNode, open_page: OpenPage) -> None:
+    page = await record_notifications(await open_page(team.ada))
+    async with node.bus.connect_as("ada") as script, connect(node.bus.url, identity("ada"), bot=True) as agent:
+        await script.devices.add("phone", phone := random_identity())
+        async with connect(node.bus.url, phone) as other_device:
+            ops = await other_device.room("ops")
+            await ops.send("typed, as a note to @ada")
+            await ops.send("3 GiB", headers={"title": "Backup done", "priority": "4"})
+        await (await agent.room("ops")).send("may I deploy?")
+        await (await script.room("ops")).send("disk full", headers=URGENT)
+    await expect(page).to_have_title("(3) unibus")
+    await wait_notification(page, "Urgent: ada in ops")
+    shown = await page.evaluate("[...desktop.values()].filter(({title}) => title.endsWith('ops')).map((n) => n.body)")
+    assert sorted(shown) == ["Backup done · 3 GiB", "disk full", "may I deploy?"]
+    await see(page, "1 mentioning you or urgent")
+
+    await visit(page, "ops")
+    await expect(page.locator(".divider.new + .message")).to_contain_text("Backup done")
+    await expect(page).to_have_title("unibus")
 
 
 async def test_only_a_safe_link_is_opened(team: Team, open_page: OpenPage) -> None:

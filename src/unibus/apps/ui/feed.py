@@ -11,7 +11,7 @@ from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.notifications import NotificationQueue
 from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
-from unibus.apps.ui.views.messages import ID_HEADER, plain_text
+from unibus.apps.ui.views.messages import ID_HEADER, is_incoming, plain_text
 from unibus.apps.ui.views.state import DeletionView, RoomView
 from unibus.errors import NotFoundError, UnknownUserError
 
@@ -87,7 +87,7 @@ class RoomFeed:
         if len(self._recent) == RECENT_MESSAGES:
             self._recent_after = self._recent[0].position
         self._recent.append(message)
-        if message.sender != self._client.user:
+        if is_incoming(message, self._client.user):
             self.notifications.add(message, live=self._loaded)
 
     def _on_rejected(self, rejection: RejectedFrame) -> None:
@@ -130,7 +130,7 @@ class RoomFeed:
             deleted=self._deleted,
             last=str(self._last),
             read=str(read),
-            unread=sum(message.position > read and message.sender != user for message in self._recent),
+            unread=sum(message.position > read and is_incoming(message, user) for message in self._recent),
             important=self.notifications.count_important(),
             level=self.notifications.level,
             notifications=self.notifications.latest,

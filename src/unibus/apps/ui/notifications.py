@@ -51,7 +51,7 @@ class NotificationQueue:
         return message.position > self._read and datetime.now(UTC) - message.sent_at < MAX_MISSED_AGE
 
     def add(self, message: Message, *, live: bool) -> None:
-        """Add someone else's message. Of those from before this launch, only recent, unread, important ones notify."""
+        """Add an incoming message. Of those from before this launch, only recent, unread, important ones notify."""
         kind = classify(read_priority(message.headers), mentioned=mentions_user(message, self._handle))
         if kind in IMPORTANT:
             self._important.append(message)

@@ -18,6 +18,7 @@ MAX_SUMMARY_CHARS = 140
 MAX_TITLE_CHARS = 250
 MAX_TAG_CHARS = 40
 MAX_TAGS = 20
+_ALERT_HEADERS = frozenset({"title", "priority", "tags", "click"})
 # Raster formats only: SVG can contain scripts.
 _PREVIEW_TYPES = {
     ".gif": "image/gif",
@@ -71,7 +72,7 @@ class SourceView(View):
 
 
 class MessageView(BodyView):
-    """A message. `draft` is the id of its entry in the page's outbox."""
+    """A message. `draft` is the id of its entry in the page's outbox. For `incoming`, see `is_incoming`."""
 
     id: str
     position: str
@@ -80,6 +81,7 @@ class MessageView(BodyView):
     device: str
     handle: str
     mine: bool
+    incoming: bool
     mentions_me: bool
     revoked: bool
     bot: bool
@@ -137,6 +139,11 @@ def source_view(message: Message) -> SourceView:
     )
 
 
+def is_incoming(message: Message, user: str) -> bool:
+    """Return whether a message is news to `user`. Of their own messages, only alerts and those of bots are."""
+    return message.sender != user or message.bot or not _ALERT_HEADERS.isdisjoint(message.headers)
+
+
 def mentions_user(message: Message, handle: str) -> bool:
     """Return whether a message's title or body mentions this handle."""
     return is_mentioned(handle, f"{message.headers.get('title', '')} {message.text}")
@@ -150,7 +157,7 @@ def message_views(messages: list[Message], client: Client) -> list[MessageView]:
 
 
 def _message_view(message: Message, client: Client, handles: set[str], *, literal: bool) -> MessageView:
-    mine = message.sender == client.user
+    mine, incoming = message.sender == client.user, is_incoming(message, client.user)
     body = render_body(message.data, message.content_type, literal=literal)
     return MessageView(
         id=message.id,
@@ -160,7 +167,8 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
         device=message.device.nkey,
         handle=message.handle,
         mine=mine,
-        mentions_me=not mine and mentions_user(message, client.directory.handle_of(client.user)),
+        incoming=incoming,
+        mentions_me=incoming and mentions_user(message, client.directory.handle_of(client.user)),
         revoked=not client.directory.is_active(message.sender),  # the handle may now belong to someone else
         bot=message.bot,
         at=message.sent_at.timestamp(),
@@ -186,7 +194,7 @@ def _attachment_view(file: Attachment) -> AttachmentView:
 
 
 def _alert_view(headers: dict[str, str]) -> AlertView | None:
-    if headers.keys().isdisjoint({"title", "priority", "tags", "click"}):
+    if _ALERT_HEADERS.isdisjoint(headers):
         return None
     tags = [tag for tag in headers.get("tags", "").split(",") if tag]
     return AlertView(

@@ -175,9 +175,9 @@ export class MessageStore {
 
   // Reading
 
-  /** Return the window's first message after `position` that someone else sent. */
+  /** Return the window's first message after `position` that can be unread. */
   firstIncomingAfter(position) {
-    return this.messages.find((message) => !message.mine && isAfter(message.position, position));
+    return this.messages.find((message) => message.incoming && isAfter(message.position, position));
   }
 
   hasUnreadBefore({ position }) {

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.builders import identity
 from tests.support.cli import CliDaemon, CliUser
-from tests.support.users import add_moved_user
+from tests.support.users import add_moved_user, create_test_bus
 from unibus import Identity, connect
-from unibus.client.identities.identity_file import load_identity, new_identity, state_path
+from unibus.client.identities.identity_file import load_identity, new_identity, save_identity, state_path
 
 UserFactory = Callable[[str], CliUser]
 ROOM_COUNT = 70
@@ -28,9 +29,10 @@ def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliDaemon]:
 
 @pytest.fixture(scope="session")
 def ada(daemon: CliDaemon, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
-    """The bus's first admin, who has a single device."""
+    """The bus's first admin, on her second device."""
     ada = CliUser(tmp_path_factory.mktemp("ada"), daemon.url)
-    ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
+    asyncio.run(create_test_bus(daemon.url, (daemon.data_dir / "bootstrap-token").read_text().strip()))
+    save_identity(identity("ada"), ada.identity)
     return ada
 
 

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
+from hashlib import sha256
 
 import nats.errors
 import structlog
@@ -20,7 +21,7 @@ from nats.aio.msg import Msg
 from tests.support import builders
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nats_login import NatsLogin
-from unibus.crypto.nkeys import DeviceId, SigningKey
+from unibus.crypto.nkeys import DeviceId, SigningKey, encode_public
 from unibus.errors import NotFoundError, UnknownUserError
 from unibus.model import subjects
 from unibus.server.broker.broker import Broker
@@ -34,8 +35,13 @@ BUS = b64u(bytes(32))
 TIMEOUT = 20.0
 
 
+def table_user(device: str) -> str:
+    """Return the id of the user whose second device this is, for a `TablePolicy`. See `builders` for the reason."""
+    return encode_public("U", sha256(device.encode()).digest())
+
+
 class TablePolicy:
-    """A policy backed by dictionaries.
+    """A policy backed by dictionaries. Users log in with a second device, and their id is not accepted as one.
 
     Attributes:
         rooms: The rooms that each user may read and write.
@@ -59,10 +65,11 @@ class TablePolicy:
         return BUS
 
     def user_of(self, device: DeviceId) -> str | None:
-        return device.nkey if device.nkey in self.rooms else None
+        user = table_user(device.nkey)
+        return user if user in self.rooms else None
 
     def require_device(self, device: DeviceId) -> None:
-        if device.nkey not in self.rooms:
+        if self.user_of(device) is None:
             raise UnknownUserError
 
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
@@ -108,7 +115,7 @@ class SettableClock:
 
 @dataclass(frozen=True)
 class Member:
-    """An identity key on one bus. With a real daemon, pass its bus id as `bus`. `owner` is a later device's user."""
+    """A device's key on one bus. With a real daemon, pass its bus id as `bus` and the user's id as `owner`."""
 
     key: SigningKey = field(default_factory=lambda: SigningKey.from_seed(os.urandom(32)))
     bus: str = BUS
@@ -129,7 +136,7 @@ class Member:
 
     @property
     def user(self) -> str:
-        return self.owner or self.key.public
+        return self.owner or table_user(self.key.public)
 
     def sender(self, room: str = ROOM) -> str:
         return subjects.room_messages(room, self.user)

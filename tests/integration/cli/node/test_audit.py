@@ -20,7 +20,7 @@ def test_lists_accepted_and_rejected_requests(ada: CliUser, add_user: UserFactor
         rejected_line,
     )
     assert re.fullmatch(
-        rf" *[0-9]+  {stamp}  ok        ada           user\.revoke gus  .* from 127\.0\.0\.1", accepted_line
+        rf" *[0-9]+  {stamp}  ok        ada/second    user\.revoke gus  .* from 127\.0\.0\.1", accepted_line
     )
     (entry, _) = ada.run_json("audit", "--since", since)
     assert (entry["outcome"], entry["details"]["code"]) == ("rejected", "forbidden")

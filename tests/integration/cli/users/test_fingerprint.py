@@ -17,10 +17,12 @@ def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -
     assert grace.run_json("identity", "fingerprint") == [{"user": entry["user"], "fingerprint": " ".join(groups)}]
 
 
-def test_first_device_has_the_fingerprint_of_its_card(ada: CliUser) -> None:
-    identity = Identity.from_seed(ada.identity.read_text().strip())
+def test_first_device_has_the_fingerprint_of_its_card(ada: CliUser, outsider: CliUser) -> None:
+    outsider.run_ok("join", ada.run_json("user", "invite", "--handle", "ida-f")[0]["token"])
+    identity = Identity.from_seed(outsider.identity.read_text().strip())
     groups = fingerprint(identity.device.nkey, identity.sealing.public)
-    assert ada.run_json("identity", "fingerprint") == [{"user": identity.device.nkey, "fingerprint": " ".join(groups)}]
+    (shown,) = outsider.run_json("identity", "fingerprint")
+    assert shown == {"user": identity.device.nkey, "fingerprint": " ".join(groups)}
 
 
 def test_device_that_has_never_connected_has_its_users_fingerprint(add_user: UserFactory) -> None:

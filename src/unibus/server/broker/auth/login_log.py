@@ -8,6 +8,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus._util.rate_limit import address_key
 from unibus.errors import UnibusError
 from unibus.server.broker.auth.callout_protocol import LoginAttempt
+from unibus.server.services.audit import ACTOR
 from unibus.server.services.interfaces import LoginHook
 from unibus.server.services.log_throttle import LogThrottle
 
@@ -41,5 +42,10 @@ class LoginLog:
 
 
 def _fields(attempt: LoginAttempt, error: UnibusError) -> dict[str, str]:
-    user = attempt.unverified_device.nkey[:_MAX_NAME_LENGTH]
-    return {"user": user, "host": attempt.host, "code": error.code, "reason": error.message[:_MAX_REASON_LENGTH]}
+    return {
+        "user": ACTOR.get(),  # set once the signature is verified
+        "device": attempt.unverified_device.nkey[:_MAX_NAME_LENGTH],
+        "host": attempt.host,
+        "code": error.code,
+        "reason": error.message[:_MAX_REASON_LENGTH],
+    }

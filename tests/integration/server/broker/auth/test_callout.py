@@ -45,20 +45,20 @@ async def test_both_base64_alphabets_are_accepted(
 async def test_unknown_user_is_rejected(harness: BrokerHarness) -> None:
     unknown_user = Member()
     assert await try_login(harness.broker.client_port, login_of(unknown_user)) == REJECTED
-    await harness.log.wait_for("login rejected", code="unknown-user", user=unknown_user.user)
+    await harness.log.wait_for("login rejected", code="unknown-user", device=unknown_user.key.public)
 
 
 def _attempts(alice: Member, mallory: Member) -> Mapping[str, Callable[[str], Mapping[str, object]]]:
     public = {"nkey": alice.login.key.public, "auth_token": alice.token()}
 
     def identity_key(nonce: str) -> dict[str, str]:
-        return {"nkey": alice.user, "sig": b64u(alice.key.sign(nonce.encode()))}
+        return {"nkey": alice.key.public, "sig": b64u(alice.key.sign(nonce.encode()))}
 
     return {
         "the identity key": identity_key,
         "the identity key, certified": lambda nonce: {
             **identity_key(nonce),
-            "auth_token": certify(alice.key, alice.user, BUS),
+            "auth_token": certify(alice.key, alice.key.public, BUS),
         },
         "no certificate": login_of(alice, auth_token=None),
         "another's certificate": login_of(mallory, auth_token=alice.token()),

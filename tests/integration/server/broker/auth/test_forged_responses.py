@@ -200,7 +200,9 @@ def approval_with(attempt: callout_protocol.LoginAttempt, permissions: Mapping[s
 def self_issued_jwt(member: Member, account: str, issuer: SigningKey, **claims: object) -> str:
     """Build a JWT that grants `member` everything in `account`."""
     nats = {"type": "user", "version": 2, "pub": {"allow": [">"]}, "sub": {"allow": [">"]}, "subs": -1, "data": -1}
-    return nats_jwt.sign({"iat": NOW, "sub": member.user, "aud": account, "name": "me", "nats": nats, **claims}, issuer)
+    return nats_jwt.sign(
+        {"iat": NOW, "sub": member.key.public, "aud": account, "name": "me", "nats": nats, **claims}, issuer
+    )
 
 
 @pytest.mark.parametrize("account", ["BUS", "CORE", "AUTH", "SYS", "$SYS", "$G"])

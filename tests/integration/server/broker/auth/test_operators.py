@@ -33,7 +33,7 @@ async def run_broker(
 ) -> AsyncIterator[BrokerHarness]:
     """Run a broker with these operators."""
     log, policy = LogRecorder(), TablePolicy()
-    options = BrokerOptions(home, port=0, operators=tuple(item.user for item in operators))
+    options = BrokerOptions(home, port=0, operators=tuple(item.key.public for item in operators))
     broker = Broker(options, policy, log.logger, hooks=BrokerHooks(on_scale=on_scale))
     await broker.start()
     try:
@@ -148,7 +148,7 @@ async def test_scaling_is_audited_first_with_real_identity(tmp_path: Path) -> No
         run_broker(tmp_path, operator, another, on_scale=audit) as harness,
         connect_operator(harness.broker.client_port, operator) as operator_conn,
     ):
-        spoofed_headers = {"Nats-Request-Info": json.dumps({"user": another.user, "host": "192.0.2.1"})}
+        spoofed_headers = {"Nats-Request-Info": json.dumps({"user": another.key.public, "host": "192.0.2.1"})}
         body = dump_json({"num_replicas": 3})
         reply = await operator_conn.client.request(
             f"{API}STREAM.UPDATE.{STREAM}", body, headers=spoofed_headers, timeout=TIMEOUT
@@ -159,7 +159,7 @@ async def test_scaling_is_audited_first_with_real_identity(tmp_path: Path) -> No
             f"{API}STREAM.UPDATE.{STREAM}", body, headers=spoofed_headers, timeout=TIMEOUT
         )
         assert "not supported in non-clustered mode" in reply.data.decode()
-        assert audit_entries == [(operator.user, "127.0.0.1", STREAM, 3)]
+        assert audit_entries == [(operator.key.public, "127.0.0.1", STREAM, 3)]
 
 
 async def test_operator_cannot_subscribe_to_bus_traffic(tmp_path: Path) -> None:

@@ -59,7 +59,11 @@ def _decode(claims: Claims, now: int = NOW) -> callout_protocol.LoginAttempt:
 
 def test_valid_request_identifies_user() -> None:
     attempt = _decode(_claims())
-    assert (callout_protocol.authenticate(attempt, BUS).nkey, attempt.cid, attempt.host) == (ALICE.user, 7, "127.0.0.1")
+    assert (callout_protocol.authenticate(attempt, BUS).nkey, attempt.cid, attempt.host) == (
+        ALICE.key.public,
+        7,
+        "127.0.0.1",
+    )
     assert callout_protocol.requested_rooms(attempt) is None
 
 

@@ -1,16 +1,41 @@
-"""Linking, revoking, recovering and locking devices, from the page."""
+"""Linking, revoking, recovering and locking devices, from the page, on one node and on three."""
 
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+import pytest_asyncio
 from playwright.async_api import Locator, Page, expect
 
-from tests.support.ui import RestartableNode
+from tests.support.cluster import open_cluster
+from tests.support.ui import run_node
 from tests.system.ui.pages import OpenPage, bodies, check_variants, press, say, see, submit, visit
 from unibus import connect, init_profile, join_profile, new_identity, new_recovery_code
 from unibus.apps.ui.account import Account
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(400)]
+
+
+@dataclass(frozen=True)
+class EmptyBus:
+    """A bus without users. In a cluster, `other_url` is a node that `url` does not prefer."""
+
+    token: str
+    url: str
+    other_url: str
+    ca: Path | None = None
+
+
+@pytest_asyncio.fixture(params=["one node", "three nodes"], loop_scope="module")
+async def bus(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[EmptyBus]:
+    if request.param == "one node":
+        async with run_node(tmp_path / "data") as node:
+            yield EmptyBus(node.bus.token, node.bus.url, node.bus.url)
+    else:
+        async with open_cluster(tmp_path / "cluster") as cluster:
+            await cluster.start()
+            yield EmptyBus(cluster.token_path("n1").read_text().strip(), cluster.urls(), cluster["n3"].url, cluster.ca)
 
 
 def dialog(page: Page, title: str) -> Locator:
@@ -35,8 +60,8 @@ async def write_down_code(page: Page) -> str:
     return "-".join(code.split())
 
 
-async def test_link_and_revoke(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
-    profile = (await init_profile(node.bus.token, "ada", name="first", url=node.bus.url)).profile
+async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Path) -> None:
+    profile = (await init_profile(bus.token, "ada", name="first", url=bus.url, ca=bus.ca)).profile
     first, laptop = await open_page(Account(profile)), await open_page(Account.load("laptop", {}))
     async with connect(profile=profile) as client:
         await client.create_room("ops")
@@ -69,7 +94,7 @@ async def test_link_and_revoke(node: RestartableNode, open_page: OpenPage, tmp_p
     async with connect(profile=profile) as thief:
         await thief.devices.add("phone", phone := new_identity(tmp_path / "phone.nk"))
         await thief.devices.set_recovery_code(new_recovery_code())
-    async with connect(node.bus.url, phone) as client:
+    async with connect(bus.other_url, phone, ca=bus.ca) as client:
         await client.devices.add("spare", new_identity(tmp_path / "spare.nk"))
     await see(first, "The device phone was added")
     await check_variants(laptop, "device-notices", "The device spare was added")
@@ -103,8 +128,8 @@ async def test_link_and_revoke(node: RestartableNode, open_page: OpenPage, tmp_p
     await check_variants(laptop, "audit-devices", "ada/spare")
 
 
-async def test_recovery_code_and_lock(node: RestartableNode, open_page: OpenPage) -> None:
-    profile = (await init_profile(node.bus.token, "ada", name="ada", url=node.bus.url)).profile
+async def test_recovery_code_and_lock(bus: EmptyBus, open_page: OpenPage) -> None:
+    profile = (await init_profile(bus.token, "ada", name="ada", url=bus.url, ca=bus.ca)).profile
     async with connect(profile=profile) as admin:
         bobs_profile = (await join_profile(await admin.invite(), "bob", name="bob")).profile
         room = await admin.create_room("ops")
@@ -160,9 +185,9 @@ async def test_recovery_code_and_lock(node: RestartableNode, open_page: OpenPage
     await submit(ada, "Confirm")
     await expect(bobs_row).to_contain_text("Admin")
 
-    new = await open_page(Account.load("new", {}))
+    new = await open_page(Account.load("new", {"ca": bus.ca}))
     await press(new, "Recover")
-    await new.get_by_label("Server address").fill(node.bus.url)
+    await new.get_by_label("Server address").fill(bus.other_url)
     await new.get_by_label("Recovery code").press_sequentially(f"{old_code}\n")
     await check_variants(new, "recover", "does not accept this recovery code")
     await new.get_by_label("Recovery code").fill(code)

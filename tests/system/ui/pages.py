@@ -13,6 +13,10 @@ from unibus.apps.ui.account import Account
 
 OpenPage = Callable[[Account | str], Awaitable[Page]]
 """Opens a tab, for an account that it serves or for the link of a running interface."""
+# A screen scrolls inside the window, so the document's width alone shows nothing. Only a message may scroll sideways.
+FIND_OVERFLOW = """() => [...document.querySelectorAll("html, .bar, .page, .page .card, .timeline, dialog > article")]
+    .filter((element) => element.scrollWidth > element.clientWidth)
+    .map((element) => `${element.localName}.${element.className}: ${element.scrollWidth} > ${element.clientWidth}`)"""
 
 
 class Chat(NamedTuple):
@@ -67,7 +71,7 @@ async def check_screen(page: Page, name: str, text: str) -> None:
             .map((rule) => `${rule.id}: ${rule.nodes[0].html} ${rule.nodes[0].failureSummary}`)"""
     )
     assert not findings, f"{name}: {findings}"
-    assert await page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+    assert await page.evaluate(FIND_OVERFLOW) == [], name
 
 
 async def check_variants(page: Page, name: str, text: str) -> None:

@@ -16,10 +16,10 @@ const AuditEntries = ({ entries, total }) =>
         (entry) => html`
         <tr key=${entry.number}>
           <td>${formatDateTime(entry.at)}</td>
-          <td><strong>${entry.actor}</strong> ${entry.device && html`<small>using ${entry.device}</small>`}</td>
-          <td class="wrap"><code>${entry.action}</code> ${entry.target} <small>${entry.details}</small></td>
+          <td class="wrap"><strong>${entry.actor}</strong> ${entry.device && html`<small>using ${entry.device}</small>`}</td>
+          <td class="wrap wide"><code>${entry.action}</code> ${entry.target} <small>${entry.details}</small></td>
           <td><${Badge} tone=${entry.outcome === "ok" ? "good" : "bad"}>${entry.outcome}<//></td>
-          <td>${entry.origin}</td>
+          <td class="wrap" data-label="From">${entry.origin}</td>
         </tr>`,
       )}
     <//>
@@ -70,9 +70,11 @@ export const Storage = () => html`
         ${rooms.map(
           ({ name, files, bytes, retention }) => html`
           <tr>
-            <td><strong>${name}</strong></td><td>${files}</td><td>${formatSize(bytes)}</td>
-            <td>${retention.seconds ? formatDuration(retention.seconds) : "None"}</td>
-            <td>${retention.bytes ? formatSize(retention.bytes) : "None"}</td>
+            <td class="wrap wide"><strong>${name}</strong></td>
+            <td data-label="Files">${files}</td>
+            <td data-label="Size of files">${formatSize(bytes)}</td>
+            <td data-label="Age limit">${retention.seconds ? formatDuration(retention.seconds) : "None"}</td>
+            <td data-label="Message size limit">${retention.bytes ? formatSize(retention.bytes) : "None"}</td>
           </tr>`,
         )}
       <//>`}
@@ -133,7 +135,9 @@ function StreamRow([name, { leader, replicas, quorum, behind }], unreachable) {
   if (unreachable.includes(leader)) [label, tone] = ["Leader unreachable", "warn"];
   return html`
     <tr>
-      <td><code>${name}</code></td><td>${leader ?? "None"}</td><td>${replicas}</td>
+      <td class="wide"><code>${name}</code></td>
+      <td data-label="Leader">${leader ?? "None"}</td>
+      <td data-label="Replicas">${replicas}</td>
       <td><${Badge} tone=${quorum ? tone : "bad"}>${quorum ? label : "No quorum"}<//></td>
     </tr>`;
 }

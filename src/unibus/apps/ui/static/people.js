@@ -107,10 +107,10 @@ function Trust({ user }) {
 
 const Person = ({ user, manage }) => html`
   <tr>
-    <td><div class="row"><${Avatar} handle=${user.handle} /><strong>${user.handle}</strong></div></td>
+    <td class="wrap"><div class="row"><${Avatar} handle=${user.handle} /><strong>${user.handle}</strong></div></td>
     <td>${capitalize(user.role)}</td>
     <td><${Trust} user=${user} /></td>
-    <td>
+    <td class="wide">
       <div class="row">
         <button class="quiet" aria-label="Fingerprint of ${user.handle}" onClick=${() => compareFingerprint(user)}>
           <${Icon} icon="shield-check" />Fingerprint
@@ -144,12 +144,12 @@ export const People = ({ state }) => html`
 
 const Invite = ({ entry }) => html`
   <tr>
-    <td><strong>${entry.handle ?? "Anyone"}</strong></td>
+    <td class="wrap"><strong>${entry.handle ?? "Anyone"}</strong></td>
     <td><${Badge} tone=${{ open: "info", used: "good" }[entry.state]}>${capitalize(entry.state)}<//></td>
     <td>${capitalize(entry.role)}</td>
-    <td>${entry.inviter}</td>
-    <td>${formatDateTime(entry.expires)}</td>
-    <td>${entry.state === "open" && html`<button class="quiet" onClick=${() => withdraw(entry)}>Withdraw</button>`}</td>
+    <td class="wrap" data-label="Invited by">${entry.inviter}</td>
+    <td data-label="Expires">${formatDateTime(entry.expires)}</td>
+    <td class="wide">${entry.state === "open" && html`<button class="quiet" onClick=${() => withdraw(entry)}>Withdraw</button>`}</td>
   </tr>`;
 
 const InviteList = (invites) =>

@@ -159,7 +159,7 @@ is_lingering() {
 # Check the public address as a new user would, without this user's profile.
 check_domain() {
 	XDG_CONFIG_HOME=/nonexistent env -u UNIBUS_PROFILE -u UNIBUS_CA -u UNIBUS_CLIENT_CERT \
-		.venv/bin/unibus --url "https://$1" health
+		.venv/bin/unibus --url "https://$1" health --brief
 }
 
 plan_proxy() {

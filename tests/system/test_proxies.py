@@ -30,9 +30,11 @@ from tests.support.internals import context_of
 from tests.support.node_options import node_options
 from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
+from tests.support.user_manager import wait_until
 from unibus import connect, load_identity
 from unibus.client._blobs import upload
 from unibus.client._blobs.source import PART_SIZE
+from unibus.deploy.health import parse_health
 from unibus.deploy.ports import free_ports
 from unibus.errors import ConstraintError, DataDamagedError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
@@ -122,6 +124,14 @@ class Site:
 
     def socat(self, port: int, target: str) -> None:
         self.serve(port, "socat", f"TCP-LISTEN:{port},bind=127.0.0.1,reuseaddr,fork", f"TCP:{target}")
+
+    def get(self, path: str, **headers: str) -> tuple[int, bytes]:
+        """Send an unsigned request to the proxy."""
+        tls = ssl.create_default_context(cafile=self.authority.ca)
+        with closing(http.client.HTTPSConnection("127.0.0.1", self.port, context=tls)) as stranger:
+            stranger.request("GET", path, headers=headers)
+            response = stranger.getresponse()
+            return response.status, response.read()
 
     def nginx(self, *, without: str | None = None, read_timeout: int = 60, extra: str = "") -> None:
         """Run the example and `extra`, leaving out the lines that contain `without`."""
@@ -244,6 +254,7 @@ def run_apps(ada: CliUser) -> None:
         try:
             url, _, token = json.loads(ui.stdout.readline())["url"].partition("#")
             assert "bob" in curl(f"{url}api/users", token.rpartition("=")[2], "--retry", "9", "--retry-all-errors")
+            assert json.loads(curl(f"{url}api/nodes", token.rpartition("=")[2]))[0]["health"]["tls_proxy"]
         finally:
             interrupt(ui)
 
@@ -313,20 +324,43 @@ def test_example_publishes_only_what_clients_use(site: Site, proxy: str) -> None
     site.daemon("--public-url", site.url, "--trusted-proxy", "127.0.0.1")
     getattr(site, proxy)()
     site.admin(site.url)
-
-    def get(path: str) -> tuple[int, bytes]:
-        tls = ssl.create_default_context(cafile=site.authority.ca)
-        with closing(http.client.HTTPSConnection("127.0.0.1", site.port, context=tls)) as stranger:
-            stranger.request("GET", path)
-            response = stranger.getresponse()
-            return response.status, response.read()
-
     disguised = ("v1/../metrics", "v1/%2e%2e/metrics", "v1/..%2fmetrics", "metrics/../v1/", "metrics?/v1/", "/metrics")
     for path in ("", "metrics", "openapi.json", "bus/metrics", "v1/..", "v1/x/../..", *disguised):
-        assert get(f"/bus/{path}")[0] == 404, path
-    assert get("/metrics")[0] == 404
-    status, body = get("/bus/v1/bus")
+        assert site.get(f"/bus/{path}")[0] == 404, path
+    assert site.get("/metrics")[0] == 404
+    status, body = site.get("/bus/v1/bus")
     assert (status, b"eyJ" in body) == (200, False)  # no record, which would have the first admin's handle
+    assert site.get("/bus/v1/health")[0] == 401
+    for headers in ({}, {"Connection": "X-Forwarded-For"}, {"X-Forwarded-For": ""}):
+        status, body = site.get("/bus/healthz", **headers)
+        assert (status, json.loads(body).keys()) == (200, {"status", "time"}), headers
+
+
+@pytest.mark.parametrize("proxy", ["nginx", "caddy"])
+def test_only_users_get_the_full_health_report(site: Site, proxy: str) -> None:
+    site.daemon("--public-url", site.url, "--node-name", "attic", "--blob-quota-user", "1M")  # and no --trusted-proxy
+    getattr(site, proxy)()
+    eve = site.user("eve", site.url)
+    assert eve.run_ok("health", "--brief") == "ok\n"  # as the installer checks a bus without users
+    ada = site.admin(site.url)
+    assert "is the node attic" in ada.run_ok("doctor")
+    assert "attic" in eve.run_ok("--url", f"http://127.0.0.1:{site.http_port}", "health")
+    assert "reports only its status (ok) through a proxy; use the node's own address" in eve.run_error("health")
+    eve.run_ok("identity", "new")
+    assert "a signed request failed" in eve.run_error("health")
+    posture = eve.run("--json", "posture")
+    assert (posture.status, posture.json[0]["health"]) == (1, None)
+    assert "reports only its status" in posture.json[0]["error"]
+    checks = {row["check"]: row["status"] for row in eve.run("--json", "doctor").json}
+    assert [checks[name] for name in ("tls", "http", "clock", "identity")] == ["ok", "ok", "ok", "fail"]
+
+    ada.run_ok("blob", "put", "ops", str(ada.write("file", bytes(960_000))))
+    wait_until(lambda: site.get("/bus/healthz")[0] == 503, "the quota warning", 30)
+    assert eve.run("health", "--brief").status == 1
+    health = ada.run("--json", "health")
+    assert (health.status, "blob quota is nearly full" in health.json[0]["reasons"][0]) == (1, True)
+    rollout_view = parse_health(*site.get("/bus/healthz"))
+    assert (rollout_view.report, "a proxy hides" in rollout_view.reasons[0]) == (None, True)
 
 
 @pytest.mark.parametrize(("domain", "status"), [("example.org", 1), ("bus.example.org", 0)])

@@ -15,7 +15,7 @@ from yarl import URL
 from unibus._util.tasks import for_each
 from unibus.client._http.api import ControlApi
 from unibus.client._http.bus_id import claimed_bus_id
-from unibus.client._http.health import fetch_health
+from unibus.client._http.health import fetch_public_health
 from unibus.client._http.proxy import proxy_for
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
 from unibus.client._logs.replica import LogReplica
@@ -36,7 +36,7 @@ from unibus.errors import (
     describe_os_error,
 )
 from unibus.model.addresses import is_loopback
-from unibus.model.api.health import Health
+from unibus.model.api.health import BriefHealth, Health
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import Directory
 
@@ -71,16 +71,13 @@ async def _run_checks(
     if dns.status == "fail":
         return
     try:
-        health = await fetch_health(str(node), TIMEOUT, tls)
+        _, health = await fetch_public_health(str(node), TIMEOUT, tls)
     except UnibusError as error:
         is_tls = isinstance(error, CertificateRejectedError) or isinstance(error.__cause__, ssl.SSLError)
         yield Check("tls" if is_tls else "http", "fail", error.message)
         return
     yield _check_tls(node, health)
-    if health.status == "ok":
-        yield Check("http", "ok", f"{node} is the node {health.node}, version {health.version}")
-    else:
-        yield Check("http", "warn", f"{node} is degraded; run unibus health for the reasons")
+    yield _check_http(node, health)
     yield (clock := check_clock(health.time, time.time()))
     if clock.status == "fail":
         return
@@ -90,6 +87,8 @@ async def _run_checks(
         await api.open()
         try:
             view, bus = await _authenticate(api, bus)
+            if isinstance(health, BriefHealth):
+                yield _check_http(node, await api.get_health(node))  # replaces the earlier result
             replica = LogReplica(api, TrustStore(), bus, identity.device)
             directory = await replica.sync_directory()
             state_check = await _check_state(api, state, bus, identity.device)
@@ -125,10 +124,18 @@ async def _check_dns(node: URL) -> Check:
     return Check("dns", "ok", f"{name} resolves to {', '.join(dict.fromkeys(str(answer[4][0]) for answer in answers))}")
 
 
-def _check_tls(node: URL, health: Health) -> Check:
+def _check_http(node: URL, health: Health | BriefHealth) -> Check:
+    if health.status != "ok":
+        return Check("http", "warn", f"{node} is degraded; run unibus health for the reasons")
+    if isinstance(health, BriefHealth):
+        return Check("http", "ok", f"{node} is a healthy node")
+    return Check("http", "ok", f"{node} is the node {health.node}, version {health.version}")
+
+
+def _check_tls(node: URL, health: Health | BriefHealth) -> Check:
     if node.scheme == "https":
-        end = "a proxy" if health.tls_proxy or health.tls_expires is None else "the node"
-        return Check("tls", "ok", f"the certificate is trusted; TLS ends at {end}")
+        is_proxied = isinstance(health, BriefHealth) or health.tls_proxy or health.tls_expires is None
+        return Check("tls", "ok", f"the certificate is trusted; TLS ends at {'a proxy' if is_proxied else 'the node'}")
     if is_loopback(node.host or ""):
         return Check("tls", "skip", "not used on loopback")
     return Check("tls", "warn", "metadata travels in cleartext; give the daemon --tls auto or a reverse proxy")

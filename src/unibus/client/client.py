@@ -467,9 +467,9 @@ class Client:
         Returns:
             One result per URL, sorted. A node that fails has an `error`; nothing is raised.
         """
-        api = self._context.api
+        api, identity = self._context.api, self._context.identity
         return await asyncio.gather(
-            *(check_node(str(node).rstrip("/"), timeout, api.tls) for node in sorted(api.nodes))
+            *(check_node(str(node).rstrip("/"), timeout, api.tls, lambda: identity) for node in sorted(api.nodes))
         )
 
     async def set_replicas(self, replicas: int) -> None:

@@ -16,7 +16,7 @@ from pydantic import ValidationError
 from unibus._util.tls import create_client_context
 from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
 from unibus.errors import InvalidInputError
-from unibus.model.api.health import Health
+from unibus.model.api.health import BriefHealth, Health, PublicHealth
 from unibus.model.api.replicas import ReplicaStatus
 
 HEALTH_TIMEOUT = 5.0
@@ -50,9 +50,12 @@ class HealthCheckResult:
 def parse_health(status: int, body: bytes) -> HealthCheckResult:
     """Interpret a response to `GET /healthz`."""
     try:
-        health = Health.model_validate_json(body)
+        health = PublicHealth.model_validate_json(body).root
     except ValidationError:
         return HealthCheckResult(reachable=True, reasons=("invalid /healthz response",))
+    if isinstance(health, BriefHealth):
+        reason = "a proxy hides the details of /healthz: put the node's own address and port in nodes.env"
+        return HealthCheckResult(reachable=True, reasons=(reason,))
     return HealthCheckResult(
         reachable=True,
         ok=status == 200 and health.status == "ok",

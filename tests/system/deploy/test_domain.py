@@ -108,6 +108,8 @@ def test_three_commands_then_upgrade_reboot_and_uninstall(server: Server) -> Non
     assert server.as_friend("unibus send ops hello && unibus doctor").returncode == 0
     for url in (f"https://{DOMAIN}/", f"https://{DOMAIN}/metrics"):
         assert server.status(url) == "404"
+    assert json.loads(server.as_friend(f"curl -s https://{DOMAIN}/healthz").stdout).keys() == {"status", "time"}
+    assert "ends at the proxy" in server.as_friend("unibus health").stdout
     for port in (8470, 4250):
         assert server.as_friend(f"curl -s -m 5 http://{ADDRESS}:{port}").returncode == 7  # connection refused
     assert server.as_alice("deploy/install.sh").startswith("nothing to change\n")

@@ -24,7 +24,8 @@ def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...], req
     """Compare the health and security settings of all nodes.
 
     Takes node URLs or a nodes.env file; the default is --url. Exits with status 1 if a node is unreachable or degraded,
-    has no quorum, differs from the others, or does not enforce authentication, ACLs and TLS.
+    has no quorum, differs from the others, or does not enforce authentication, ACLs and TLS. Needs an identity only
+    for a node behind a proxy.
     """
     import asyncio
 
@@ -36,7 +37,7 @@ def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...], req
 
     async def probe(url: str) -> NodeReport:
         try:
-            return NodeReport(url, await fetch_health(url, REQUEST_TIMEOUT, tls))
+            return NodeReport(url, await fetch_health(url, REQUEST_TIMEOUT, tls, load_identity=cli.load_identity))
         except UnibusError as error:
             return NodeReport(url, None, error.message)
 

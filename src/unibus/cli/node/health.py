@@ -1,4 +1,4 @@
-"""`unibus health`: summarize a node's health and posture. With --json, print the full `/healthz` response."""
+"""`unibus health`: summarize a node's health and posture. With --json, print the full report."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -22,16 +22,21 @@ _ACCESS = {
     "health",
     epilog=examples("unibus --url https://bus.example:8470 --ca authority.pem health"),
 )
+@click.option("--brief", is_flag=True, help="Show only the status. This never needs an identity.")
 @pass_cli
 @click.pass_context
-def command(context: click.Context, cli: CliContext) -> None:
+def command(context: click.Context, cli: CliContext, brief: bool) -> None:
     """Show a node's health and security settings.
 
-    Exits with status 1 if the node is degraded.
+    Exits with status 1 if the node is degraded. Needs an identity only for a node behind a proxy.
     """
-    from unibus.client._http.health import fetch_health
+    from unibus.client._http.health import fetch_health, fetch_public_health
 
-    health = run(fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls))
+    if brief:
+        _, report = run(fetch_public_health(cli.url, REQUEST_TIMEOUT, cli.tls))
+        cli.print_result({"status": report.status, "time": report.time}, report.status)
+        context.exit(0 if report.status == "ok" else 1)
+    health = run(fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity))
     if cli.json:
         print_json(health.model_dump(mode="json"))
     else:

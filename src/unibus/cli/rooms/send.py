@@ -220,7 +220,7 @@ async def _diagnose_stall(cli: CliContext, client: "Client") -> str:
     from unibus import fetch_health
 
     try:
-        health = await fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls)
+        health = await fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity)
     except UnibusError as error:
         return sanitize(error.message)
     if client.connection_error and health.broker.ready:

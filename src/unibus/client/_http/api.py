@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager
 from typing import TypeVar
 
 import aiohttp
-from pydantic import ValidationError
+from pydantic import BaseModel, ValidationError
 from yarl import URL
 
 from unibus.client._backoff import TRANSIENT_STATUSES, wait_log
@@ -36,6 +36,7 @@ from unibus.errors import (
     VerificationError,
     WrongBusError,
 )
+from unibus.model.api.health import Health
 from unibus.model.api.schemas import (
     AppendRequest,
     AuditPage,
@@ -51,13 +52,12 @@ from unibus.model.api.schemas import (
     ReplicaCount,
     RoomsPage,
 )
-from unibus.model.bodies import StrictModel
 
 DEFAULT_TIMEOUT = 30.0  # seconds per call, including retries
 WAIT_NOTICE_DELAY = 1.0  # seconds of failover after which the cause is logged
 MAX_VIEW_AGE = 5.0  # seconds for which `locate` may reuse the response to `get_bus`
 JSON_HEADERS = {"Content-Type": "application/json"}
-Model = TypeVar("Model", bound=StrictModel)
+Model = TypeVar("Model", bound=BaseModel)
 T = TypeVar("T")
 
 log = logging.getLogger("unibus.client")
@@ -206,6 +206,10 @@ class ControlApi:
     async def list_invitations(self) -> InvitationList:
         """Fetch the records of this identity's unanswered invitations."""
         return await self.call(InvitationList, "GET", URL("/v1/invitations"))
+
+    async def get_health(self, node: URL) -> Health:
+        """Fetch one node's full health report, without retries or failover."""
+        return await self._call_node(node, Health, "GET", URL("/v1/health"), timeout=None)
 
     async def set_replicas(self, replicas: int) -> None:
         """Raise the cluster's replica count. Requires the admin role."""

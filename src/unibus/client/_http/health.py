@@ -1,18 +1,23 @@
-"""Fetches a node's health. No identity is required."""
+"""Fetches a node's health. `/healthz` needs no identity, but is brief through a proxy; `/v1/health` is signed."""
 
 import contextlib
 import ssl
+import time
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import aiohttp
 from pydantic import ValidationError
 from yarl import URL
 
-from unibus.client._http.nodes import parse_urls
+from unibus.client._http.api import ControlApi
+from unibus.client._http.bus_id import claimed_bus_id
+from unibus.client._http.nodes import format_url, parse_urls
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.session import connection_error, describe_response, new_session, read_body
-from unibus.errors import UnibusError, UnreachableError, VerificationError
-from unibus.model.api.health import Health
+from unibus.crypto.identity import Identity
+from unibus.errors import ForbiddenError, UnibusError, UnreachableError, VerificationError
+from unibus.model.api.health import BriefHealth, Health, PublicHealth
 from unibus.model.api.problem import GATEWAY_STATUSES
 
 
@@ -22,7 +27,7 @@ class NodeHealth:
 
     Attributes:
         url: The node's URL.
-        health: What the node reports at `/healthz`, or None if it did not respond.
+        health: The node's full report, or None if it could not be fetched.
         error: Why there is no report.
     """
 
@@ -31,21 +36,26 @@ class NodeHealth:
     error: UnibusError | None = None
 
 
-async def check_node(url: str, timeout: float, tls: ssl.SSLContext | None) -> NodeHealth:
+async def check_node(
+    url: str, timeout: float, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity]
+) -> NodeHealth:
     """Fetch one node's health, returning any error instead of raising it."""
     try:
-        return NodeHealth(url, await fetch_health(url, timeout, tls))
+        return NodeHealth(url, await fetch_health(url, timeout, tls, load_identity=load_identity))
     except UnibusError as error:
         return NodeHealth(url, error=error)
 
 
-async def fetch_health(url: str, timeout: float, tls: ssl.SSLContext | None = None) -> Health:
-    """Fetch `/healthz` from the first node that responds.
+async def fetch_health(
+    url: str, timeout: float, tls: ssl.SSLContext | None = None, *, load_identity: Callable[[], Identity] | None = None
+) -> Health:
+    """Fetch the full health report of the first node that responds.
 
     Args:
         url: One or more node URLs, separated by commas.
-        timeout: Seconds per node.
+        timeout: Seconds per request.
         tls: The TLS context, or None to trust the system's CAs.
+        load_identity: Returns a user's identity. It is called only if the node is behind a proxy.
 
     Returns:
         The node's report, whether it is healthy or degraded.
@@ -53,15 +63,41 @@ async def fetch_health(url: str, timeout: float, tls: ssl.SSLContext | None = No
     Raises:
         UnreachableError: No node responded.
         VerificationError: A node's certificate or response is invalid.
+        ForbiddenError: The node is behind a proxy, and there is no identity or the signed request failed.
     """
+    node, health = await fetch_public_health(url, timeout, tls)
+    if isinstance(health, Health):
+        return health
+    problem = f"{format_url(node)} reports only its status ({health.status}) through a proxy"
+    advice = "use the node's own address, on its host"
+    if load_identity is None:
+        raise ForbiddenError(f"{problem}; for the full report, use an identity, or {advice}")
+    try:
+        return await _fetch_signed(node, load_identity(), timeout, tls)
+    except UnibusError as error:
+        raise ForbiddenError(f"{problem}; {advice}, because a signed request failed: {error.message}") from error
+
+
+async def fetch_public_health(url: str, timeout: float, tls: ssl.SSLContext | None) -> tuple[URL, Health | BriefHealth]:
+    """Return the first node that responds, and its `/healthz`."""
     *others, last = parse_urls(url)
     for node in others:
         with contextlib.suppress(UnreachableError):
-            return await _fetch(node, timeout, tls)
-    return await _fetch(last, timeout, tls)
+            return node, await _fetch(node, timeout, tls)
+    return last, await _fetch(last, timeout, tls)
 
 
-async def _fetch(node: URL, timeout: float, tls: ssl.SSLContext | None) -> Health:
+async def _fetch_signed(node: URL, identity: Identity, timeout: float, tls: ssl.SSLContext | None) -> Health:
+    api = ControlApi(str(node), identity.signing, time.time, timeout, tls)
+    await api.open()
+    try:
+        api.bus = claimed_bus_id(await api.get_bus())
+        return await api.get_health(node)
+    finally:
+        await api.close()
+
+
+async def _fetch(node: URL, timeout: float, tls: ssl.SSLContext | None) -> Health | BriefHealth:
     try:
         async with (
             new_session(tls, aiohttp.ClientTimeout(total=timeout), node) as session,
@@ -75,8 +111,8 @@ async def _fetch(node: URL, timeout: float, tls: ssl.SSLContext | None) -> Healt
     except (aiohttp.ClientError, OSError) as error:
         raise connection_error(node, error) from error
     with contextlib.suppress(ValidationError):
-        health = Health.model_validate_json(body)
-        if health.node:  # many other services respond with {"status": "ok"}
+        health = PublicHealth.model_validate_json(body).root
+        if isinstance(health, BriefHealth) or health.node:  # many other services respond with {"status": "ok"}
             return health
     error_type = UnreachableError if response.status in GATEWAY_STATUSES else VerificationError
     raise error_type(describe_response(response))

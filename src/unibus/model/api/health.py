@@ -1,13 +1,13 @@
-"""The body of `/healthz`, shared by the daemon and its clients.
+"""The bodies of `/healthz` and `/v1/health`, shared by the daemon and its clients.
 
-The endpoint needs no authentication, so no field may contain a secret, a user or a local path. Defaults are
+`/healthz` needs no authentication, so no field may contain a secret, a user or a local path. Defaults are
 pessimistic: an omitted field never makes a node look healthy or secure. Fields with `exclude=True` are inputs to the
 daemon's health evaluation and are not serialized.
 """
 
 from typing import Annotated, Literal
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, RootModel
 from pydantic.json_schema import SkipJsonSchema
 
 from unibus.model.api.replicas import ReplicaStatus
@@ -183,3 +183,18 @@ class Health(_HealthModel):
     def encrypted_on_network(self) -> bool:
         """Whether clients' TLS ends at the node, or at a proxy on its host."""
         return self.tls or (self.tls_proxy and self.loopback_only)
+
+
+class BriefHealth(_HealthModel):
+    """What `/healthz` reports through a proxy."""
+
+    model_config = ConfigDict(extra="forbid")  # tells it apart from `Health`
+
+    status: Literal["ok", "degraded"]
+    time: float | None = Field(description="The node's clock, in Unix seconds.")
+
+
+class PublicHealth(RootModel[Annotated[BriefHealth | Health, Field(union_mode="left_to_right")]]):
+    """The body of `/healthz`: brief through a proxy, otherwise the full report."""
+
+    model_config = ConfigDict(defer_build=True)

@@ -104,8 +104,10 @@ async def test_clients_of_one_proxy_have_separate_limits(bus: BusEndpoint) -> No
 
 @pytest.mark.parametrize(("peer", "believed"), [(PROXY, True), ("127.0.0.3", False)])
 async def test_only_a_trusted_proxy_can_claim_tls(bus: BusEndpoint, peer: str, believed: bool) -> None:
-    async with forwarded(peer, "192.0.2.4") as http, http.get(f"{bus.url}/healthz") as response:
-        health = await response.json()
+    async with forwarded(peer, "192.0.2.4") as http:
+        del http.headers["X-Forwarded-For"]  # which would make the report brief
+        async with http.get(f"{bus.url}/healthz") as response:
+            health = await response.json()
     assert (health["tls"], health["tls_proxy"]) == (False, believed)
 
 

@@ -1,4 +1,4 @@
-"""The `/healthz`, `/readyz` and `/livez` endpoints. They are public, so they reveal no secrets or users.
+"""The health endpoints. Only `/v1/health` is signed, so they reveal no secrets or users.
 
 Health is a pure function of the status that the running components report. Ready means that the node can serve clients.
 A degraded node usually can: a load balancer must not drop all nodes because one is down. Live means that the event loop
@@ -8,10 +8,20 @@ is running.
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 
-from aiohttp import web
+from aiohttp import hdrs, web
 
-from unibus.model.api.health import BlobStatus, BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
+from unibus.model.api.health import (
+    BlobStatus,
+    BriefHealth,
+    BrokerStatus,
+    Health,
+    HeartbeatStatus,
+    PublicHealth,
+    StoreStatus,
+    TlsStatus,
+)
 from unibus.model.sizes import format_size
+from unibus.server.http.auth import Authenticator
 from unibus.server.http.forwarding import with_tls_proxy
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 
@@ -142,13 +152,25 @@ def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
     ]
 
 
-def health_operations(get_health: HealthReporter, get_readiness_errors: Callable[[], list[str]]) -> list[Operation]:
+def health_operations(
+    authenticator: Authenticator, get_health: HealthReporter, get_readiness_errors: Callable[[], list[str]]
+) -> list[Operation]:
     """Return the health, readiness and liveness operations."""
 
     async def healthz(request: web.Request) -> web.Response:
-        """Get the node's health and its effective security posture."""
-        report = with_tls_proxy(await get_health(), request)
+        """Get the node's health and its effective security posture.
+
+        A request with `X-Forwarded-For`, which proxies add, gets only the status and the time.
+        """
+        report: Health | BriefHealth = with_tls_proxy(await get_health(), request)
+        if hdrs.X_FORWARDED_FOR in request.headers:  # from any peer, so that it does not depend on --trusted-proxy
+            report = BriefHealth(status=report.status, time=report.time)
         return _response(200 if report.status == "ok" else 503, report.model_dump_json(indent=2), "application/json")
+
+    async def get_full_health(request: web.Request) -> web.Response:
+        """Get the node's full health report, also through a proxy. Any user may."""
+        await authenticator.authenticate(request)
+        return _response(200, with_tls_proxy(await get_health(), request).model_dump_json(), "application/json")
 
     async def readyz(_request: web.Request) -> web.Response:
         """Check whether the node can serve clients. A degraded node may still be ready."""
@@ -159,13 +181,14 @@ def health_operations(get_health: HealthReporter, get_readiness_errors: Callable
         """Check whether the process is responsive."""
         return _response(200, "live", "text/plain")
 
-    healthy, degraded = ResponseSpec(200, "Healthy", Health), ResponseSpec(503, "Degraded, with reasons", Health)
+    healthy, degraded = ResponseSpec(200, "Healthy", PublicHealth), ResponseSpec(503, "Degraded", PublicHealth)
     ready, not_ready = (
         ResponseSpec(200, "`ready`", "text/plain"),
         ResponseSpec(503, "One reason per line", "text/plain"),
     )
     return [
         Operation("GET", "/healthz", healthz, Auth.NONE, [healthy, degraded], allow_head=True),
+        Operation("GET", "/v1/health", get_full_health, Auth.USER, [ResponseSpec(200, "Healthy or degraded", Health)]),
         Operation("GET", "/readyz", readyz, Auth.NONE, [ready, not_ready], allow_head=True),
         Operation("GET", "/livez", livez, Auth.NONE, [ResponseSpec(200, "`live`", "text/plain")], allow_head=True),
     ]

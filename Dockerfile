@@ -2,7 +2,7 @@
 FROM debian:bookworm-slim
 
 RUN apt-get update \
-    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates python3-venv \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends age ca-certificates python3-venv \
     && rm -rf /var/lib/apt/lists/*
 
 WORKDIR /usr/src/unibus

@@ -119,7 +119,9 @@ def test_default_user_with_a_mounted_identity(image: Image, tmp_path: Path) -> N
         os.chown(secret, 0, int(execute("id", "-g")))
         secret.chmod(0o440)
         execute("unibus", "--identity", "/run/secrets/identity", "room", "create", "ops")
-        execute("unibus", "backup", "bus.backup")
+        execute("age-keygen", "-o", "backup.key")
+        execute("unibus", "backup", "bus.age", "--encrypt-to", execute("age-keygen", "-y", "backup.key").strip())
+        execute("unibus", "verify", "bus.age", "--decrypt-with", "backup.key")
 
 
 def test_arbitrary_user_survives_an_fs_group_remount(image: Image, tmp_path: Path) -> None:

@@ -23,6 +23,11 @@ def new_token(context: ClientContext, url: str | None, ca_file: Path | str | Non
     """Generate a token for the given or the known nodes, with the certificates in `ca_file` if they use https."""
     api = context.api
     nodes = shareable_nodes(api.nodes.configured, api.public_url) if url is None else parse_urls(url)
+    if (api.url.scheme, nodes[0].scheme) == ("https", "http"):
+        log.warning(
+            "the invite points to %s, but you reach the bus over TLS: check for a missing https://",
+            format_url(nodes[0]),
+        )
     ca = read_certificates(ca_file) if ca_file and nodes[0].scheme == "https" else ()
     if len(ca) > MAX_INVITE_CAS:
         log.warning("the invite includes no CA: %s has more than %d certificates", ca_file, MAX_INVITE_CAS)

@@ -39,6 +39,7 @@ def test_tls_environment_applies_to_all_commands(mtls_daemon: CliDaemon, authori
     cli_user.run_ok("room", "create", "ops")
     cli_user.run_ok("send", "ops", "over tls")
     assert "over tls" in cli_user.run_ok("tail", "ops", "--since", "start", "--count", "1")
+    assert "missing https://" in cli_user.run("user", "invite", "--at", "http://bus.example:8470").err
     assert cli_user.run("--json", "health").json[0]["tls"] is True
     assert "not highly available" in cli_user.run_ok("health")
     assert "not highly available" in cli_user.run_ok("posture")
@@ -87,6 +88,13 @@ def test_certificate_error_suggests_matching_fix(
     error = asyncio.run(attempt())
     assert fault in error  # newer OpenSSL versions append details
     assert error.endswith(remedy)
+
+
+def test_gateway_with_tls_rejects_an_http_url(authority: LocalCA, tmp_path: Path) -> None:
+    chain, key = authority.server()
+    flags = (f"--tls-cert={chain}", f"--tls-key={key}", "--public-url=http://alerts.example")
+    result = CliUser(tmp_path / "ada").run("gateway", *flags)
+    assert (result.status, "serves only TLS: use https://" in result.err) == (2, True)
 
 
 def test_nats_port_is_detected(tmp_path: Path) -> None:

@@ -94,6 +94,8 @@ def command(
 
     tls = _load_tls(tls_cert, tls_key)
     public = _parse_url(public_url, "--public-url") if public_url else None
+    if tls and public and public.scheme == "http":
+        raise click.UsageError(f"--public-url {public} cannot work, because the gateway serves only TLS: use https://")
     services = [_parse_url(url, "--push-service", ("https",)) for url in push_service]
     _select_gateway(cli)
     options = GatewayOptions(

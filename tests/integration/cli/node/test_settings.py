@@ -37,6 +37,7 @@ def test_kubernetes_service_links_are_not_reported() -> None:
         ({"UNIBUS_NATS_BLOB_PERCENT": "10"}, "--nats-blob-percent requires --store kv"),
         ({"UNIBUS_DECRYPT_WITH": "backup.key"}, "--decrypt-with requires --import"),
         ({"UNIBUS_TLS": "auto", "UNIBUS_TLS_CERT": "node.crt"}, "--tls auto creates its own certificate"),
+        ({"UNIBUS_TLS": "auto", "UNIBUS_PUBLIC_URL": "http://bus.example:8470"}, "serves only TLS: use https://"),
     ],
 )
 async def test_ineffective_setting_stops_the_daemon(tmp_path: Path, variables: dict[str, str], message: str) -> None:

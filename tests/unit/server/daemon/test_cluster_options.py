@@ -48,6 +48,11 @@ def test_a_cluster_on_loopback_needs_no_certificates(secret_file: Path) -> None:
     assert SECRET not in repr(options)
 
 
+def test_tls_routes_need_certificates(secret_file: Path) -> None:
+    with pytest.raises(StartupError, match="set them, or use nats://"):
+        check(loopback_flags(secret_file, routes="tls://127.0.0.1:6251"))
+
+
 def test_routes_get_default_port_and_exclude_self(secret_file: Path) -> None:
     tls = {"route_tls_cert": Path("c"), "route_tls_key": Path("k"), "route_tls_ca": Path("a")}
     flags = loopback_flags(secret_file, cluster_bind="10.0.0.2:6250", routes=REMOTE_ROUTES, **tls)

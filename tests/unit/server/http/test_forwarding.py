@@ -1,5 +1,7 @@
 """Client addresses behind proxies, and the flags that configure them."""
 
+from typing import Any
+
 import pytest
 
 from unibus.errors import StartupError
@@ -59,3 +61,26 @@ def test_relay_does_not_expose_an_open_server_on_a_private_network() -> None:
     assert not resolve(Flags(nats_bind="10.0.0.1:4250", bus_auth="off")).nats_relay
     assert not resolve(Flags(nats_url="tls://nats.internal:4222", bus_auth="off")).nats_relay
     assert resolve(Flags(bus_auth="off")).nats_relay
+
+
+@pytest.mark.parametrize(
+    ("working", "change", "fix"),
+    [
+        (
+            {"tls": "auto", "public_url": "http://bus.example", "trusted_proxy": ("::1",)},
+            {"trusted_proxy": ()},
+            "use https://",
+        ),
+        (
+            {"public_url": "http://10.0.0.1:8470", "http_bind": "10.0.0.1:8470", "trusted_proxy": ("::1",)},
+            {"tls": "auto"},
+            "use https://",
+        ),
+        ({"public_url": "https://10.0.0.1:8470"}, {"http_bind": "10.0.0.1:8470"}, "add --tls auto, or use http://"),
+        ({"tls": "auto", "nats_url": "nats://127.0.0.1"}, {"nats_relay": "off"}, "use tls://, or set --nats-relay on"),
+    ],
+)
+def test_scheme_must_fit_the_tls_settings(working: dict[str, Any], change: dict[str, Any], fix: str) -> None:
+    resolve(Flags(**working))
+    with pytest.raises(StartupError, match=fix):
+        resolve(Flags(**working | change))

@@ -101,7 +101,10 @@ def describe_connect_error(error: Exception) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not trusted: {describe_certificate_error(error, '--nats-ca')}"
     if isinstance(error, ssl.SSLError):
-        return 'the TLS handshake failed: add handshake_first: "500ms" to the tls block of its configuration'
+        return (
+            'the TLS handshake failed: add handshake_first: "500ms" to the tls block of its configuration, '
+            "or use nats:// if it is on loopback and has no TLS"
+        )
     if isinstance(error, OSError) and error.strerror:
         return error.strerror.lower()
     return "timed out" if isinstance(error, TimeoutError) else str(error).lower()

@@ -70,6 +70,8 @@ def resolve_cluster(
     if not others:
         raise StartupError("--routes points only to this node: add the other nodes")
     tls = _route_tls(flags, [host, *(peer for peer, _ in others)])
+    if tls is None and any(url.scheme == "tls" for url in urls):
+        raise StartupError("tls:// in --routes has no effect without the --route-tls-* flags: set them, or use nats://")
     secret, warnings = _resolve_secret(flags, urls)
     return ClusterOptions(flags.cluster_name, (host, port), others, secret, tls, warnings)
 

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from yarl import URL
+
 from unibus.errors import InvalidInputError, StartupError
 from unibus.model.addresses import is_loopback
 from unibus.model.names import NODE
@@ -121,7 +123,7 @@ def resolve(flags: Flags) -> Options:
     )
     clustered = cluster_options is not None
     _check_store_flags(flags, store)
-    return Options(
+    options = Options(
         http_host=http_host,
         http_port=http_port,
         nats_host=nats_host,
@@ -154,6 +156,26 @@ def resolve(flags: Flags) -> Options:
         import_sha256=flags.import_sha256,
         decrypt_with=flags.decrypt_with,
     )
+    _check_schemes(options)
+    return options
+
+
+def _check_schemes(options: Options) -> None:
+    """Reject URLs that contradict the node's TLS settings, unless a proxy could make them work."""
+    url = URL(options.public_url or "")
+    is_own_listener = (url.host, url.port) == (options.http_host, options.http_port)
+    if options.tls is None:
+        if url.scheme == "https" and is_own_listener:
+            raise StartupError(
+                f"--public-url {url} is this node's own port, which has no TLS: add --tls auto, or use http://"
+            )
+        return
+    if url.scheme == "http" and (is_own_listener or not options.trusted_proxies.networks):
+        raise StartupError(f"--public-url {url} cannot work, because this node serves only TLS: use https://")
+    if options.nats_url and not options.nats_url.secure and not options.nats_relay:
+        raise StartupError(
+            f"clients of a node with TLS refuse --nats-url {options.nats_url}: use tls://, or set --nats-relay on"
+        )
 
 
 def _check_store_flags(flags: Flags, store: str) -> None:

@@ -79,12 +79,12 @@ class PeerTracker:
     def node_states(self) -> list[PeerState]:
         """Return the state of every node, taking the time of the newest heartbeat as the present."""
         nodes = self.kv.nodes() if self.kv is not None else {}
-        heartbeats = {name: (heartbeat.value, heartbeat.timestamp) for name, heartbeat in nodes.items()}
-        return parse_heartbeats(heartbeats, max((timestamp for _, timestamp in heartbeats.values()), default=0.0))
+        now = max((heartbeat.timestamp for heartbeat in nodes.values() if heartbeat.received), default=time.time())
+        return parse_heartbeats(nodes, now)
 
     def live_nodes(self) -> list[str]:
-        """Return the names of the nodes with a recent heartbeat."""
-        return [node.name for node in self.node_states() if node.alive]
+        """Return the names of the nodes that may be serving, even if they are not known to be alive."""
+        return self.kv.lease_holders() if self.kv is not None else []
 
     async def join(self, kv: KvStore, load_state: Callable[[], Awaitable[None]]) -> None:
         """Wait until this node may serve and `load_state` has succeeded.

@@ -60,27 +60,28 @@ class PeerState:
         age: Seconds since the heartbeat.
         heartbeat: Its contents, or None if it could not be parsed.
         clock_offset: Seconds by which the node's clock was ahead of the one that timed its arrival.
+        received: False if the heartbeat was only found in the store, so that `age` depends on a server's clock.
     """
 
     name: str
     age: float
     heartbeat: Heartbeat | None
-    clock_offset: float = 0.0
+    clock_offset: float
+    received: bool
 
     @property
     def alive(self) -> bool:
-        """Whether the heartbeat is recent."""
-        return self.age <= HEARTBEAT_TIMEOUT
+        """Whether the heartbeat is known to be recent."""
+        return self.received and self.age <= HEARTBEAT_TIMEOUT
 
 
-def parse_heartbeats(heartbeats: Mapping[str, tuple[bytes, float]], now: float) -> list[PeerState]:
-    """Parse each node's (payload, timestamp) pair, sorted by name. `now` is on the timestamps' clock."""
+def parse_heartbeats(heartbeats: Mapping[str, tuple[bytes, float, bool]], now: float) -> list[PeerState]:
+    """Parse each node's (payload, timestamp, received) triple, sorted by name. `now` is on the timestamps' clock."""
     states = []
-    for name, (value, timestamp) in sorted(heartbeats.items()):
+    for name, (value, timestamp, received) in sorted(heartbeats.items()):
         heartbeat = _decode(value)
-        states.append(
-            PeerState(name, max(0.0, now - timestamp), heartbeat, heartbeat.now - timestamp if heartbeat else 0.0)
-        )
+        clock_offset = heartbeat.now - timestamp if heartbeat else 0.0
+        states.append(PeerState(name, max(0.0, now - timestamp), heartbeat, clock_offset, received))
     return states
 
 

@@ -187,7 +187,7 @@ def _cluster_admin(state: NodeState, broker: Broker) -> ClusterAdminService:
     kv = state.stores.kv
 
     def node_liveness() -> dict[str, bool]:
-        return {peer.name: peer.alive for peer in state.peers.node_states()}
+        return {peer.name: peer.name in state.peers.live_nodes() for peer in state.peers.node_states()}
 
     async def forget(name: str) -> None:
         if kv is not None:

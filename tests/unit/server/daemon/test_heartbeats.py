@@ -25,7 +25,7 @@ def heartbeat(**changes: object) -> Heartbeat:
 
 def peer_states(*nodes: tuple[str, Heartbeat, float]) -> list[PeerState]:
     """Parse (name, heartbeat, timestamp) triples at time 1000."""
-    return parse_heartbeats({name: (payload.encode(), timestamp) for name, payload, timestamp in nodes}, 1000.0)
+    return parse_heartbeats({name: (payload.encode(), timestamp, True) for name, payload, timestamp in nodes}, 1000.0)
 
 
 def test_node_is_down_after_timeout() -> None:
@@ -36,7 +36,7 @@ def test_node_is_down_after_timeout() -> None:
 
 @pytest.mark.parametrize("payload", [b"", b"{}", b"no json", b'{"instance": 1}', b"\xff"])
 def test_unparsable_heartbeat_is_harmless(payload: bytes) -> None:
-    (node,) = parse_heartbeats({"a": (payload, 1000.0)}, 1000.0)
+    (node,) = parse_heartbeats({"a": (payload, 1000.0, True)}, 1000.0)
     assert (node.heartbeat, node.alive) == (None, True)
     assert find_name_conflict([node], "a", "i") is None
     assert find_settings_conflict([node], "b", SETTINGS) is None

@@ -40,7 +40,7 @@ def confirmation_subject(node: str) -> str:
 
 
 class PeerConfirmations:
-    """Requests and gives confirmations for `node`. `live_nodes` returns the nodes with a recent heartbeat."""
+    """Requests and gives confirmations for `node`. `live_nodes` returns the nodes that may be serving."""
 
     def __init__(
         self, node: str, live_nodes: Callable[[], Collection[str]], wait_applied: WaitApplied, log: FilteringBoundLogger

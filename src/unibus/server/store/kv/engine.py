@@ -133,6 +133,10 @@ class KvStore:
         """Return each node's latest heartbeat."""
         return self._node.roster.heartbeats()
 
+    def lease_holders(self) -> list[str]:
+        """Return the nodes that may still be serving."""
+        return self._node.roster.seen_within(self._node.progress.lease)
+
     def receiving_from(self) -> tuple[str, ...] | None:
         """Return the nodes whose route to this node works, or None if that is unknown."""
         return self._node.roster.receiving_from()

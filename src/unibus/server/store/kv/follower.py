@@ -6,7 +6,6 @@ The follower never skips a sequence that may hold an entry, and never modifies a
 
 import asyncio
 import hashlib
-import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import pairwise
@@ -28,6 +27,7 @@ MAX_QUEUED_BYTES = 64 * 1024 * 1024
 """Messages beyond this limit are dropped from the queue and fetched later."""
 _CONCURRENT_GAP_CHECKS = 64
 _MAX_BATCH = 512
+_REMEMBERED_MESSAGES = 4096  # a duplicate of an older one causes a needless resynchronization
 _OVERHEAD = 2048  # approximate memory per message, excluding its payload
 REPLACED = "the cluster's record bucket was replaced"
 _POLL_INTERVAL = 0.02  # seconds between polls of a lagging server
@@ -84,7 +84,7 @@ class BucketFollower:
         self._queue: deque[StreamMessage] = deque()
         self._queued_bytes = 0
         self._target = 0
-        self._last_timestamp = math.inf
+        self._recent: deque[tuple[int, float]] = deque(maxlen=_REMEMBERED_MESSAGES)  # sequences and timestamps
         self._wake = asyncio.Event()
 
     async def load_roster(self, until: int) -> None:
@@ -102,11 +102,21 @@ class BucketFollower:
         Raises:
             StreamReplacedError: The message is new but reuses an applied sequence.
         """
-        if message.sequence <= self._progress.applied and message.timestamp > self._last_timestamp:
+        if message.sequence <= self._progress.applied and not self._is_late(message):
             raise StreamReplacedError(REPLACED)
         if not message.deleted:
             self._roster.refresh(message.key, message.data, direct=False)
         self._enqueue(message)
+
+    def _is_late(self, message: StreamMessage) -> bool:
+        """Return whether this message was already applied, or was skipped because it had been replaced.
+
+        Timestamps are compared only for equality, because each leader uses its own clock.
+        """
+        for sequence, timestamp in reversed(self._recent):
+            if sequence <= message.sequence:
+                return sequence < message.sequence or timestamp == message.timestamp
+        return not self._recent
 
     async def run(self) -> None:
         """Apply messages until cancelled or until storage or the connection fails."""
@@ -164,6 +174,7 @@ class BucketFollower:
 
     async def _apply(self, messages: Sequence[StreamMessage]) -> None:
         batch: list[tuple[StreamMessage, AppliedEntry]] = []
+        self._recent.extend((message.sequence, message.timestamp) for message in messages)
         for message in messages:
             if message.key.startswith("log."):
                 if message.deleted:
@@ -175,7 +186,6 @@ class BucketFollower:
         self._advance(messages[-1], await self._commit(batch) if batch else [])
 
     def _advance(self, message: StreamMessage, entries: Sequence[AppliedEntry]) -> None:
-        self._last_timestamp = message.timestamp
         self._progress.advance(message.sequence)
         self._on_applied(entries)
 

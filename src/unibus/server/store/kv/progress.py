@@ -15,7 +15,7 @@ class ReplicaProgress:
     """Replication progress, with a read lease that lasts `lease` seconds."""
 
     def __init__(self, lease: float) -> None:
-        self._lease = lease
+        self.lease = lease
         self._lease_start: float | None = None
         self._pending_acks: list[tuple[int, float]] = []
         self._waiters: list[tuple[int, int, asyncio.Future[None]]] = []
@@ -25,7 +25,7 @@ class ReplicaProgress:
 
     def is_current(self, now: float) -> bool:
         """Return whether the lease is valid."""
-        return self._lease_start is not None and now - self._lease_start <= self._lease
+        return self._lease_start is not None and now - self._lease_start <= self.lease
 
     def renewed_since(self, timestamp: float) -> bool:
         """Return whether a write or poll that started after `timestamp` has renewed the lease."""

@@ -1,6 +1,8 @@
 """The nodes that are registered in the bucket, and their latest heartbeats.
 
-Only the bucket adds and removes nodes. A heartbeat that arrives directly just refreshes its node's entry.
+Only the bucket adds and removes nodes. A heartbeat is either received, directly or as it is stored, or read from the
+bucket later. The age of one that was read is unknown: its timestamp comes from a leader whose clock may have been
+wrong. That timestamp is only ever displayed.
 """
 
 from collections.abc import Callable, Collection
@@ -14,10 +16,16 @@ LINK_TIMEOUT = 5.0
 
 
 class LatestHeartbeat(NamedTuple):
-    """A node's latest heartbeat, and when it arrived in Unix seconds on this node's clock."""
+    """A node's latest heartbeat.
+
+    Attributes:
+        timestamp: When it was received, in Unix seconds on this node's clock; otherwise when it was stored.
+        received: False if the node has not been heard from since this one started.
+    """
 
     value: bytes
     timestamp: float
+    received: bool
 
 
 class Roster:
@@ -26,14 +34,29 @@ class Roster:
     def __init__(self, clock: Callable[[], float], monotonic: Callable[[], float]) -> None:
         self._clock = clock
         self._now = monotonic
-        self._latest: dict[str, tuple[bytes, float]] = {}
+        self._stored: dict[str, StreamMessage] = {}
+        self._received: dict[str, tuple[bytes, float]] = {}
+        self._seen_at: dict[str, float] = {}  # when a heartbeat was last received or read
         self._direct_at: dict[str, float] = {}
         self._loaded_at = monotonic()
 
     def heartbeats(self) -> dict[str, LatestHeartbeat]:
         """Return the latest heartbeat of each node."""
         offset = self._clock() - self._now()
-        return {name: LatestHeartbeat(value, at + offset) for name, (value, at) in self._latest.items()}
+        return {
+            name: LatestHeartbeat(received[0], received[1] + offset, received=True)
+            if (received := self._received.get(name))
+            else LatestHeartbeat(message.data, message.timestamp, received=False)
+            for name, message in self._stored.items()
+        }
+
+    def seen_within(self, seconds: float) -> list[str]:
+        """Return the nodes that may have sent a heartbeat in the last `seconds`.
+
+        They are counted back from the newest heartbeat, because none is seen while this node is suspended.
+        """
+        since = max(self._seen_at.values(), default=0.0) - seconds
+        return sorted(name for name in self._stored if self._seen_at[name] >= since)
 
     def receiving_from(self) -> tuple[str, ...] | None:
         """Return the nodes whose heartbeats arrive directly, or None if it is too early to tell.
@@ -46,9 +69,8 @@ class Roster:
         return tuple(sorted(name for name, at in self._direct_at.items() if at > since))
 
     def load(self, messages: Collection[StreamMessage]) -> None:
-        """Replace the list with the bucket's. Newer heartbeats of the remaining nodes are kept."""
-        names = {parse_node_key(message.key) for message in messages}
-        self._latest = {name: latest for name, latest in self._latest.items() if name in names}
+        """Replace the list with the bucket's. Received heartbeats are kept."""
+        self._stored.clear()
         self._loaded_at = self._now()
         for message in messages:
             self.apply(message)
@@ -57,16 +79,15 @@ class Roster:
         """Add or remove the node of a stored heartbeat, which may be old. Other messages are ignored."""
         if (name := parse_node_key(message.key)) is None:
             return
-        stored_at = self._now() - max(0.0, self._clock() - message.timestamp)
         if message.deleted:
-            self._latest.pop(name, None)
-        elif name not in self._latest or self._latest[name][1] < stored_at:
-            self._latest[name] = message.data, stored_at
+            self._stored.pop(name, None)
+        else:
+            self._stored[name], self._seen_at[name] = message, self._now()
 
     def refresh(self, key: str, value: bytes, *, direct: bool) -> None:
         """Record a heartbeat that has just been sent or stored under `key`."""
-        name = parse_node_key(key)
-        if name is not None and name in self._latest:
-            self._latest[name] = value, self._now()
+        if (name := parse_node_key(key)) is not None:
+            now = self._seen_at[name] = self._now()
+            self._received[name] = value, now
             if direct:
-                self._direct_at[name] = self._now()
+                self._direct_at[name] = now

@@ -366,6 +366,15 @@ async def test_sizes_are_cached(store: BlobStore, dial: ClientProvider, bucket: 
     assert before - provider.uses < 10
 
 
+async def test_recounting_sizes_does_not_write(store: BlobStore, dial: ClientProvider, bucket: str) -> None:
+    other = ObjectBlobStore(dial, replicas=1, clock=time.time, bucket=bucket)
+    assert await other.sizes() == {}
+    await store.begin_upload(KEY, 5)
+    before = (await dial.api(f"STREAM.INFO.OBJ_{bucket}"))["state"]
+    assert await store.sizes() == await other.sizes() == {KEY: 5}
+    assert (await dial.api(f"STREAM.INFO.OBJ_{bucket}"))["state"] == before
+
+
 async def test_size_cache_resets_with_bucket(store: BlobStore, dial: ClientProvider, bucket: str) -> None:
     for number in range(5):
         await store.begin_upload(KEY._replace(blob=f"upload-{number}"), number)

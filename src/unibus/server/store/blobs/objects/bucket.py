@@ -45,6 +45,7 @@ class BlobBucket:
         self._replicas = replicas
         self._replicas_from = replicas_from
         self._exists = False
+        self._newest = 0  # the highest sequence that this node has written or seen
         self._create_lock = asyncio.Lock()
         self._batches = asyncio.Semaphore(_MAX_CONCURRENT_BATCHES)
 
@@ -70,13 +71,15 @@ class BlobBucket:
         batch_slot = self._batches if len(writes) > 1 else contextlib.nullcontext()
         async with batch_slot, self._jetstream() as js:
             try:
-                return await js.publish(writes)
+                sequence = await js.publish(writes)
             except APIError as error:
                 if error.err_code in jetstream.CONFLICT:
                     raise WriteConflictError from error
                 if error.err_code in jetstream.FULL:
                     raise BucketFullError from error
                 raise
+        self._newest = max(self._newest, sequence)
+        return sequence
 
     async def purge(self, subject: str, max_sequence: int | None = None) -> int:
         """Delete the messages on `subject`, optionally only through `max_sequence`, and return the count."""
@@ -99,6 +102,19 @@ class BlobBucket:
     async def write_barrier(self) -> int:
         """Write a marker and return its sequence. A leader that has it has all earlier acknowledged writes."""
         return await self.write(BucketWrite(self._subjects.barrier, b"", rollup=True))
+
+    async def last_sequence(self) -> int:
+        """Return a sequence that follows this node's writes, and most likely all others.
+
+        It writes a barrier only at first, and if the leader is behind what this node has seen.
+        """
+        newest = self._newest
+        async with self._jetstream() as js:
+            info = await js.stream_info(self._stream)
+        if info is None or not 0 < newest <= info.state.last_seq:
+            return await self.write_barrier()
+        self._newest = max(self._newest, info.state.last_seq)
+        return info.state.last_seq
 
     async def fetch_batch(self, subject: str, sequence: int, size: int) -> list[StreamMessage]:
         """Fetch about `size` bytes of messages starting at `sequence`. A lagging replica returns fewer."""

@@ -29,7 +29,7 @@ class SizeCache:
     async def refresh(self) -> Mapping[BlobKey, int]:
         """Refresh the cache and return the size of every upload and blob."""
         async with self._lock:
-            barrier = await self._bucket.write_barrier()
+            barrier = await self._bucket.last_sequence()
             # Uploads first, so that one that finishes meanwhile appears in at least one listing.
             uploads = await self._refresh_kind("U", barrier)
             return uploads | await self._refresh_kind("M", barrier)

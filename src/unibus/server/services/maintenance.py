@@ -25,6 +25,7 @@ PAGE_SIZE = 500
 SWEEP_INTERVAL = 3600.0  # seconds
 SWEEP_RETRY_INTERVAL = 15.0
 """Initial delay in seconds before retrying a failed sweep. It doubles after each failure."""
+_LOOP_LAG_INTERVAL = 5.0
 
 log = structlog.stdlib.get_logger("unibus.maintenance")
 
@@ -159,9 +160,9 @@ async def report_usage(
 
 
 async def report_loop_lag(report: Callable[[float], object]) -> None:
-    """Report the event loop's lag in seconds, once per second."""
+    """Report the event loop's lag in seconds, periodically."""
     loop = asyncio.get_running_loop()
     while True:
-        due = loop.time() + 1
-        await asyncio.sleep(1)
+        due = loop.time() + _LOOP_LAG_INTERVAL
+        await asyncio.sleep(_LOOP_LAG_INTERVAL)
         report(loop.time() - due)

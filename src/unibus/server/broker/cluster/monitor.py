@@ -28,7 +28,7 @@ from unibus.server.broker.system_connections import SystemConnections
 
 RECORDS_STREAM = "KV_unibus"
 """Backs the KV bucket of records. The store creates it."""
-POLL_INTERVAL = 1.0
+_STATUS_INTERVAL, _IDLE_STATUS_INTERVAL = 1.0, 2.0
 _IDLE_POLL_INTERVAL = 15.0
 _IDLE_AFTER = 10.0
 """Seconds for which the cluster must be healthy, and its messages and blobs unchanged, to count as idle."""
@@ -69,6 +69,11 @@ class ClusterMonitor:
         self.reason = "waiting for the cluster"
         self.status: ClusterStatus | None = None
         self.peers: dict[str, str] = {}
+
+    @property
+    def interval(self) -> float:
+        """Seconds until the server's status should be fetched for the next `poll`."""
+        return _STATUS_INTERVAL if self._active.is_set() else _IDLE_STATUS_INTERVAL
 
     async def poll(self, server_status: ServerStatus, on_deleted: Callable[[str], None]) -> None:
         """Refresh the state, and delete orphaned consumers if the set of servers has changed.

@@ -3,6 +3,7 @@
 A connection stays registered from its login request until it is closed or can no longer open.
 """
 
+import asyncio
 from collections import Counter
 from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
@@ -49,6 +50,7 @@ class ConnectionRegistry:
         self._connections: dict[int, RegisteredConnection] = {}
         self._pending: dict[int, RegisteredConnection] = {}
         self._counts: Counter[str] = Counter()
+        self._occupied = asyncio.Event()
         self.relayed: dict[int, str] = {}
         """The client addresses of connections that come through the HTTP port."""
         self.relay_users: dict[int, str | None] = {}
@@ -56,6 +58,10 @@ class ConnectionRegistry:
 
     def __len__(self) -> int:
         return sum(1 for connection in self._connections.values() if connection.is_open)
+
+    async def wait_occupied(self) -> None:
+        """Wait until there is a pending or open connection."""
+        await self._occupied.wait()
 
     def register(self, cid: int, user: str, now: float) -> RegisteredConnection:
         """Register a login request at time `now`, in seconds.
@@ -74,6 +80,7 @@ class ConnectionRegistry:
         connection = RegisteredConnection(cid, user, now)
         self._counts[user] += 1
         self._connections[cid] = self._pending[cid] = connection
+        self._occupied.set()
         return connection
 
     def get(self, cid: int) -> RegisteredConnection | None:
@@ -122,6 +129,8 @@ class ConnectionRegistry:
             self._counts[connection.user] -= 1
             if not self._counts[connection.user]:
                 del self._counts[connection.user]
+        if not self._connections:
+            self._occupied.clear()
 
     def revoke(self, user: str, room: str | None = None) -> list[int]:
         """Revoke a user's connections, or only those that may use `room`, and return their ids."""

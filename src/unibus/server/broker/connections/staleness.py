@@ -43,7 +43,7 @@ async def watch_staleness(
     clock: Callable[[], float],
     log: FilteringBoundLogger,
 ) -> None:
-    """Poll `stale_reason` until cancelled. `clock` is monotonic.
+    """Poll `stale_reason` while members are connected, until cancelled. `clock` is monotonic.
 
     Raises:
         BrokerUnavailableError: The members could not be disconnected.
@@ -56,3 +56,5 @@ async def watch_staleness(
         if timer.update(reason, clock()) and (count := await members.disconnect_all()):
             log.warning("node is stale: disconnected all members", reason=reason, members=count)
         await asyncio.sleep(_POLL_INTERVAL)
+        if not timer.is_stale:
+            await members.registry.wait_occupied()

@@ -126,11 +126,12 @@ async def watch_traffic(
     """
     polled_at = datetime.min.replace(tzinfo=UTC) + _MAX_ACTIVITY_LAG
     while True:
+        await registry.wait_occupied()
         await asyncio.sleep(POLL_INTERVAL)
         try:
             connections: list[ConnzEntry] = []
             slow: list[ConnzEntry] = []
-            if registry:  # polling would be most of an idle node's work
+            if registry:
                 connections, slow, polled_at = await _poll(conns, server_id, polled_at - _MAX_ACTIVITY_LAG)
             now = clock()
             for info in connections:

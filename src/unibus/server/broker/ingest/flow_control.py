@@ -1,6 +1,7 @@
 """Forwards readers' flow control responses to their consumers in the JetStream account."""
 
 import asyncio
+import contextlib
 import re
 
 from nats.aio.client import Client
@@ -13,6 +14,8 @@ from unibus.server.broker.settings.cluster import node_local
 WINDOW_SECONDS = 0.5
 WINDOW_MESSAGES = 1_000
 _OVERLAP_SECONDS = 0.05
+_IDLE_SECONDS = 5.0
+"""An unused subscription is also replaced, because messages that nats-server drops can use up its limit."""
 _SUBJECT = re.compile(rf"(\$JS\.FC\.{STREAM}\.[\w-]{{1,64}}\.[\w-]{{1,64}})(?:\.|\Z)", re.ASCII)
 
 
@@ -23,13 +26,16 @@ async def forward_flow_control(members: Client, core: Client, node: str | None) 
     subscription therefore has a message limit, and nats-server discards the excess instead of making the daemon
     read it. Consumers ignore duplicate responses and ask again for lost ones in their next heartbeat.
     """
+    used = asyncio.Event()
 
     async def forward(message: Msg) -> None:
+        used.set()
         if match := _SUBJECT.match(message.subject):
             await core.publish(match[1])
 
     previous: Subscription | None = None
     while True:
+        used.clear()
         current = await members.subscribe(node_local(FLOW_CONTROL, node), cb=forward)
         await current.unsubscribe(limit=WINDOW_MESSAGES)
         await asyncio.sleep(_OVERLAP_SECONDS)
@@ -37,3 +43,5 @@ async def forward_flow_control(members: Client, core: Client, node: str | None) 
             await previous.unsubscribe()
         previous = current
         await asyncio.sleep(WINDOW_SECONDS - _OVERLAP_SECONDS)
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(used.wait(), _IDLE_SECONDS)

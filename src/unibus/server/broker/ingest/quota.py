@@ -5,11 +5,11 @@ counts what its ingest service has stored since nats-server started, and decides
 """
 
 import asyncio
-import itertools
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 
 import nats.errors
 
+from unibus._util.tasks import wait_first
 from unibus.errors import ForbiddenError, QuotaExceededError, UnibusError, UnknownUserError
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.connections.traffic import POLL_INTERVAL
@@ -22,8 +22,8 @@ LOW_SPACE_DIVISOR = 10
 """Space is low when less than a tenth of the capacity is free."""
 LOW_SPACE_BYTES = 1 << 30
 """Space is also low below this many free bytes, which one user can send in four seconds. At most half the capacity."""
-_IDLE_POLL_FACTOR = 5
-"""Polling is this many times slower while this node stores no frames and nobody is over quota."""
+_QUIET_DELAY, _MAX_IDLE_DELAY = 4.0, 60.0
+"""Extra seconds between polls while this node stores no frames and nobody is over quota, and while no node does."""
 
 
 def low_space_threshold(capacity: int) -> int:
@@ -61,24 +61,30 @@ class MessageQuota:
         self._capacity = capacity
         self._log = context.log
         self._usage = SenderUsage()
-        self._has_new_frames = False
+        self._new_frames = asyncio.Event()
         self.exceeded: Mapping[str, QuotaExceededError] = {}
 
     def count(self, user: str, room: str, size: int) -> None:
         """Count a newly stored frame of `size` bytes."""
         self._usage.add(user, room, size, self._context.clock())
-        self._has_new_frames = True
+        self._new_frames.set()
 
-    async def run(self) -> None:
-        """Run until cancelled."""
-        for tick in itertools.count():
+    async def run(self, wait_active: Callable[[float], Awaitable[None]]) -> None:
+        """Run until cancelled. `wait_active` waits up to a number of seconds while the cluster is idle."""
+
+        async def wait_quiet() -> None:
+            await asyncio.sleep(_QUIET_DELAY)
+            await wait_active(_MAX_IDLE_DELAY)
+
+        while True:
+            self._new_frames.clear()
             try:
-                if self._has_new_frames or self.exceeded or tick % _IDLE_POLL_FACTOR == 0:
-                    self._has_new_frames = False
-                    await self._poll()
+                await self._poll()
             except (UnibusError, nats.errors.Error, TimeoutError, OSError) as error:
                 self._log.debug("cannot check the message quota", reason=str(error))
             await asyncio.sleep(POLL_INTERVAL)
+            if not self.exceeded:
+                await wait_first(self._new_frames.wait(), wait_quiet())
 
     async def _poll(self) -> None:
         self._usage.expire(self._context.clock())

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from unibus.errors import BrokerUnavailableError
-from unibus.server.broker.cluster import monitor
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.status import ServerStatus, fetch_status
@@ -97,7 +96,7 @@ class ServerMonitor:
             if self.context.server.needs_restart():
                 raise BrokerUnavailableError("a restart is needed to recover from a failed write")
             if self.cluster is not None:
-                await asyncio.sleep(monitor.POLL_INTERVAL)
+                await asyncio.sleep(self.cluster.interval)
 
     async def _poll(self, on_consumer_deleted: Callable[[str], None]) -> None:
         await self.refresh()

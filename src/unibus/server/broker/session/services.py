@@ -219,5 +219,5 @@ def _start_enforcement(
     scope.tasks.spawn(rate_watch, "rate limit watch")
     scope.tasks.spawn(watch_staleness(members, context.stale_reason, context.monotonic, log), "staleness watch")
     quota = MessageQuota(context, conns, monitor.status.max_bytes)
-    scope.tasks.spawn(quota.run(), "quota")
+    scope.tasks.spawn(quota.run(monitor.wait_active), "quota")
     return quota

@@ -1,5 +1,7 @@
 """The connection registry: a revocation reaches both open and pending connections."""
 
+import asyncio
+
 from unibus.server.broker.connections.registry import PENDING_TIMEOUT, ConnectionRegistry
 
 ALICE, BOB = "UALICE", "UBOB"
@@ -17,6 +19,19 @@ def test_user_revocation_reaches_all_states() -> None:
     assert not registry.mark_open(1)
     assert not registry.mark_open(2)
     assert registry.mark_open(4)
+
+
+async def test_watchers_sleep_only_while_there_is_no_connection() -> None:
+    registry = ConnectionRegistry()
+    for _ in range(2):
+        watcher = asyncio.create_task(registry.wait_occupied())
+        await asyncio.sleep(0)
+        assert not watcher.done()
+        registry.register(1, ALICE, 0.0)
+        registry.register(2, BOB, 0.0)
+        registry.remove(1)
+        await asyncio.wait_for(asyncio.gather(watcher, registry.wait_occupied()), 10)
+        registry.remove(2)
 
 
 def test_room_revocation_includes_undecided_logins() -> None:

@@ -15,7 +15,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.support.builders import identity
+from nats.aio.client import Client as NatsClient
+
+from tests.support.builders import identity, user
 from tests.support.daemon import Daemon, Process, fork, spawn
 from tests.support.processes import kill_nats_server, nats_server_pids, wait_nats_server_exit
 from tests.support.users import add_users, create_test_bus
@@ -206,6 +208,24 @@ class Cluster:
         url = ",".join(self[node].url for node in first) if only else self.urls(*first)
         async with connect(url, identity(name), ca=self.ca, state=state) as client:
             yield client
+
+    @asynccontextmanager
+    async def stock_client(self, node: str, name: str) -> AsyncIterator[NatsClient]:
+        """Connect a plain NATS client to one node, without failover."""
+        client, login = NatsClient(), identity(name).nats_login(self.bus_id, user(name))
+        try:
+            await client.connect(
+                f"tls://{self[node].spec.host}:{self[node].spec.nats_port}",
+                tls=self.tls,
+                tls_handshake_first=True,
+                nkeys_seed_str=login.seed,
+                token=login.token(),
+                allow_reconnect=False,
+                max_reconnect_attempts=1,
+            )
+            yield client
+        finally:
+            await client.close()
 
 
 @asynccontextmanager

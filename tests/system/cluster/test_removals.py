@@ -5,14 +5,13 @@ import json
 import os
 import signal
 import time
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack
 
 import pytest
 from nats.aio.client import Client as NatsClient
 from nats.aio.msg import Msg
 
-from tests.support.builders import identity, user
+from tests.support.builders import user
 from tests.support.clients import Tail, tail
 from tests.support.cluster import Cluster
 from unibus import Client
@@ -30,25 +29,6 @@ PAUSE_SECONDS = 2.0
 
 async def consumer_count(shared_cluster: Cluster, node: str) -> int:
     return int((await shared_cluster[node].health())["broker"]["consumers"])
-
-
-@asynccontextmanager
-async def stock_client(shared_cluster: Cluster, node: str, name: str) -> AsyncIterator[NatsClient]:
-    """Connect a plain NATS client to one node, without failover."""
-    client, login = NatsClient(), identity(name).nats_login(shared_cluster.bus_id, user(name))
-    await client.connect(
-        f"tls://127.0.0.1:{shared_cluster[node].spec.nats_port}",
-        tls=shared_cluster.tls,
-        tls_handshake_first=True,
-        nkeys_seed_str=login.seed,
-        token=login.token(),
-        allow_reconnect=False,
-        max_reconnect_attempts=1,
-    )
-    try:
-        yield client
-    finally:
-        await client.close()
 
 
 async def create_shared_room(stack: AsyncExitStack, ada: Client, bob: Client, name: str) -> tuple[Room, Tail]:
@@ -116,7 +96,7 @@ async def test_removal_deletes_consumers_of_a_paused_node(shared_cluster: Cluste
         ada = await stack.enter_async_context(shared_cluster.connect_as("ada", "n1", only=True))
         room = await ada.create_room("silent")
         await room.add("bob")
-        client = await stack.enter_async_context(stock_client(shared_cluster, "n2", "bob"))
+        client = await stack.enter_async_context(shared_cluster.stock_client("n2", "bob"))
         received = await open_delivery(client, room.id)
         await room.send("with bob")
         async with asyncio.timeout(30):

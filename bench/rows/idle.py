@@ -53,10 +53,12 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 
 
 async def _create_streams(cluster: PlainCluster) -> None:
-    async with nats_client(cluster.servers["n1"].url) as client:
+    async with nats_client(cluster.servers["n1"].url) as client, asyncio.timeout(30):
         for name in STREAMS:
             await client.jetstream().add_stream(name=name, subjects=[name], num_replicas=NODES)
-            await client.jetstream().publish(name, b"x")
+            while not (await client.jetstream().stream_info(name)).state.messages:
+                await client.publish(name, b"x")  # it is lost until the leader's subscription has reached this server
+                await asyncio.sleep(0.5)
 
 
 async def _cpu_and_traffic(processes: Sequence[int], servers: Sequence[int], seconds: float) -> Sample:

@@ -265,9 +265,9 @@ async def startup_error(node: ClusterNode, *flags: str, status: int = 1) -> str:
 async def test_mismatched_settings_prevent_startup(shared_cluster: Cluster) -> None:
     node = shared_cluster["n3"]
     assert await node.stop() == 0
-    environment = node.env
+    environment, tls_names = node.env, ("UNIBUS_TLS", "UNIBUS_PUBLIC_URL")
     try:
-        node.env = {name: value for name, value in environment.items() if not name.startswith("UNIBUS_TLS")}
+        node.env = {name: value for name, value in environment.items() if not name.startswith(tls_names)}
         assert "tls is off here and on on n" in await startup_error(node)
         assert "--bus-auth enforce" in await startup_error(node, "--bus-auth", "off", status=78)
         status, text = await run_until_exit(node.data_dir, "--store", "kv")  # without its cluster flags

@@ -3,6 +3,7 @@
 The summary hook is here because the xdist controller loads only the top-level conftest.
 """
 
+import gc
 import signal
 from collections.abc import Iterator
 
@@ -36,6 +37,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.nodeid.startswith("tests/system/") and not item.get_closest_marker("smoke"):
             item.add_marker(pytest.mark.system)
+
+
+def pytest_collection_finish() -> None:
+    """Spare the garbage collector the whole suite. Scanning it stalls an in-process broker past its login timeout."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -83,6 +83,7 @@ async def test_a_long_link_does_not_overflow_the_response(http: aiohttp.ClientSe
 
 
 @pytest.mark.parametrize("tls", [False, True])
+@pytest.mark.system
 async def test_idle_connections_are_evicted_but_subscribers_are_not(
     app_bus: AppBus, gateway: Gateway, tmp_path: Path, tls: bool
 ) -> None:
@@ -185,6 +186,7 @@ async def test_gotify(gateway: Gateway, app_bus: AppBus, ops: Room) -> None:
         assert (await post(http, "/private/message", json=fields))[0] == 403
 
 
+@pytest.mark.system
 async def test_rate_limits_spare_other_tokens(app_bus: AppBus, gateway: Gateway) -> None:
     with run_gateway(app_bus.app, "--rate", "0.2") as url:
         async with aiohttp.ClientSession(url) as http:

@@ -90,6 +90,7 @@ async def test_pairing_needs_a_fresh_code_and_a_safe_endpoint(site: Site) -> Non
         assert (await site.submit(url, code, await site.subscribe(url)))[0] == 401
 
 
+@pytest.mark.system
 async def test_an_invalid_link_neither_blocks_nor_hides_an_alert(site: Site, ops: Room) -> None:
     links = ("https://xn--", "//a][@", "http://1.2.3.999/", "http://a b/", "javascript:alert(1)")
     with site.gateway() as url:

@@ -151,6 +151,7 @@ async def test_keepalives_until_revocation(bus: AppBus, monkeypatch: pytest.Monk
         assert socket.close_code == aiohttp.WSCloseCode.POLICY_VIOLATION
 
 
+@pytest.mark.system
 async def test_open_subscriptions_are_limited(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     path = f"/{rooms[0].name},{rooms[1].name}/json"
     responses = await asyncio.gather(*(phone.get(path) for _ in range(35)))

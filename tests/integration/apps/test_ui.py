@@ -137,6 +137,7 @@ async def test_preferences_persist_and_revocation_shows(http: ClientSession, bus
         assert "rooms" not in await wait_phase(carol, "revoked")
 
 
+@pytest.mark.system
 async def test_demo_keeps_the_token_off_the_command_line(tmp_path: Path) -> None:
     env = os.environ | {"BROWSER": "echo", "TMPDIR": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path)}
     command = Path(sys.executable).with_name("unibus"), "ui", "--demo", "--json"

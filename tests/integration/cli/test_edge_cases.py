@@ -30,6 +30,7 @@ def test_follower_exits_when_pipe_closes(ada: CliUser, room: str, command: str) 
         assert process.stderr.read() == b""
 
 
+@pytest.mark.system
 def test_follower_keeps_running_on_read_write_pipe(ada: CliUser, room: str) -> None:
     """After `exec 3<>pipe` the command's own output makes the pipe readable, which must not count as closed."""
     os.mkfifo(ada.home / "pipe")

@@ -115,6 +115,7 @@ def test_proxy_variables(proxy: str, no_proxy: str) -> None:
 @example("IDENTITY", "loop")
 @example("STATE", "/")
 @example("STATE", "deep")
+@pytest.mark.system
 def test_unibus_variables(name: str, value: str) -> None:
     with environment(**{f"UNIBUS_{name}": value}):
         load_settings()

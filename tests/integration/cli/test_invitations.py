@@ -1,5 +1,7 @@
 """Tests for `unibus room invitations|accept|decline` and direct rooms."""
 
+import pytest
+
 from tests.integration.cli.conftest import UserFactory
 from unibus.client.identities.identity_file import state_path
 
@@ -23,6 +25,7 @@ def test_accept_and_decline(add_user: UserFactory) -> None:
     assert bob.run_json("room", "invitations") == []
 
 
+@pytest.mark.system
 def test_direct_message(add_user: UserFactory) -> None:
     bob, cyd = add_user("bob-direct"), add_user("cyd-direct")
     assert "bob-direct has not accepted" in cyd.run("send", "@bob-direct", "hi").err

@@ -168,6 +168,7 @@ async def test_daemon_usage_errors(tmp_path: Path, arguments: list[str], output:
 @pytest.mark.parametrize(
     "program", [[DAEMON], [sys.executable, "-m", "unibus.server.daemon"]], ids=["script", "module"]
 )
+@pytest.mark.system
 def test_daemon_script_and_module_are_equivalent(cli_user: CliUser, program: list[str | Path]) -> None:
     result = subprocess.run(
         [*program, "--store"], cwd=cli_user.home, env=cli_user.environment, capture_output=True, text=True, check=False
@@ -186,6 +187,7 @@ def test_version(cli_user: CliUser) -> None:
     assert cli_user.run_ok("--version").startswith("unibus, version ")
 
 
+@pytest.mark.system
 def test_demo_succeeds_and_cleans_up(cli_user: CliUser, tmp_path: Path) -> None:
     tmp = tmp_path / "tmp"
     tmp.mkdir()

@@ -82,6 +82,7 @@ def test_rejects_invalid_card(ada: CliUser, outsider: CliUser) -> None:
     assert "eve" not in ada.run_ok("user", "list")
 
 
+@pytest.mark.system
 def test_revocation_is_immediate(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-r")
     grace.run_ok("room", "list")
@@ -101,6 +102,7 @@ def test_self_revocation(ada: CliUser, add_user: UserFactory) -> None:
     assert "gina" not in ada.run_ok("user", "list")
 
 
+@pytest.mark.system
 def test_room_lifecycle(ada: CliUser, add_user: UserFactory) -> None:
     add_user("grace-o")
     lines = ada.run_ok("room", "create", "ops").splitlines()
@@ -129,6 +131,7 @@ def test_room_lifecycle(ada: CliUser, add_user: UserFactory) -> None:
     )
 
 
+@pytest.mark.system
 def test_former_member_gets_error_without_warning(ada: CliUser, room: str, add_user: UserFactory) -> None:
     grace = add_user("grace-gone")
     ada.run_ok("room", "add", room, "grace-gone")
@@ -144,6 +147,7 @@ def test_former_member_gets_error_without_warning(ada: CliUser, room: str, add_u
     assert grace.run_error("room", "show", room_id) == expected_error
 
 
+@pytest.mark.system
 def test_unknown_room_or_user(ada: CliUser, room: str, add_user: UserFactory) -> None:
     grace = add_user("grace-n")
     for command in (["show"], ["add", "ada"], ["remove", "ada"]):
@@ -153,6 +157,7 @@ def test_unknown_room_or_user(ada: CliUser, room: str, add_user: UserFactory) ->
     assert ada.run_error("send", "\x1b[2J", "x") == "you are not in a room called '\\x1b[2J': see unibus room list"
 
 
+@pytest.mark.system
 def test_ambiguous_name_requires_id(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-twin")
     ids = [creator.run_json("room", "create", "twins")[0]["room"] for creator in (grace, ada)]
@@ -164,6 +169,7 @@ def test_ambiguous_name_requires_id(ada: CliUser, add_user: UserFactory) -> None
     assert ada.run_ok("tail", "twins", "--since", "start", "--count", "1").endswith("  grace-twin  this one\n")
 
 
+@pytest.mark.system
 def test_name_is_taken_until_its_room_is_left(ada: CliUser, room: str) -> None:
     old = ada.run_json("room", "show", room)[0]["room"]
     assert f"unibus room leave {old}" in ada.run_error("room", "create", room)

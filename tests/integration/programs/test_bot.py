@@ -72,6 +72,7 @@ def test_skips_the_backlog_of_a_revoked_device(bus: TemporaryBus, room: sync.Roo
         assert replies(room) == ["from the owner"]
 
 
+@pytest.mark.system
 def test_serves_rooms_only_while_it_is_a_member(bus: TemporaryBus, handle: str) -> None:
     with bus.run_bot(echo_bot(), handle):
         room = bus.room.client.create_room("new")
@@ -282,6 +283,7 @@ def test_hanging_handler_is_cancelled(bus: TemporaryBus, room: sync.Room, handle
             assert calls.acquire(timeout=TIMEOUT)
 
 
+@pytest.mark.system
 def test_running_handler_finishes_once_at_shutdown(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     bot, started, finished = echo_bot(), threading.Event(), list[str]()
 
@@ -316,6 +318,7 @@ async def test_revocation_ends_the_bot(bus: TemporaryBus, room: sync.Room, handl
 
 
 @pytest.mark.parametrize("seconds", [0, pytest.param(70, marks=[pytest.mark.slow, pytest.mark.timeout(300)])])
+@pytest.mark.system
 def test_outlives_an_outage(bus: TemporaryBus, room: sync.Room, handle: str, seconds: int) -> None:
     late_bot, ready = Bot("late"), threading.Event()
 

@@ -113,6 +113,7 @@ def test_pytest_plugin() -> None:
     subprocess.run([sys.executable, "-m", "pytest", EXAMPLES / "test_echo.py"], check=True)
 
 
+@pytest.mark.system
 def test_readme_bot_replies_and_stops_on_sigterm(bus: TemporaryBus, room: unibus.sync.Room, handle: str) -> None:
     (program,) = python_blocks("README.md")
     assert program in python_blocks("docs/getting-started.md")

@@ -380,6 +380,7 @@ async def test_an_update_cannot_skip_later_jobs(open_as: Open, handle: str) -> N
         await handler.wait_for("later")
 
 
+@pytest.mark.system
 async def test_new_worker_reads_from_a_checkpoint(open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The backlog is larger than a worker's memory for it, and no single worker lives long enough for a checkpoint."""
     monkeypatch.setattr(backlog, "MAX_BYTES", 40_000)

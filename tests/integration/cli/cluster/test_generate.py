@@ -129,6 +129,7 @@ def test_usage_errors(operator: CliUser) -> None:
     assert "no node nobody" in operator.run_error("cluster", "deploy", "--node", "nobody", status=2)
 
 
+@pytest.mark.system
 def test_bundle_reports_unreachable_registry(operator: CliUser) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         registry = f"http://127.0.0.1:{listener.getsockname()[1]}/simple"

@@ -91,6 +91,7 @@ def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: CliDaemon, ada: Cli
     assert ada.run_json("verify") == [{"ok": True, "damage": [], "unchecked": []}]
 
 
+@pytest.mark.system
 def test_requires_admin(add_user: UserFactory, room: str) -> None:
     bob = add_user("bob-of-" + room)
     assert "only an admin" in bob.run_error("verify", status=3)

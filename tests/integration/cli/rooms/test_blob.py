@@ -55,6 +55,7 @@ def test_stdin_requires_name(ada: CliUser, bob: CliUser, room: str) -> None:
     assert (bob.home / "here").read_bytes() == b"hello\n"
 
 
+@pytest.mark.system
 def test_unsafe_name_requires_destination(ada: CliUser, room: str) -> None:
     for name in (".profile", "-rf", "~root"):
         ada.run_ok("blob", "put", room, "-", f"--name={name}", stdin=b"x")

@@ -4,6 +4,8 @@ import os
 import pty
 import subprocess
 
+import pytest
+
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, interrupt
 
 
@@ -28,6 +30,7 @@ def test_delete_and_erase_later(ada: CliUser, room: str) -> None:
     assert result == [{"room": room, "deleted": [kept["id"]], "remaining": 0}]
 
 
+@pytest.mark.system
 def test_terminal_offers_the_whole_frame(ada: CliUser, room: str) -> None:
     (sent,) = ada.run_json("send", room, stdin=b"user\npassword\n")
     for answers, status, remaining in ((b"n\n", 1, 2), (b"y\ny\n", 0, 0)):

@@ -55,6 +55,7 @@ def test_lines_arrive_in_order(ada: CliUser, room: str) -> None:
     assert [message["text"] for message in rest] == lines[500:]
 
 
+@pytest.mark.system
 def test_stdin_is_streamed(ada: CliUser, room: str) -> None:
     sender = ada.start("send", room)
     reader = ada.start("tail", room, "--since", "start", "--count", "1")
@@ -65,6 +66,7 @@ def test_stdin_is_streamed(ada: CliUser, room: str) -> None:
     assert ada.finish(sender).out.startswith("sent ")
 
 
+@pytest.mark.system
 def test_failure_exits_while_stdin_is_open(ada: CliUser, room: str) -> None:
     process = ada.start("send", room)
     assert process.stdin is not None
@@ -189,6 +191,7 @@ def test_binary_round_trip(ada: CliUser, room: str) -> None:
     assert "text" not in first
 
 
+@pytest.mark.system
 def test_ctrl_c_stops_tail_quietly(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, "a sign that it reads")
     process = ada.start("tail", room, "--since", "start")
@@ -199,6 +202,7 @@ def test_ctrl_c_stops_tail_quietly(ada: CliUser, room: str) -> None:
     assert (result.status, result.out, result.err) == (130, "", "\n")  # the newline after ^C
 
 
+@pytest.mark.system
 def test_ctrl_c_stops_idle_send(ada: CliUser, room: str) -> None:
     process = ada.start("send", room)
     assert process.stdin is not None
@@ -211,6 +215,7 @@ def test_ctrl_c_stops_idle_send(ada: CliUser, room: str) -> None:
     assert (result.out, result.err) == ("", "\n")
 
 
+@pytest.mark.system
 def test_closed_stdout_exits_quietly(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"".join(b"line %d\n" % number for number in range(5000)))
     process = ada.start("tail", room, "--since", "start")

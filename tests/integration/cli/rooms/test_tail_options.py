@@ -3,6 +3,8 @@
 import os
 import pty
 
+import pytest
+
 from tests.support.cli import CliUser
 
 LINES = [f"line-{number:02}" for number in range(15)]
@@ -35,6 +37,7 @@ def test_terminal_shows_last_ten_and_follows(ada: CliUser, room: str) -> None:
             assert ada.finish(process).status == 0
 
 
+@pytest.mark.system
 def test_durable_tail_survives_sigkill(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"one\ntwo\n")
     assert read_texts(ada, room, "--durable", "job", "--since", "start", "--count", "1") == ["one"]
@@ -50,6 +53,7 @@ def test_durable_tail_survives_sigkill(ada: CliUser, room: str) -> None:
     assert read_texts(ada, room, "--durable", "job") in (["three"], ["two", "three"])
 
 
+@pytest.mark.system
 def test_send_whole_input_and_file(ada: CliUser, room: str) -> None:
     ada.write("attached.txt", "content")
     ada.run_ok("send", room, "--whole", stdin=b"one\ntwo\n")

@@ -95,6 +95,7 @@ def test_invalid_handle_creates_no_identity(tmp_path: Path, handle: str) -> None
     assert not eve.identity.exists()
 
 
+@pytest.mark.system
 def test_unreachable_daemon(tmp_path: Path) -> None:
     with socket.socket() as reserved:  # bound but not listening: reserves the port and refuses connections
         reserved.bind(("127.0.0.1", 0))

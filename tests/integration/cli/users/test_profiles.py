@@ -60,6 +60,7 @@ def test_invite_without_the_right_ca_saves_nothing(admin: CliUser, tmp_path: Pat
     assert not (user.identity.parent / "profiles").exists()
 
 
+@pytest.mark.system
 def test_second_bus_needs_its_own_profile(admin: CliUser, ada: CliUser, tmp_path: Path) -> None:
     user, second = CliUser(tmp_path), invite(ada, "eve-at-work").text
     user.run_ok("join", invite(admin, "eve").text)

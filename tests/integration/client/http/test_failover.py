@@ -346,6 +346,7 @@ async def test_delete_succeeds_after_lost_response(
     assert f"DELETE {path}" in servers[1].requests
 
 
+@pytest.mark.system
 async def test_unresponsive_node_is_skipped(servers: list[FakeControlPlane]) -> None:
     async with AsyncExitStack() as stack:
         silent_socket = stack.enter_context(socket.socket())

@@ -158,6 +158,7 @@ async def test_tls_failure_is_fatal_only_on_all_nodes(harness: FailoverHarness, 
         await harness.manager.acquire()
 
 
+@pytest.mark.system
 async def test_repeated_disconnects_back_off(harness: FailoverHarness) -> None:
     del harness.servers[1]
     server = harness.servers[0]
@@ -170,6 +171,7 @@ async def test_repeated_disconnects_back_off(harness: FailoverHarness) -> None:
     assert times[-1] - times[-2] > 0.4
 
 
+@pytest.mark.system
 async def test_waiting_rooms_are_served_in_order(harness: FailoverHarness) -> None:
     rooms = [f"room {number}" for number in range(2 * MAX_ROOMS_PER_CONNECTION + 50)]
     connections = await asyncio.gather(*map(harness.manager.acquire, rooms))
@@ -185,6 +187,7 @@ async def test_waiting_rooms_are_served_in_order(harness: FailoverHarness) -> No
     assert harness.connect_callbacks == 1, "the connections overlapped, so no announcement was missed"
 
 
+@pytest.mark.system
 async def test_cycling_through_rooms_needs_few_connections(harness: FailoverHarness) -> None:
     rooms = [f"room {number}" for number in range(MAX_ROOMS_PER_CONNECTION + 50)]
     for room in rooms:

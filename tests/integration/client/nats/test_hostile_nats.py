@@ -124,6 +124,7 @@ async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:
             await outbox.close()
 
 
+@pytest.mark.system
 async def test_each_message_has_its_own_timeout(server: FakeControlPlane) -> None:
     async with asyncio.timeout(20), connect(server.url, BOB) as client:
         outbox = Outbox(context_of(client).connections, "a" * 26, user("bob"), prepare, lambda: None, timeout=2.0)

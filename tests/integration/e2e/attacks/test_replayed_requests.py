@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import aiohttp
+import pytest
 
 from tests.support.builders import device, identity
 from tests.support.clients import BusEndpoint
@@ -141,6 +142,7 @@ async def test_replays_do_not_consume_the_signers_rate_limit(start_daemon: Start
         assert await send(sign(2)) == (200, "")
 
 
+@pytest.mark.system
 async def test_server_nonce_is_invalid_after_a_restore(
     start_daemon: StartDaemon, data_dir: Path, tmp_path: Path
 ) -> None:

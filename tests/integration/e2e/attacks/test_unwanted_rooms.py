@@ -53,6 +53,7 @@ async def test_lookalike_cannot_be_accepted(endpoint: BusEndpoint, name: str) ->
         assert await bob.invitations() == []
 
 
+@pytest.mark.system
 async def test_invitations_are_bounded_and_void_after_revocation(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "mallory")
     async with endpoint.connect_as("mallory") as mallory:
@@ -101,6 +102,7 @@ async def run_bot(url: str, home: Path, rooms: list[str] | None = None) -> Async
         await cancel_tasks(task)
 
 
+@pytest.mark.system
 async def test_bot_neither_serves_nor_fetches_invitations(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap("bob", "mallory")
     save_identity(identity("bob"), tmp_path / "bob.nk")

@@ -356,6 +356,7 @@ async def test_interrupted_restore_is_rolled_back_at_startup(start_node: StartNo
     assert not (data_dir / "restoring").exists()
 
 
+@pytest.mark.system
 async def test_a_used_invite_stays_used(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
@@ -368,6 +369,7 @@ async def test_a_used_invite_stays_used(endpoint: BusEndpoint, tmp_path: Path) -
             await join_bus(type(invite)(invite.bus, invite.key, new_endpoint.url), identity("eve"), "eve")
 
 
+@pytest.mark.system
 async def test_restore_revokes_open_invites(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:

@@ -129,6 +129,7 @@ async def test_in_place_serves_at_once_but_rejects_replays(
     await assert_refuses_to_start(options, "was converted to a KV store: use --store kv")
 
 
+@pytest.mark.system
 def test_rejected_conversions_change_nothing(source_bus: SourceBus, operator: CliUser, options: Options) -> None:
     before = sorted(options.data_dir.iterdir())
     for flags, reason in (

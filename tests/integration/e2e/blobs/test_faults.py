@@ -133,6 +133,7 @@ async def test_completed_upload_is_not_resent(scenario: Scenario, tmp_path: Path
     assert [info.id for info in await scenario.room.blobs()] == [blob]
 
 
+@pytest.mark.system
 async def test_changed_file_restarts_with_a_new_key(scenario: Scenario, tmp_path: Path) -> None:
     resume = tmp_path / "resume"
     with pytest.raises(TransferAbortedError):
@@ -146,6 +147,7 @@ async def test_changed_file_restarts_with_a_new_key(scenario: Scenario, tmp_path
 
 
 @pytest.mark.parametrize("foreign_bytes", [COMMITMENT_BYTES, PART_SIZE])
+@pytest.mark.system
 async def test_upload_restarts_if_the_server_has_different_bytes(
     scenario: Scenario, tmp_path: Path, foreign_bytes: int
 ) -> None:
@@ -216,6 +218,7 @@ async def test_upload_survives_an_outage_longer_than_the_request_timeout(
         assert [blob.id for blob in await room.blobs()] == [blob_id]
 
 
+@pytest.mark.system
 async def test_interrupted_download_resumes(scenario: Scenario, tmp_path: Path) -> None:
     blob = await scenario.room.put_blob(scenario.source, "x")
     with pytest.raises(TransferAbortedError):
@@ -228,6 +231,7 @@ async def test_interrupted_download_resumes(scenario: Scenario, tmp_path: Path) 
     assert list_names(tmp_path) == ["data", "source", "target"]
 
 
+@pytest.mark.system
 async def test_corrupted_partial_download_is_detected(scenario: Scenario, tmp_path: Path) -> None:
     blob = await scenario.room.put_blob(scenario.source, "x")
     with pytest.raises(TransferAbortedError):

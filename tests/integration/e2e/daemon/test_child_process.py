@@ -196,6 +196,7 @@ def core_limits(pid: int) -> list[str]:
     return next(line for line in lines if line.startswith("Max core file size")).split()[4:6]
 
 
+@pytest.mark.system
 async def test_core_dumps_are_disabled(start_daemon: StartDaemon) -> None:
     """A core dump would write keys and in-flight requests to disk."""
     daemon: Daemon = await start_daemon(launcher=spawn)
@@ -203,6 +204,7 @@ async def test_core_dumps_are_disabled(start_daemon: StartDaemon) -> None:
     assert [core_limits(pid) for pid in pids] == [["0", "0"], ["0", "0"]]
 
 
+@pytest.mark.system
 async def test_shutdown_notifies_clients_and_completes_if_they_stay(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon: Daemon = await start_daemon(launcher=spawn)
     login = identity("ada").nats_login(await BusEndpoint(daemon.url, data_dir).bootstrap(), user("ada"))

@@ -129,6 +129,7 @@ async def test_relay_survives_a_crash_and_ends_on_revocation(tmp_path: Path, dat
                     await context_of(bob).connections.acquire()
 
 
+@pytest.mark.system
 async def test_recovers_from_a_server_crash(data_dir: Path, external: NatsServer) -> None:
     async with run_daemon(data_dir, external.url) as daemon, asyncio.timeout(2 * TIMEOUT):
         endpoint = BusEndpoint(daemon.url, data_dir)
@@ -221,6 +222,7 @@ async def test_tls_to_the_external_server(tmp_path: Path, data_dir: Path) -> Non
 
 
 @pytest.mark.parametrize("emptied", [True, False])
+@pytest.mark.system
 async def test_restore_requires_clearing_the_external_stream(
     tmp_path: Path, data_dir: Path, external: NatsServer, *, emptied: bool
 ) -> None:

@@ -284,6 +284,7 @@ def exposed_bytes(daemon: Daemon) -> bytes:
     )
 
 
+@pytest.mark.system
 async def test_private_key_is_not_exposed(start_daemon: StartDaemon, authority: LocalCA) -> None:
     daemon = await start_daemon(*tls_flags(authority.server()), launcher=spawn)
     secret = (authority.home / "server.key").read_bytes().splitlines()[1]

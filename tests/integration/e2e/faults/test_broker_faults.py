@@ -83,6 +83,7 @@ async def test_slow_broker_startup_is_tolerated(start_daemon: StartDaemon, tmp_p
     "replacement",
     ["another program", *(pytest.param(x, marks=FAULTS) for x in ("nothing", "an old server", "no program"))],
 )
+@pytest.mark.system
 async def test_daemon_exits_if_the_binary_stays_invalid(
     start_daemon: StartDaemon, tmp_path: Path, replacement: str
 ) -> None:
@@ -188,6 +189,7 @@ def remove_all(data_dir: Path) -> None:
         pytest.param(remove_all, marks=FAULTS),
     ],
 )
+@pytest.mark.system
 async def test_message_loss_is_reported_until_acknowledged(
     start_daemon: StartDaemon, damage: Callable[[Path], None]
 ) -> None:
@@ -209,6 +211,7 @@ async def test_message_loss_is_reported_until_acknowledged(
     assert is_healthy(await get_health(await start_daemon()))
 
 
+@pytest.mark.system
 async def test_recoverable_metadata_damage_is_not_a_loss(start_daemon: StartDaemon) -> None:
     first: Daemon = await start_daemon()
     await populate_bus(first)

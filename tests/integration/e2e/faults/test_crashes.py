@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from tests.support.clients import BusEndpoint, tail
 from tests.support.daemon import Daemon
 from tests.support.load import assert_delivered_once_in_order, send_numbered
@@ -34,6 +36,7 @@ async def test_daemon_crash_under_load(start_daemon: StartDaemon) -> None:
         assert [user.handle for user in await ada.users()] == ["ada", "bob"]
 
 
+@pytest.mark.system
 async def test_removal_during_a_broker_outage_takes_effect(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd")
     async with (

@@ -101,6 +101,7 @@ async def test_rate_limited_frame_is_retried_after_the_requested_delay(node: tup
         assert all(later - earlier > 0.39 for earlier, later in pairwise(attempts[:3]))
 
 
+@pytest.mark.system
 async def test_rejections_name_the_limit_and_leave_no_gap(node: tuple[Node, BusEndpoint]) -> None:
     server, endpoint = node
     await endpoint.bootstrap()
@@ -170,6 +171,7 @@ async def test_failed_send_is_not_reported_as_a_gap(node: tuple[Node, BusEndpoin
             assert reader.rejected == []
 
 
+@pytest.mark.system
 async def test_frame_is_not_retried_after_the_deduplication_window(node: tuple[Node, BusEndpoint]) -> None:
     """A laptop suspends before the acknowledgement arrives. A retry after it resumes could store a duplicate."""
     server, endpoint = node

@@ -94,6 +94,7 @@ async def test_messages_survive_ten_kills(start_daemon: StartDaemon) -> None:
 
 
 @pytest.mark.parametrize("history", ["shared", "since-join"])
+@pytest.mark.system
 async def test_member_added_under_load_sees_no_gaps_or_duplicates(start_daemon: StartDaemon, history: History) -> None:
     daemon = await start_daemon()
     endpoint, stop = BusEndpoint(daemon.url, daemon.data_dir), asyncio.Event()

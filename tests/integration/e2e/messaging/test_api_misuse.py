@@ -39,6 +39,7 @@ async def test_idle_client_resolves_current_handles(endpoint: BusEndpoint) -> No
         assert room.members == {"ada": "owner"}
 
 
+@pytest.mark.system
 async def test_room_creation_during_revocations(endpoint: BusEndpoint) -> None:
     names = [f"user-{number}" for number in range(12)]
     await endpoint.bootstrap("bob", *names)
@@ -79,6 +80,7 @@ async def test_request_resolves_a_member_added_while_disconnected(endpoint: BusE
             await bob_room.request("cyd", "at once", timeout=0.0)
 
 
+@pytest.mark.system
 async def test_concurrent_changes_do_not_conflict(node: tuple[Node, BusEndpoint]) -> None:
     server, endpoint = node
     names = [f"user-{number}" for number in range(40)]

@@ -80,6 +80,7 @@ async def test_cancelled_close_still_stops_all_tasks(start_daemon: StartDaemon, 
     assert asyncio.all_tasks() == before
 
 
+@pytest.mark.system
 async def test_close_stops_retrying_operations(start_daemon: StartDaemon, data_dir: Path, tmp_path: Path) -> None:
     endpoint = BusEndpoint((await start_daemon()).url, data_dir)
     await endpoint.bootstrap("bob")

@@ -212,6 +212,7 @@ async def _open(connection: MemberConnection) -> dict[str, object]:
     return await connection.request_delivery({"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0})
 
 
+@pytest.mark.system
 async def test_a_slow_reader_gets_everything_in_order(harness: BrokerHarness) -> None:
     """The backlog exceeds `MAX_PENDING`, so flow control has to work across accounts."""
     count, batch_size = 360, 20

@@ -396,6 +396,7 @@ async def test_empty_blob_is_charged_for_inodes(blobs: BlobService, room: RoomBu
     assert blobs.stored_bytes == inodes * 16_384
 
 
+@pytest.mark.system
 async def test_racing_requests_leave_no_upload_uncounted(blobs: BlobService, room: RoomBuilder) -> None:
     """Uncounted uploads could each fit the quota and together exceed it."""
     bob = user("bob")

@@ -54,6 +54,7 @@ async def test_malformed_response_is_a_nats_error(js: JetStream, response: bytes
         await js.publish([Publication("impostor", b"", {})])
 
 
+@pytest.mark.system
 async def test_a_deletion_between_pages_hides_no_subject(js: JetStream) -> None:
     class DeletingJetStream(JetStream):
         async def request(self, call: str, body: object = None) -> dict[str, Any]:

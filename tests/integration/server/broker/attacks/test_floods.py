@@ -99,6 +99,7 @@ async def test_request_flood_disconnects_nobody_else(harness: BrokerHarness) -> 
     assert harness.broker.status().restarts == 0
 
 
+@pytest.mark.system
 async def test_auth_connection_reconnects_after_certificate_renewal(tmp_path: Path) -> None:
     authority, pair = LocalCA(tmp_path / "pki"), tmp_path / "pair"
 
@@ -121,6 +122,7 @@ async def test_auth_connection_reconnects_after_certificate_renewal(tmp_path: Pa
             assert broker.status().restarts == 0
 
 
+@pytest.mark.system
 async def test_oversized_connection_name_is_rejected(harness: BrokerHarness) -> None:
     alice = harness.member(ROOM)
     assert "Authorization" in await try_login(harness.broker.client_port, login_of(alice, name=LONG_NAME))

@@ -4,6 +4,8 @@ import asyncio
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.support.broker.harness import ROOM, BrokerHarness, can_connect, eventually
 from tests.support.broker.privileged import privileged_harness
 from tests.support.broker.raw_client import log_in
@@ -22,6 +24,7 @@ async def test_subscription_tokens_are_limited(harness: BrokerHarness) -> None:
         assert mallory.errors.empty()
 
 
+@pytest.mark.system
 async def test_memory_limit_bans_user(harness: BrokerHarness) -> None:
     """Subscriptions and pending bytes are summed across all of a user's connections."""
     mallory, bob = harness.member(ROOM), harness.member(ROOM)

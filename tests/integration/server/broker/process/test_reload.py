@@ -82,6 +82,7 @@ async def test_disconnect_during_reload(harness: BrokerHarness, tmp_path: Path) 
     assert harness.broker.status().restarts == 0
 
 
+@pytest.mark.system
 async def test_removal_during_slow_reload(harness: BrokerHarness, tmp_path: Path) -> None:
     """JetStream cannot delete the consumer during a reload, so its reader is disconnected instead."""
     async with AsyncExitStack() as stack:

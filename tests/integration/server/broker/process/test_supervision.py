@@ -139,6 +139,7 @@ async def test_status_and_effects_while_server_is_down(harness: BrokerHarness, t
     await harness.log.wait_for("nats-server restarted")
 
 
+@pytest.mark.system
 async def test_failed_revocation_kills_server(harness: BrokerHarness, tmp_path: Path) -> None:
     alice = harness.member(ROOM)
     async with harness.connect(alice) as alice_conn:
@@ -236,6 +237,7 @@ async def test_unusable_data_directory_fails_startup(tmp_path: Path) -> None:
         await Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger).start()
 
 
+@pytest.mark.system
 async def test_server_dies_with_daemon(tmp_path: Path) -> None:
     daemon = await asyncio.create_subprocess_exec(
         sys.executable,

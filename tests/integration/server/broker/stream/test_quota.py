@@ -103,6 +103,7 @@ async def assert_over_quota(harness: BrokerHarness, member: Member) -> None:
         assert connection.errors.empty()
 
 
+@pytest.mark.system
 async def test_only_heavy_user_is_rejected(tmp_path: Path) -> None:
     policy = TablePolicy()
     async with run_broker(tmp_path, policy, STORE_BYTES) as harness:

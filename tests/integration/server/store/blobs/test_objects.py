@@ -130,6 +130,7 @@ async def test_reader_creates_no_consumer(store: BlobStore, dial: ClientProvider
                 pytest.fail(str(response))
 
 
+@pytest.mark.system
 async def test_memory_is_bounded(store: BlobStore) -> None:
     block, count = bytes(64 * 1024), 640
     key = BlobKey("room", b64u(sha256(block * count).digest()), "ada")
@@ -151,6 +152,7 @@ async def test_memory_is_bounded(store: BlobStore) -> None:
     assert peak < 16 * MIB
 
 
+@pytest.mark.system
 async def test_crash_at_any_step_is_recoverable(
     store: BlobStore, dial: ClientProvider, bucket: str, list_storage: ListStorage
 ) -> None:
@@ -306,6 +308,7 @@ async def test_replaced_chunk_fails_finish(
         await (await open_blobs()).finish_upload(KEY, METADATA, 7)
 
 
+@pytest.mark.system
 async def test_missing_chunks_fail_read(
     store: BlobStore, dial: ClientProvider, bucket: str, list_storage: ListStorage
 ) -> None:

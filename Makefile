@@ -56,7 +56,7 @@ test-large: $(STAMP) ## transfer 2 GiB through a daemon limited to 200 MB; needs
 test-faults: $(STAMP) ## kill and pause nats-server repeatedly under load; several minutes
 	$(BIN)/python -m pytest -m faults
 
-test-deploy: $(STAMP) ## install on real systemd hosts in namespaces; needs root; about 35 minutes
+test-deploy: $(STAMP) ## install on real systemd hosts in namespaces; needs root; about an hour
 	@tests/install-packages $(HOST_PACKAGES)
 	$(BIN)/python -m pytest -m deploy
 

@@ -53,14 +53,15 @@ def build_bundle(checkout: Path) -> None:
 
 
 class Operator:
-    """Runs commands in a fresh clone of `origin`, with a prebuilt `bundle`."""
+    """Runs commands in a fresh clone of a private copy of `origin`, with a prebuilt `bundle`."""
 
     def __init__(self, home: Path, origin: Path, bundle: Path, hosts: Hosts) -> None:
-        self.home, self.origin, self.hosts = home, origin, hosts
+        self.home, self.origin, self.hosts = home, home / "origin", hosts
         self.checkout = home / "checkout"
         self.base = self.checkout / "deploy"
         self.environment = {"HOME": str(home), "PATH": f"{home}/bin:{os.defpath}", "GIT_CONFIG_NOSYSTEM": "1"}
-        git(home, "clone", "--quiet", origin, self.checkout)
+        git(home, "clone", "--quiet", origin, self.origin)  # a test's commits must not outdate other modules' bundle
+        git(home, "clone", "--quiet", self.origin, self.checkout)
         shutil.copytree(bundle, self.checkout / BUNDLE)
         tools, user_bin = self.checkout / ".venv/bin", home / "bin"
         for directory in (tools, user_bin):

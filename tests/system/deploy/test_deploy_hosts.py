@@ -169,8 +169,15 @@ def test_killed_processes_are_restarted(operator: Operator) -> None:
 
 
 def test_hung_daemon_blocks_roll_until_watchdog_fires(operator: Operator) -> None:
-    operator.hosts.run_on("homer", f"kill -STOP {daemon_pid(operator, 'homer')}")
+    pid = daemon_pid(operator, "homer")
+    assert pid
+    # On a busy machine, the watchdog would fire before the roll has checked the nodes.
+    operator.hosts.run_on("homer", f"systemctl service-watchdogs no && kill -STOP {pid}")
     assert "the cluster lacks quorum without magnus" in operator.run_error(f"{CLUSTER} roll --all --yes")
+    operator.hosts.run_on("homer", f"kill -CONT {pid}")
+    assert operator.wait_healthy()
+
+    operator.hosts.run_on("homer", f"systemctl service-watchdogs yes && kill -STOP {pid}")
     wait_until(lambda: operator.hosts.run_on("homer", f"{SHOW} NRestarts") == "1\n", "the watchdog", 60)
     assert "watchdog" in operator.hosts.run_on("homer", "journalctl --no-pager --unit membershipd-cluster").lower()
     assert operator.wait_healthy()

@@ -246,6 +246,12 @@ class NoQuorumError(StorageUnavailableError):
     code, status, title = "no-quorum", 503, "No Quorum"
 
 
+class NodeOutdatedError(StorageUnavailableError):
+    """A newer node has written data that this node cannot use until it is upgraded. Another node may serve it."""
+
+    code, status, title = "node-outdated", 503, "Node Outdated"
+
+
 class DataDamagedError(UnibusError):
     """Stored data failed verification. Retrying does not help; `unibus verify` lists what is damaged."""
 
@@ -419,6 +425,12 @@ class BlobInvalidError(VerificationError):
 
 
 # Other local errors, never sent over HTTP
+
+
+class UpgradeRequiredError(UnibusError):
+    """A newer unibus wrote a file or a token, or raised a log's level. The data is intact; upgrade to use it."""
+
+    code, status, title = "upgrade-required", 500, "Upgrade Required"
 
 
 class BackupInvalidError(UnibusError):

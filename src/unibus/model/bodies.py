@@ -1,6 +1,7 @@
 """The body of each record type, and the table of all types. `directory` and `room` decide what is allowed.
 
-All models are strict: an unknown type or field is an error, and never ignored.
+All models are strict: an unknown type or field is an error, and never ignored. Later versions add to a log with
+`LogNote`, or change its rules with `LogUpgrade`.
 """
 
 from collections.abc import Callable
@@ -25,6 +26,7 @@ MAX_ROOM_MEMBERS = 500
 
 MAX_DEVICES = 10
 """Active devices per user, besides the recovery key. A new user key is sealed to all of them in one record."""
+MAX_NOTE_LENGTH = 8192  # base64url characters
 
 
 def _decodes_with(decode: Callable[[str], object]) -> AfterValidator:
@@ -274,7 +276,21 @@ class RoomArchive(StrictModel):
     """An owner makes the room permanently read-only."""
 
 
-DIRECTORY_TYPES: dict[str, type[StrictModel]] = {
+class LogNote(StrictModel):
+    """Data for later versions, which every version may skip. `name` and `data` never affect any record's validity."""
+
+    name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9.-]{0,63}$")]
+    data: Annotated[str, Field(max_length=MAX_NOTE_LENGTH), _decodes_with(unb64u)]
+
+
+class LogUpgrade(StrictModel):
+    """An admin or a room's owner raises the level of the rules for everything that follows in this log."""
+
+    level: Annotated[int, Field(ge=2, le=2**16)]
+
+
+_COMMON_TYPES: dict[str, type[StrictModel]] = {"log.note": LogNote, "log.upgrade": LogUpgrade}
+DIRECTORY_TYPES: dict[str, type[StrictModel]] = _COMMON_TYPES | {
     "bus.create": BusCreate,
     "user.admit": UserAdmit,
     "user.revoke": UserRevoke,
@@ -289,7 +305,7 @@ DIRECTORY_TYPES: dict[str, type[StrictModel]] = {
     "device.revoke": DeviceRevoke,
     "recovery.replace": RecoveryReplace,
 }
-ROOM_TYPES: dict[str, type[StrictModel]] = {
+ROOM_TYPES: dict[str, type[StrictModel]] = _COMMON_TYPES | {
     "room.create": RoomCreate,
     "room.add": RoomAdd,
     "room.accept": RoomAccept,

@@ -29,6 +29,7 @@ CLIENT_ONLY_CODES = {
     "key-store",
     "startup-failed",
     "unreachable",
+    "upgrade-required",
 }
 
 

@@ -25,6 +25,7 @@ from unibus.errors import (
     TooLargeError,
     UnibusError,
     UnreachableError,
+    UpgradeRequiredError,
     VerificationError,
     from_code,
 )
@@ -44,6 +45,7 @@ _CLIENT_ONLY_ERRORS = (
     StartupError,
     ReplyTimeoutError,
     UnreachableError,
+    UpgradeRequiredError,
 )
 
 

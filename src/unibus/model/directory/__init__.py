@@ -20,6 +20,7 @@ from unibus.model.bodies import (
     DeviceRevoke,
     InviteCreate,
     InviteWithdraw,
+    LogUpgrade,
     RecoveryReplace,
     Role,
     UserAdmit,
@@ -43,6 +44,7 @@ class Directory(DirectoryState):
         """Check that `record` is a valid next record, without changing the state.
 
         Raises:
+            UpgradeRequiredError: The log's level is too high for this version.
             MalformedRecordError: It is not a directory record.
             WrongBusError: It was signed for another bus.
             HeadConflictError: It does not extend the current head.
@@ -51,6 +53,7 @@ class Directory(DirectoryState):
             ConstraintError: It violates a directory rule.
             UnibusError: It refers to an unusable invite; see `get_usable_invite`.
         """
+        self.check_supported()
         check_chain(record, self.bus, DIRECTORY, self.head)
         if record.directory is not None:
             raise MalformedRecordError("a directory record must not reference a directory head")
@@ -84,6 +87,8 @@ class Directory(DirectoryState):
                 self._add_invite(record, body)
             case InviteWithdraw(invite=key):
                 self.invites[key] = replace(self.invites[key], withdrawn=True)
+            case LogUpgrade(level=level):
+                self.level, self._level_raised_by = level, self.handle_of(self.user_of(record.device))
             case _:
                 self._apply_device_record(record)
         self._heads.append(record.head)

@@ -14,6 +14,7 @@ from unibus.model.bodies import (
     DeviceAdd,
     DeviceRevoke,
     InviteCreate,
+    LogUpgrade,
     RecoveryReplace,
     StrictModel,
     UserAdmit,
@@ -44,6 +45,8 @@ def check_signer_rank(state: DirectoryState, device: DeviceId, body: StrictModel
             action = "appointing or demoting an admin"
         case UserAdmit(role="backup") | InviteCreate(role="backup") if state.is_admin(signer):
             action = "adding a backup user"
+        case LogUpgrade() if state.is_admin(signer):
+            action = "raising the bus's level"
         case _:
             return
     recovery_key = state.recovery_key(signer)

@@ -23,6 +23,8 @@ from unibus.model.bodies import (
     DeviceRevoke,
     InviteCreate,
     InviteWithdraw,
+    LogNote,
+    LogUpgrade,
     RecoveryReplace,
     StrictModel,
     UserAdmit,
@@ -34,6 +36,7 @@ from unibus.model.bodies import (
 )
 from unibus.model.directory import device_rules
 from unibus.model.directory.state import DirectoryState, Invite
+from unibus.model.levels import require_next
 from unibus.model.records import Record
 
 CLOCK_TOLERANCE = 300  # seconds by which two users' clocks may differ
@@ -175,7 +178,18 @@ def _check_join(state: DirectoryState, record: Record, body: UserJoin) -> None:
         raise ConstraintError(f"the handle {body.handle} is reserved by another invite: choose another")
 
 
+def _check_note(_state: DirectoryState, _record: Record, _body: LogNote) -> None:
+    """Any active user but a backup user may add a note."""
+
+
+def _check_upgrade(state: DirectoryState, record: Record, body: LogUpgrade) -> None:
+    _require_admin(state, record, "raise the bus's level")
+    require_next(body.level, state.level)
+
+
 RULES: Mapping[type[StrictModel], Callable[[DirectoryState, Record, Any], None]] = {
+    LogNote: _check_note,
+    LogUpgrade: _check_upgrade,
     BusCreate: _check_create,
     UserAdmit: _check_admit,
     UserRevoke: _check_revoke,

@@ -9,6 +9,7 @@ from unibus.crypto.fingerprint import fingerprint
 from unibus.crypto.heads import Head
 from unibus.crypto.nkeys import DeviceId
 from unibus.model.bodies import InviteRole, Role
+from unibus.model.levels import require_supported
 from unibus.model.log_heads import LogHeads
 
 FIRST_DEVICE_NAME = "first"
@@ -124,6 +125,8 @@ class DirectoryState:
 
     def __init__(self) -> None:
         self.bus: str | None = None
+        self.level = 1
+        self._level_raised_by = ""  # a handle
         self.users: dict[str, User] = {}
         self.invites: dict[str, Invite] = {}
         self.devices: dict[DeviceId, Device] = {}
@@ -158,6 +161,10 @@ class DirectoryState:
     def head_at(self, sequence: int) -> Head | None:
         """Return the head after record `sequence`, or None if there is no such record."""
         return self._heads.at(sequence)
+
+    def check_supported(self) -> None:
+        """Raise `UpgradeRequiredError` if this version cannot follow the log beyond its head."""
+        require_supported(self.level, self._level_raised_by, "the bus")
 
     def is_active(self, user: str) -> bool:
         """Return whether `user` has been added and not revoked."""

@@ -21,6 +21,7 @@ from unibus.crypto.heads import Head
 from unibus.errors import ConstraintError, LogForkedError, MalformedRecordError, UnknownUserError
 from unibus.model.bodies import (
     Epoch,
+    LogUpgrade,
     RoomAccept,
     RoomAdd,
     RoomArchive,
@@ -48,6 +49,7 @@ class VerifiedRoom(RoomState):
         """Check that `record` is a valid next record, without changing the state.
 
         Raises:
+            UpgradeRequiredError: The log's level is too high for this version.
             MalformedRecordError: It is not a record of this room.
             WrongBusError: It was signed for another bus.
             HeadConflictError: It does not extend the current head.
@@ -56,6 +58,7 @@ class VerifiedRoom(RoomState):
             ForbiddenError: The signer lacks permission.
             ConstraintError: It violates a room rule.
         """
+        self.check_supported()
         check_room_record(self, record, directory, self._check_position(record, directory))
 
     def _check_position(self, record: Record, directory: Directory) -> Head:
@@ -91,6 +94,8 @@ class VerifiedRoom(RoomState):
                 self._set_role(user, None, record)
             case RoomLeave(successor=successor):
                 self._leave(record, signer, successor)
+            case LogUpgrade(level=level):
+                self.level, self._level_raised_by = level, directory.handle_of(signer)
             case _:
                 self._apply_setting(record)
         self.directory_sequence = record.directory.sequence if record.directory else self.directory_sequence

@@ -11,6 +11,8 @@ from unibus.errors import ConstraintError, ForbiddenError
 from unibus.model.bodies import (
     MAX_ROOM_MEMBERS,
     Epoch,
+    LogNote,
+    LogUpgrade,
     RoomAccept,
     RoomAdd,
     RoomArchive,
@@ -26,6 +28,7 @@ from unibus.model.bodies import (
 )
 from unibus.model.directory import Directory
 from unibus.model.directory.state import DirectoryState
+from unibus.model.levels import require_next
 from unibus.model.names import direct_handles, is_valid_room_name
 from unibus.model.records import Record, room_id
 from unibus.model.room.state import WRITERS, RoomState
@@ -231,7 +234,19 @@ def _check_archive(context: RuleContext, _body: RoomArchive) -> None:
     context.require_owner("archive the room")
 
 
+def _check_note(context: RuleContext, _body: LogNote) -> None:
+    if context.state.roles.get(context.signer) not in WRITERS:
+        raise ForbiddenError("only a member with write access can add a note")
+
+
+def _check_upgrade(context: RuleContext, body: LogUpgrade) -> None:
+    context.require_owner("raise the room's level")
+    require_next(body.level, context.state.level)
+
+
 RULES: Mapping[type[StrictModel], Callable[[RuleContext, Any], None]] = {
+    LogNote: _check_note,
+    LogUpgrade: _check_upgrade,
     RoomCreate: _check_create,
     RoomAdd: _check_add,
     RoomAccept: _check_accept,

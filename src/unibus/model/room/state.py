@@ -9,6 +9,7 @@ from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
 from unibus.model.bodies import History, RoomAdd, RoomCreate, RoomRemove, RoomRetention, RoomRole, RoomTopic
 from unibus.model.directory.state import DirectoryState
+from unibus.model.levels import require_supported
 from unibus.model.log_heads import LogHeads
 from unibus.model.names import direct_handles
 from unibus.model.records import Record
@@ -49,6 +50,8 @@ class RoomState:
         self.bus = bus
         self.id = room
         self.name = ""
+        self.level = 1
+        self._level_raised_by = ""  # a handle
         self.history: History = "shared"
         self.encrypted_topic: RoomTopic | None = None
         self.retention = UNLIMITED_RETENTION
@@ -82,6 +85,10 @@ class RoomState:
     def is_direct(self) -> bool:
         """Whether this is a direct room, which only the two users in its name can ever be in."""
         return bool(direct_handles(self.name))
+
+    def check_supported(self) -> None:
+        """Raise `UpgradeRequiredError` if this version cannot follow the log beyond its head."""
+        require_supported(self.level, self._level_raised_by, f"the room {self.name!r}")
 
     def open_invitations(self, directory: DirectoryState, sequence: int | None = None) -> dict[str, PendingMember]:
         """Return the invitations whose inviter is active after directory record `sequence`, by default the last."""

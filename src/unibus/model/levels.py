@@ -1,0 +1,29 @@
+"""Levels: which rules a log follows. Each log starts at level 1, and a `log.upgrade` record raises it by one.
+
+The rules of a released level never change. That record is valid under the rules before it, so every version verifies
+and remembers it, but nothing after it is read by a version that does not know its level.
+"""
+
+from unibus.errors import ConstraintError, UpgradeRequiredError
+
+MAX_LEVEL = 1
+"""The highest level that this version implements."""
+
+
+def is_supported(level: int) -> bool:
+    """Return whether this version implements the rules of `level`."""
+    return level <= MAX_LEVEL
+
+
+def require_supported(level: int, raised_by: str, subject: str) -> None:
+    """Raise `UpgradeRequiredError` if the user `raised_by` has raised a log beyond `MAX_LEVEL`."""
+    if not is_supported(level):
+        raise UpgradeRequiredError(
+            f"{raised_by} has raised {subject} to level {level} with a newer unibus: upgrade unibus on this machine"
+        )
+
+
+def require_next(level: int, current: int) -> None:
+    """Raise `ConstraintError` unless `level` directly follows `current`."""
+    if level != current + 1:
+        raise ConstraintError(f"the next level must be {current + 1}, not {level}")

@@ -428,7 +428,10 @@ class BlobInvalidError(VerificationError):
 
 
 class UpgradeRequiredError(UnibusError):
-    """A newer unibus wrote a file or a token, or raised a log's level. The data is intact; upgrade to use it."""
+    """A newer unibus wrote a file or a token, or raised a log's level. The data is intact; upgrade to use it.
+
+    If only one room is affected, `extra` has its id as `room`, and its `name`.
+    """
 
     code, status, title = "upgrade-required", 500, "Upgrade Required"
 

@@ -1,13 +1,13 @@
 """Answers invitations and opens direct rooms."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 
 from unibus.client._context import ClientContext
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.invitations import Invitation, fetch_invitations
 from unibus.client._logs.lookalikes import skeletons
 from unibus.client._logs.naming import choose_direct_room, find_user, how_to_free_name
-from unibus.errors import ConstraintError, InvalidInputError, NotFoundError
+from unibus.errors import ConstraintError, InvalidInputError, NotFoundError, UnibusError, UpgradeRequiredError
 from unibus.model.bodies import RoomAccept, RoomLeave
 from unibus.model.names import DIRECT_PREFIX, ROOM_ID, direct_room_name
 from unibus.model.records import room_log
@@ -19,7 +19,7 @@ async def accept_invitation(context: ClientContext, invitation: Invitation | str
     room = await _open_invitation(context, invitation)
     if context.user not in room.roles:
         if not room.is_direct:
-            _check_distinct(room.name, await context.resolver.fetch_all())
+            _check_distinct(room.name, await _fetch_names(context))
         await _answer(context, room.id, RoomAccept())
     return room.id
 
@@ -81,15 +81,28 @@ def _find_by_name(name: str, invitations: Sequence[Invitation]) -> Invitation:
     return matches[0]
 
 
-def _check_distinct(name: str, rooms: Iterable[VerifiedRoom]) -> None:
+async def _fetch_names(context: ClientContext) -> dict[str, str]:
+    """Return the names of this identity's rooms by id, including those that need a newer version."""
+    names: dict[str, str] = {}
+
+    def on_invalid(room_id: str, error: UnibusError) -> None:
+        if not isinstance(error, UpgradeRequiredError):
+            raise error
+        names[room_id] = str(error.extra["name"])
+
+    rooms = await context.resolver.fetch_all(on_invalid=on_invalid)
+    return names | {room.id: room.name for room in rooms}
+
+
+def _check_distinct(name: str, rooms: Mapping[str, str]) -> None:
     keys = skeletons(name)
     if any(key.startswith(DIRECT_PREFIX) for key in keys):
         raise InvalidInputError(f"cannot accept {name!r}, which looks like a direct room but is not one: decline it")
-    for room in rooms:
-        if keys & skeletons(room.name):
+    for room_id, other in rooms.items():
+        if keys & skeletons(other):
             raise InvalidInputError(
-                f"cannot accept {name!r}, which could be mistaken for your room {room.name!r}: "
-                f"decline it, or {how_to_free_name(room.id)}"
+                f"cannot accept {name!r}, which could be mistaken for your room {other!r}: "
+                f"decline it, or {how_to_free_name(room_id)}"
             )
 
 

@@ -36,6 +36,7 @@ from unibus.errors import (
     UnibusError,
     UnknownUserError,
     UnreachableError,
+    UpgradeRequiredError,
     VerificationError,
     describe_os_error,
     is_rollback,
@@ -269,7 +270,7 @@ class Bot:
         return rooms
 
     async def _select_rooms(self) -> list[Room]:
-        errors: dict[str, VerificationError] = {}
+        errors: dict[str, UnibusError] = {}
         rooms = await self.client.rooms(on_invalid=errors.__setitem__)  # also the baseline for `events`
         if self._rooms is not None:
             rooms, errors = await self._open_named_rooms(self._rooms)
@@ -280,15 +281,16 @@ class Bot:
             raise errors.popitem()[1]
         return rooms
 
-    async def _open_named_rooms(self, names: Sequence[str]) -> tuple[list[Room], dict[str, VerificationError]]:
-        rooms, errors = [], {}
+    async def _open_named_rooms(self, names: Sequence[str]) -> tuple[list[Room], dict[str, UnibusError]]:
+        rooms = []
+        errors: dict[str, UnibusError] = {}
         for name in names:
             try:
                 rooms.append(await self.client.room(name))
             except UnibusError as error:
                 if isinstance(error, _FATAL_ERRORS) or _is_temporary(error):
                     raise
-                if isinstance(error, VerificationError):
+                if isinstance(error, VerificationError | UpgradeRequiredError):
                     errors[name] = error
                 else:
                     level = logging.WARNING if isinstance(error, NotFoundError) else logging.ERROR

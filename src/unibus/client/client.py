@@ -281,8 +281,8 @@ class Client:
         Args:
             on_missing: Called for each known room that the server no longer has, although this identity never left it.
                 The default logs a warning.
-            on_invalid: Called with the id and the error of each room whose log is invalid, which is then left out. By
-                default the error is raised.
+            on_invalid: Called with the id and the error of each room that is left out because its log is invalid or
+                needs a newer unibus. By default the first is raised, and the second is logged as a warning.
 
         Returns:
             The rooms, including archived ones, sorted by name.

@@ -15,7 +15,7 @@ from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import FrameMissingError, HistoryUnreadableError, InvalidInputError, UnibusError
-from unibus.model.headers import MESSAGE_ID, Attachment, HeaderBlock, add_headers, split_headers
+from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, Attachment, HeaderBlock, add_headers, split_headers
 from unibus.model.numbering import MAX_NUMBER
 from unibus.model.room.state import RoomState
 
@@ -351,7 +351,8 @@ def bookmark_after(message: Message) -> Bookmark:
 
 def queue_of(message: Message) -> str | None:
     """Return the name of the queue whose event `message` is, or None for an ordinary message."""
-    return message._block.queue if message._block else None  # noqa: SLF001 - same module
+    block = message._block  # noqa: SLF001 - same module
+    return block.queue or "" if block and block.kind == QUEUE_EVENT else None
 
 
 StartPosition = Position | Message | datetime | str
@@ -383,17 +384,18 @@ def iter_frame_messages(
     """Return a frame's messages, lazily if possible, because thousands of live objects slow down garbage collection.
 
     `deleted` is `Deletions.offsets`. It is checked as each message is yielded, since a slow reader may be far behind.
-    The events of queue groups are left out, unless `queue_events` is set.
+    Messages with a `kind` are left out, except for the events of queue groups if `queue_events` is set.
 
     Raises:
         FrameInvalidError: A message has malformed headers.
     """
     sequence, key = frame.checkpoint.sequence, (sender, frame.id)
     if MessageWithHeaders in map(type, data):
+        kinds = (None, QUEUE_EVENT) if queue_events else (None,)
         messages = [
             Message(room, sender, handle, payload, sent_at, Position(sequence, offset), block, frame, source)
             for offset, (block, payload) in enumerate(map(split_headers, data))
-            if offset >= first_offset and (queue_events or block is None or block.queue is None)
+            if offset >= first_offset and (block is None or block.kind in kinds)
         ]
         return (item for item in messages if key not in deleted or deleted[key].isdisjoint((None, item.position[1])))
     return (

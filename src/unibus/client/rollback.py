@@ -10,13 +10,13 @@ from dataclasses import dataclass
 
 from unibus._util.tasks import for_each
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
-from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
+from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
 from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.client.identities.identity_file import load_identity
 from unibus.client.profiles import Profile, resolve_profile
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import NotFoundError
+from unibus.errors import NotFoundError, UnibusError, UpgradeRequiredError
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, ROOM_PREFIX
 from unibus.model.room import VerifiedRoom
@@ -104,8 +104,15 @@ async def accept_rollback(
     api.nodes.restore_peers(trusted.peers)
     replica = LogReplica(api, current, trusted.bus, identity.device)
 
+    unreadable: set[str] = set()
+
+    def skip(room: str, error: UnibusError) -> None:
+        if not isinstance(error, UpgradeRequiredError):
+            raise error
+        unreadable.add(room)  # only a newer version can tell whether it has lost records
+
     async def fetch(log: str) -> None:
-        with suppress(NotFoundError):
+        with suppress(NotFoundError), report_invalid(log.removeprefix(ROOM_PREFIX), skip):
             await replica.sync(log)
 
     await api.open()
@@ -114,7 +121,7 @@ async def accept_rollback(
         await for_each(fetch, trusted.heads.keys() - {DIRECTORY}, MAX_CONCURRENT_FETCHES)
     finally:
         await api.close()
-    logs = dict(_find_rolled_back(trusted, replica))
+    logs = {log: item for log, item in _find_rolled_back(trusted, replica) if item.room not in unreadable}
     if not logs or not await confirm(list(logs.values())):
         return []
     trusted.reload()

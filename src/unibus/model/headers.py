@@ -17,6 +17,8 @@ from unibus.model.numbering import MAX_NUMBER
 MAX_HEADER_BYTES = 16 * 1024
 MESSAGE_ID = r"^[0-9a-f]{40}-(0|[1-9][0-9]{0,5})$"
 """A frame's id and the message's offset in it."""
+QUEUE_EVENT = "queue"
+"""The `kind` of a queue group's events."""
 _Number = Annotated[int, Field(ge=0, le=MAX_NUMBER)]
 _Name = Annotated[str, Field(pattern=r"^[\x21-\x7e]{1,64}$")]
 _Value = Annotated[str, Field(max_length=MAX_HEADER_BYTES)]  # a constraint also makes pydantic reject lone surrogates
@@ -39,10 +41,14 @@ class Attachment(StrictModel):
 
 
 class HeaderBlock(StrictModel):
-    """The headers of one message. Unknown fields are ignored, so that later versions can add some."""
+    """The headers of one message. Unknown fields are ignored, so that later versions can add some.
+
+    A message with a `kind` is not an ordinary one, and is skipped by every reader that does not know that kind.
+    """
 
     model_config = ConfigDict(extra="ignore")
 
+    kind: _Name | None = None
     content_type: Annotated[str, Field(max_length=255, pattern=r"^[\x21-\x7e]+/[\x20-\x7e]+$")] | None = None
     reply_to: Annotated[str, Field(pattern=MESSAGE_ID)] | None = None
     reply_hint: _Number | None = None

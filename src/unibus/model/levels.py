@@ -15,11 +15,12 @@ def is_supported(level: int) -> bool:
     return level <= MAX_LEVEL
 
 
-def require_supported(level: int, raised_by: str, subject: str) -> None:
+def require_supported(level: int, raised_by: str, subject: str, **extra: object) -> None:
     """Raise `UpgradeRequiredError` if the user `raised_by` has raised a log beyond `MAX_LEVEL`."""
     if not is_supported(level):
         raise UpgradeRequiredError(
-            f"{raised_by} has raised {subject} to level {level} with a newer unibus: upgrade unibus on this machine"
+            f"{raised_by} has raised {subject} to level {level} with a newer unibus: upgrade unibus on this machine",
+            **extra,
         )
 
 

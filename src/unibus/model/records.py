@@ -39,11 +39,13 @@ from unibus.model.bodies import (
     DeviceAdd,
     DeviceRequest,
     Digest,
+    LogUpgrade,
     RecoveryReplace,
     StrictModel,
     UserAdmit,
     UserJoin,
 )
+from unibus.model.levels import is_supported
 
 TYP = "unibus-record+jws"
 DIRECTORY = "directory"
@@ -229,6 +231,11 @@ def read_records(raw_records: Sequence[bytes]) -> list[Record | UnibusError]:
     except UnibusError as error:
         results.append(error)
     return results
+
+
+def is_unsupported_upgrade(record: Record | UnibusError) -> bool:
+    """Return whether this is a record that, if valid, raises its log to a level that this version does not know."""
+    return isinstance(record, Record) and isinstance(record.body, LogUpgrade) and not is_supported(record.body.level)
 
 
 def _read_embedded_card(body: StrictModel) -> PublicKeyBundle | DeviceCard | None:

@@ -75,7 +75,6 @@ def test_direct_signal_format() -> None:
     for parts in (
         (b"x",),
         (REQUEST, REQUEST_ID),
-        (b"order", REQUEST_ID, b""),
         (REQUEST, REQUEST_ID[1:], b""),
         (REQUEST, REQUEST_ID + b"0", b""),
         (REQUEST, REQUEST_ID, bytes(MAX_SIGNAL_BYTES + 1)),

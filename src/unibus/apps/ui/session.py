@@ -79,7 +79,7 @@ class Session:
         path = Path(f"{profile.state_path}.ui")
         self.preferences = Preferences.load(path)
         async with connect(profile=profile, timeout=REQUEST_TIMEOUT) as client:
-            rooms = await client.rooms(on_missing=self.warnings.report)
+            rooms = await client.rooms(on_missing=self.warnings.report, on_invalid=self.warnings.skip_newer_room)
             self._client, self._error = client, None
             self.follow(*rooms)
             tasks = [asyncio.create_task(self._repeat(operation)) for operation in (self._follow_events, self._probe)]
@@ -102,9 +102,10 @@ class Session:
                     await asyncio.to_thread(self.preferences.model_copy(deep=True).save, path)
 
     async def _follow_events(self) -> None:
-        self.follow(*await self.client.rooms(on_missing=self.warnings.report))
+        skip = self.warnings.skip_newer_room
+        self.follow(*await self.client.rooms(on_missing=self.warnings.report, on_invalid=skip))
         await self.refresh_invitations()
-        async with aclosing(self.client.events(invitations=True, devices=True)) as events:
+        async with aclosing(self.client.events(invitations=True, devices=True, on_invalid=skip)) as events:
             async for event in events:
                 if event.kind in {"invited", "uninvited"}:
                     if (event.kind == "invited") != any(item.room_id == event.room_id for item in self.invitations):

@@ -8,6 +8,7 @@ _ROLLBACK_ADVICE = (
     "Changes that you already saw are gone, so removed people may have access again. Only if the operator confirms a "
     "restore, run unibus rollback accept in a terminal. This page then continues by itself."
 )
+_OUTDATED = (errors.UpgradeRequiredError, errors.NodeOutdatedError)
 _ADVICE: list[tuple[tuple[type[errors.UnibusError], ...], str, str]] = [
     (
         (errors.LogForkedError, errors.LogRolledBackError, errors.EpochHiddenError, errors.LogInvalidError),
@@ -26,6 +27,11 @@ _ADVICE: list[tuple[tuple[type[errors.UnibusError], ...], str, str]] = [
         "Check its address and certificate with the operator over another channel.",
     ),
     (
+        _OUTDATED,
+        "A newer unibus is needed",
+        "Nothing is lost. After the upgrade, start this interface again.",
+    ),
+    (
         (errors.VerificationError,),
         "Something failed verification",
         "It was not shown. The server or a member may have tampered with it. If it repeats, tell the room's owner.",
@@ -41,7 +47,7 @@ class Warnings:
         self.rolled_back = False
 
     def report(self, error: errors.UnibusError, room: str = "") -> None:
-        """Add a warning if `error` means that the server or a sender cannot be trusted."""
+        """Add a warning if `error` means that the server or a sender cannot be trusted, or that an upgrade is due."""
         if errors.is_rollback(error):  # one cause, however many rooms it affects
             self.rolled_back = True
             self._add(_ROLLBACK_TITLE, _ROLLBACK_ADVICE, error)
@@ -51,6 +57,12 @@ class Warnings:
                 whole_bus = not room or error.extra.get("restored")
                 self._add(title if whole_bus else f"{title} in {room}", advice, error)
                 return
+
+    def skip_newer_room(self, room_id: str, error: errors.UnibusError) -> None:
+        """Warn about a room that needs a newer version, and raise any other error. For `on_invalid`."""
+        if not isinstance(error, _OUTDATED):
+            raise error
+        self.report(error, str(error.extra.get("name", room_id)))
 
     def _add(self, title: str, advice: str, error: errors.UnibusError) -> None:
         self.active[title] = WarningView(id=title, title=title, advice=advice, detail=error.message)

@@ -13,6 +13,7 @@ from unibus.client._http.nodes import NodePool
 from unibus.errors import (
     CertificateRejectedError,
     LogRolledBackError,
+    NodeOutdatedError,
     NonceReplayedError,
     NonceUnknownError,
     RateLimitedError,
@@ -44,7 +45,13 @@ def classify_failure(error: UnibusError) -> FailureKind:
     match error:
         case LogRolledBackError():
             return FailureKind.TRANSIENT  # the node may only be lagging
-        case CertificateRejectedError() | WrongBusError() | SignatureStaleError() | NonceUnknownError():
+        case (
+            CertificateRejectedError()
+            | WrongBusError()
+            | SignatureStaleError()
+            | NonceUnknownError()
+            | NodeOutdatedError()
+        ):
             return FailureKind.NODE_FAULT
         case VerificationError():
             return FailureKind.FINAL
@@ -71,7 +78,7 @@ class RetryState:
         if self.best_error is None or kind is FailureKind.FINAL or _rank(error) >= _rank(self.best_error):
             self.best_error = error
         if not self._nodes.can_fail_over:
-            retry = error.status in TRANSIENT_STATUSES and not is_wrong_url(error)
+            retry = kind is FailureKind.TRANSIENT and error.status in TRANSIENT_STATUSES
             return max(next(self._backoff), _retry_after(error)) if retry else None
         if kind is FailureKind.FINAL:
             return None

@@ -14,7 +14,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.client._logs.changes import LogWriter
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.replica import LogReplica
-from unibus.errors import NotFoundError, UnibusError, UnknownUserError, VerificationError
+from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UpgradeRequiredError, VerificationError
 from unibus.model.names import ROOM_ID
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
 from unibus.model.room import VerifiedRoom
@@ -124,8 +124,8 @@ class LogFollower:
         except UnibusError as error:
             for room_id, room in self._rooms.items():
                 if name in {DIRECTORY, room_log(room_id)}:
-                    if isinstance(error, VerificationError):
-                        room.fail(error)  # readers and senders must learn that the server is misbehaving
+                    if isinstance(error, VerificationError | UpgradeRequiredError):
+                        room.fail(error)  # readers and senders must learn that waiting does not help
                     room.mark_stale()
             self._notify_watchers(None)
             log.warning("cannot update the %s log: %s (%s)", name, error.message, error.code)

@@ -20,7 +20,7 @@ class RoomChange:
     Attributes:
         sequence: The record's number, from 1.
         kind: "create", "add", "invite", "accept", "remove", "leave", "role", "rotate", "retention", "topic",
-            "delete" or "archive".
+            "delete", "archive", or "note" for data that only later versions use.
         at: When it was signed, by the signer's clock.
         actor: The signer's handle.
         handle: The affected member. For "leave", the new owner, if any.
@@ -65,11 +65,11 @@ def _to_change(record: Record, room: VerifiedRoom, directory: Directory) -> Room
     user = body.get("user") or body.get("successor")
     return RoomChange(
         record.sequence,
-        "invite" if room.needs_consent(record, directory) else record.type.removeprefix("room."),
+        "invite" if room.needs_consent(record, directory) else record.type.partition(".")[2],
         from_unix_ms(record.at * 1000),
         directory.handle_of(directory.user_of(record.device)),
         directory.handle_of(user) if user else None,
         body.get("role"),
-        body.get("name"),
+        room.name if record.sequence == 1 else None,
         directory.devices[record.device].name,
     )

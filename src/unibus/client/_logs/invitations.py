@@ -1,5 +1,6 @@
 """Lists invitations from two signed records each. A room's log is fetched only to answer its invitation."""
 
+import logging
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -12,6 +13,8 @@ from unibus.model.bodies import RoomAdd, RoomCreate, RoomRole
 from unibus.model.directory import Directory
 from unibus.model.names import direct_handles, display_name, is_valid_room_name
 from unibus.model.records import read_record, room_id, room_log
+
+log = logging.getLogger("unibus.client")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +48,9 @@ async def fetch_invitations(api: ControlApi, replica: LogReplica) -> list[Invita
 def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> Invitation | None:
     try:
         create, add = read_record(view.create.encode()), read_record(view.add.encode())
-    except UnibusError as error:
-        raise LogInvalidError(f"the server returned an invalid invitation: {error}") from error
+    except UnibusError as error:  # anyone can invite, so one room at a higher level must not break the list
+        log.warning("skipping an invitation that may be from a newer unibus (%s): upgrade unibus to see it", error)
+        return None
     creator, adder = directory.devices.get(create.device), directory.devices.get(add.device)
     if creator is None or adder is None or not directory.is_active(adder.user):
         return None

@@ -4,25 +4,46 @@ A server could hide a room, or lose it in a restore. Only the room's log can pro
 member may read the log up to that record.
 """
 
+import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
 from unibus._util.tasks import for_each
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import NotFoundError, RoomMissingError, VerificationError, is_rollback
+from unibus.errors import (
+    NodeOutdatedError,
+    NotFoundError,
+    RoomMissingError,
+    UnibusError,
+    UpgradeRequiredError,
+    VerificationError,
+    is_rollback,
+)
 from unibus.model.api.schemas import RoomsPage
 from unibus.model.room import VerifiedRoom
 
 MAX_CONCURRENT_FETCHES = 8
 MissingRoomHandler = Callable[[RoomMissingError], None]
-InvalidRoomHandler = Callable[[str, VerificationError], None]
+InvalidRoomHandler = Callable[[str, UnibusError], None]
+
+log = logging.getLogger("unibus.client")
 
 
 @contextmanager
 def report_invalid(room: str, on_invalid: InvalidRoomHandler | None) -> Iterator[None]:
-    """Pass a room's verification failure to `on_invalid`, if there is one. A rollback concerns the whole bus."""
+    """Pass a room's verification failure to `on_invalid`, if there is one. A rollback concerns the whole bus.
+
+    A room at a higher level is never an error for the others, so without `on_invalid` it is logged.
+    """
     try:
         yield
+    except (UpgradeRequiredError, NodeOutdatedError) as error:
+        if error.extra.get("room") != room:  # it concerns the directory or the state file
+            raise
+        if on_invalid is None:
+            log.warning("%s (%s)", error.message, error.code)
+        else:
+            on_invalid(room, error)
     except VerificationError as error:
         if on_invalid is None or is_rollback(error):
             raise
@@ -43,7 +64,7 @@ async def list_rooms(
         trust_store: Knows which rooms this identity was in.
         fetch: Fetches and verifies a room by id.
         on_missing: Called for each known room that the server no longer has.
-        on_invalid: Called instead of raising for each room whose log is invalid.
+        on_invalid: Called instead of raising for each room whose log is invalid or at a higher level.
 
     Raises:
         VerificationError: The listing or a room's log is invalid.

@@ -17,6 +17,8 @@ Trust rules:
 7. Announced records follow the same rules. If one cannot be applied, the log is fetched instead.
 8. Only the user can accept a rollback (see `rollback`). Each log is then verified again from its first record, and its
    state object is replaced.
+9. A log ends for this version at a valid record that raises it to an unknown level (`UpgradeRequiredError`). That head
+   is saved too, so the server cannot get the client to continue by hiding the record later.
 
 A writer can send any number of frames that refer to nonexistent records. Syncs triggered by frames therefore go through
 `sync_until` and `sync_since`, where one request covers all frames that arrived before it started.
@@ -28,6 +30,7 @@ import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager
+from copy import deepcopy
 from math import inf
 from typing import NamedTuple
 
@@ -48,13 +51,15 @@ from unibus.errors import (
     RoomMissingError,
     UnibusError,
     UnknownUserError,
+    UpgradeRequiredError,
     VerificationError,
     is_rollback,
 )
 from unibus.model.api.schemas import RecordsPage
 from unibus.model.directory import Directory
+from unibus.model.levels import is_supported
 from unibus.model.names import check_room_id
-from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_record, room_log
+from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, is_unsupported_upgrade, read_record, room_log
 from unibus.model.room import VerifiedRoom
 
 MIN_SYNC_INTERVAL = 0.1
@@ -265,6 +270,8 @@ class LogReplica:
             record.directory is not None and record.directory.sequence < settled_revocation for record in new_records
         ):
             raise HeadConflictError("the record refers to a directory head from before a known revocation")
+        if any(map(is_unsupported_upgrade, new_records)):
+            raise HeadConflictError("the log's level was raised, which a fetch must confirm")
         check_chain(log, state.head, new_records, checkpoint.head)
         for record in new_records:
             await self._apply(log, state, record, checkpoint)
@@ -284,6 +291,9 @@ class LogReplica:
             self._suspect_logs.add(log)
             if isinstance(error, LogRolledBackError | LogForkedError | RoomMissingError) and not is_rollback(error):
                 raise type(error)(f"{error.message}; {_ROLLBACK_ADVICE}", rollback=True) from error
+            raise
+        except UpgradeRequiredError:
+            self._suspect_logs.add(log)
             raise
         self._suspect_logs.discard(log)
 
@@ -351,6 +361,8 @@ class LogReplica:
             async for page in pages:
                 pending += page.records
                 server_head = page.head
+                if any(map(is_unsupported_upgrade, page.records)):
+                    await self._stop_at_upgrade(log, state, pending, checkpoint)
                 if in_use:
                     if state.head.sequence + len(pending) < trusted_head.sequence:
                         continue
@@ -366,10 +378,31 @@ class LogReplica:
             )
         if state.head_at(server_head.sequence) not in {server_head, None}:
             raise LogForkedError(f"the head that the server reports for the {log} log does not match its records")
-        if trusted_head != EMPTY_HEAD and state.head_at(trusted_head.sequence) != trusted_head:
-            raise _forked_error(log, trusted_head)
+        _require_head(log, state, trusted_head)
         await self._save_checkpoint(log, state, settled_revocation, checkpoint)
         self._notify(state, first_records or ())
+
+    async def _stop_at_upgrade(
+        self,
+        log: str,
+        state: Directory | VerifiedRoom,
+        records: Sequence[Record | UnibusError],
+        checkpoint: _Checkpoint,
+    ) -> None:
+        """Verify `records` up to the one that raises the level too high, save its head and raise.
+
+        A newer process may have saved a later head, which cannot be reached from here. So by rule 6, the state that
+        other tasks read stays as it is.
+        """
+        state = deepcopy(state)
+        for record in records:
+            if is_supported(state.level):
+                await self._apply(log, state, record, checkpoint)
+        if checkpoint.head.sequence <= state.head.sequence:
+            _require_head(log, state, checkpoint.head)
+            # This is not where the log ends, so it settles nothing for rule 5.
+            await self._save_checkpoint(log, state, checkpoint.settled_revocation, checkpoint)
+        state.check_supported()
 
     def _notify(self, state: Directory | VerifiedRoom, records: Sequence[Record]) -> None:
         for observer in self.observers if records else ():
@@ -476,6 +509,11 @@ def check_chain(log: str, head: Head, records: Sequence[Record | UnibusError], t
             raise _forked_error(log, trusted_head)
         head = record.head
     if head != trusted_head:
+        raise _forked_error(log, trusted_head)
+
+
+def _require_head(log: str, state: Directory | VerifiedRoom, trusted_head: Head) -> None:
+    if trusted_head != EMPTY_HEAD and state.head_at(trusted_head.sequence) != trusted_head:
         raise _forked_error(log, trusted_head)
 
 

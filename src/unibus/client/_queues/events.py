@@ -7,8 +7,10 @@ from pydantic import ConfigDict, Field, TypeAdapter, ValidationError
 from pydantic_core import to_json
 
 from unibus.client.messages import Message
+from unibus.crypto.encoding import load_json
+from unibus.errors import InvalidInputError
 from unibus.model.bodies import StrictModel
-from unibus.model.headers import MESSAGE_ID, add_headers
+from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, add_headers
 from unibus.model.numbering import MAX_NUMBER
 
 MAX_WAIT = 86_400.0  # seconds of a lease or a retry delay
@@ -22,7 +24,13 @@ Place = tuple[_Number, Annotated[int, Field(ge=-1, le=MAX_NUMBER)]]
 JobRef = tuple[_Id, Place]
 
 
-class Failure(StrictModel):
+class _Tolerant(StrictModel):
+    """Later versions may add members, as long as they do not change the queue's state."""
+
+    model_config = ConfigDict(extra="ignore")
+
+
+class Failure(_Tolerant):
     """A failed attempt. `delay` is the seconds until the next one, or None if it was the last."""
 
     id: _Id
@@ -32,7 +40,7 @@ class Failure(StrictModel):
     delay: _Seconds | None = None
 
 
-class Update(StrictModel):
+class Update(_Tolerant):
     """A worker's results, renewals and claims, which apply in the order of the fields.
 
     The worker gets the first `count` jobs of `reclaim` and `claim` that are still free. It names more than it wants,
@@ -51,7 +59,7 @@ class Update(StrictModel):
     leave: bool = False
 
 
-class Retry(StrictModel):
+class Retry(_Tolerant):
     """Makes failed jobs wait again. The state no longer holds those in `evicted`, so only workers may name any."""
 
     type: Literal["retry"] = "retry"
@@ -84,7 +92,7 @@ class ClaimedJob:
     error: str = ""
 
 
-class Snapshot(StrictModel):
+class Snapshot(_Tolerant):
     """A checkpoint: the `QueueState` after the message at `through`."""
 
     type: Literal["checkpoint"] = "checkpoint"
@@ -99,7 +107,7 @@ class Snapshot(StrictModel):
     devices: tuple[str, ...] = ()
 
 
-class RequestClaim(StrictModel):
+class RequestClaim(_Tolerant):
     """Claims a request, which is not stored itself."""
 
     type: Literal["request"] = "request"
@@ -116,14 +124,15 @@ _EVENT: TypeAdapter[QueueEvent] = TypeAdapter(
 def encode_event(queue: str, event: QueueEvent) -> bytes:
     """Return the message that carries `event`."""
     body = event.model_dump(exclude_defaults=True) | {"type": event.type}
-    return add_headers({"queue": queue}, to_json(body))
+    return add_headers({"kind": QUEUE_EVENT, "queue": queue}, to_json(body))
 
 
 def parse_event(message: Message) -> QueueEvent | None:
-    """Return the event in a message that has the `queue` header, or None if it is malformed."""
+    """Return the event in a message of the kind `queue`, or None if it is malformed or of an unknown type."""
     try:
+        load_json(message.data)  # workers must agree on what is malformed, whatever their version of pydantic
         return _EVENT.validate_json(message.data)
-    except ValidationError:
+    except (InvalidInputError, ValidationError):
         return None
 
 

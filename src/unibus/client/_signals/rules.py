@@ -45,7 +45,7 @@ class EphemeralMessage(NamedTuple):
 
 
 class DirectSignal(NamedTuple):
-    """A signal to one member. `kind` is `REQUEST`, `REPLY` or `DECLINED`."""
+    """A signal to one member. `kind` is `REQUEST`, `REPLY`, `DECLINED`, or one that a later version has added."""
 
     kind: bytes
     id: bytes
@@ -83,9 +83,7 @@ def read_signal(content: FrameContent) -> bytes:
 def read_direct_signal(content: FrameContent) -> DirectSignal:
     """Validate and parse a direct signal."""
     match content.messages:
-        case (b"question" | b"answer" | b"declined" as kind, request_id, data) if (
-            len(request_id) == ID_BYTES and len(data) <= MAX_SIGNAL_BYTES
-        ):
+        case (kind, request_id, data) if len(request_id) == ID_BYTES and len(data) <= MAX_SIGNAL_BYTES:
             return DirectSignal(kind, request_id, data)
         case _:
             raise FrameInvalidError("invalid direct signal: expected a request or a reply")

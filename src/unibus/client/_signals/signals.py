@@ -28,6 +28,7 @@ from unibus.client._signals.dropping_queue import DroppingQueue
 from unibus.client._signals.requests import Request, RequestTracker
 from unibus.client._signals.rules import (
     DECLINED,
+    REPLY,
     REQUEST,
     DirectSignal,
     EphemeralMessage,
@@ -49,6 +50,7 @@ from unibus.errors import (
     NotFoundError,
     ReplyTimeoutError,
     UnibusError,
+    UpgradeRequiredError,
     VerificationError,
 )
 from unibus.model.subjects import ALL, room_signals
@@ -218,8 +220,8 @@ class RoomSignals:
             msg = await self._subscriptions.inbox.get()
             try:
                 await self._handle(msg)
-            except (VerificationError, NotFoundError) as error:
-                self.fail(error)  # the server's logs are invalid, or we are no longer a member
+            except (VerificationError, UpgradeRequiredError, NotFoundError) as error:
+                self.fail(error)  # the server's logs are invalid or too new, or we are no longer a member
             except UnibusError as error:
                 self._report(None, error)  # the key or logs are unavailable, so the signal is dropped
 
@@ -269,8 +271,9 @@ class RoomSignals:
                 signal_queue.put(signal)
             return None
         direct_signal = read_direct_signal(content)
-        if direct_signal.kind != REQUEST:
+        if direct_signal.kind in {REPLY, DECLINED}:
             self._requests.on_reply(sender, direct_signal)
+        if direct_signal.kind != REQUEST:
             return None
         request = Request(room.id, sender, handle, direct_signal.data, sent_at, direct_signal.id, self._reply)
         for request_queue in self._request_queues:

@@ -88,7 +88,7 @@ class RoomState:
 
     def check_supported(self) -> None:
         """Raise `UpgradeRequiredError` if this version cannot follow the log beyond its head."""
-        require_supported(self.level, self._level_raised_by, f"the room {self.name!r}")
+        require_supported(self.level, self._level_raised_by, f"the room {self.name!r}", room=self.id, name=self.name)
 
     def open_invitations(self, directory: DirectoryState, sequence: int | None = None) -> dict[str, PendingMember]:
         """Return the invitations whose inviter is active after directory record `sequence`, by default the last."""

@@ -41,7 +41,7 @@ class HealthChecker:
             nodes=state.peers.status(),
             route_error=self._certificates.route_error,
             damage=state.damage.summary,
-            closed=_error_message(state.cache.check_not_migrating) or _error_message(self._check_cooldown),
+            closed=_error_message(state.cache.check_open) or _error_message(self._check_cooldown),
             loopback_only=state.options.loopback_only,
             now=time.time(),
         )

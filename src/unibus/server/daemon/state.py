@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 from structlog.typing import FilteringBoundLogger
 
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import StartupError, StorageUnavailableError
+from unibus.errors import ConfigurationError, NodeOutdatedError, StartupError, StorageUnavailableError
 from unibus.server.backup.restore_log import read_replay_cutoff
 from unibus.server.broker.deferred import DeferredBroker
 from unibus.server.daemon.cluster_join import PeerTracker
@@ -18,7 +18,7 @@ from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.claims import ClaimService
 from unibus.server.services.follower import RevocationTracker
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.state_cache import StateCache, check_level
 from unibus.server.store.damage import DAMAGE_FILE, DamageTracker
 
 
@@ -57,10 +57,14 @@ class NodeState:
         """Load the state at startup and check the options against it.
 
         Raises:
-            StartupError: An operator key belongs to a user.
+            StartupError: An operator key belongs to a user, or the directory's level is too high.
             StorageUnavailableError: The store cannot be read.
         """
         await self.reload()
+        try:
+            check_level(self.cache.directory)
+        except NodeOutdatedError as error:
+            raise ConfigurationError(error.message) from error
         for key in self.options.nats_operators:
             # An identity key must never log in to NATS, and this login would outlive the device's revocation.
             if DeviceId(key) in self.cache.directory.devices:

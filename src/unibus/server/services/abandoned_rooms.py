@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import structlog
 
-from unibus.errors import NotFoundError, StorageUnavailableError
+from unibus.errors import NodeOutdatedError, NotFoundError, StorageUnavailableError
 from unibus.model.names import check_room_id
 from unibus.model.records import DIRECTORY, read_record, room_log
 from unibus.server.services.audit import ANONYMOUS, AuditLog
@@ -110,7 +110,7 @@ class AbandonedRoomPurger:
         """
         try:
             state = await self._cache.room(room)
-        except NotFoundError:
+        except (NotFoundError, NodeOutdatedError):  # a room at a higher level is left to newer nodes
             return None
         directory = self._cache.directory
         if state.key_recipients(directory):  # an invitee can still accept

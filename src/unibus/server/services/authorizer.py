@@ -5,6 +5,7 @@ room and a room that the caller is not in give the same error, so room IDs canno
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from unibus.crypto.heads import Head
 from unibus.crypto.nkeys import DeviceId
@@ -13,14 +14,16 @@ from unibus.errors import (
     InvalidInputError,
     InviteRevokedError,
     LimitReachedError,
+    NodeOutdatedError,
     NotFoundError,
     UnknownUserError,
 )
+from unibus.model.levels import is_supported
 from unibus.model.names import check_room_id
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.interfaces import Grants
 from unibus.server.services.room_index import member_index_key, name_index_key
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.state_cache import StateCache, check_level
 from unibus.server.store.interface import Store
 
 MAX_ROOMS_PER_CONNECTION = 500
@@ -88,11 +91,12 @@ class Authorizer:
             raise NotFoundError("no such room, or you are not a member")
         return state
 
-    async def get_readable_head(self, actor: str, room: str) -> Head:
-        """Return the last head of a room's log that `actor` may read.
+    async def get_readable_head(self, actor: str, room: str, after: int = 0) -> Head:
+        """Return the last head of a room's log that `actor`, who has `after` records, may read.
 
         Former members can read up to their departure. Otherwise they could not tell removal from data loss.
-        Invitees can read all of it, to verify it before they accept.
+        Invitees can read all of it, to verify it before they accept. A room at a higher level can be read up to the
+        record that raised it, from which an older client learns that it must upgrade.
 
         Raises:
             UnknownUserError: The actor is unknown or revoked.
@@ -100,10 +104,12 @@ class Authorizer:
             NotFoundError: The room does not exist or the actor was never a member.
         """
         self.require_user(actor)
-        state = await self._cache.room(check_room_id(room))
+        state = await self._cache.readable_part(check_room_id(room))
         if not self._cache.directory.is_active(actor):  # may have been revoked while the room was loading
             raise UnknownUserError
         is_current = actor in state.roles or actor in state.invitations
+        if not is_current or after >= state.head.sequence:
+            check_level(state)
         head = state.head if is_current else state.head_at(state.departure_sequence(actor))
         if head is None:
             raise NotFoundError("no such room, or you are not a member")
@@ -143,11 +149,15 @@ class Authorizer:
                 f"a connection can use at most {MAX_ROOMS_PER_CONNECTION} rooms: "
                 "list the ones it needs as rooms=<id>,<id>"
             )
-        states = [await self._find_room(room) for room in dict.fromkeys(rooms)]
+        states = []
+        for room in dict.fromkeys(rooms):
+            with suppress(NodeOutdatedError):  # it must not keep the user out of their other rooms
+                states.append(await self._find_room(room))
         # Decide only now, with no further await: a removal or revocation may have arrived while the rooms loaded.
         self.require_user(user)
         directory = self._cache.directory
-        accessible = [state for state in states if state and not state.archived and state.role(user, directory)]
+        usable = (state for state in states if state and is_supported(state.level) and not state.archived)
+        accessible = [state for state in usable if state.role(user, directory)]
         return Grants(
             user,
             write=tuple(state.id for state in accessible if state.may_write(user, directory)),

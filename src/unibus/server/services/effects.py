@@ -9,6 +9,7 @@ from typing import assert_never
 
 from unibus.model.bodies import (
     DeviceRevoke,
+    LogUpgrade,
     RecoveryReplace,
     RoomAdd,
     RoomArchive,
@@ -21,13 +22,13 @@ from unibus.model.bodies import (
     UserRevoke,
 )
 from unibus.model.directory import Directory
+from unibus.model.levels import is_supported
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.interfaces import BrokerEffects, RevokedAccess
 
-RevokingBody = (
-    UserRevoke | UserLock | DeviceRevoke | RecoveryReplace | RoomRemove | RoomLeave | RoomSetRole | RoomArchive
-)
+_RevokingInRoom = RoomRemove | RoomLeave | RoomSetRole | RoomArchive
+RevokingBody = UserRevoke | UserLock | DeviceRevoke | RecoveryReplace | _RevokingInRoom | LogUpgrade
 """The only records that can revoke access, on this node or any other."""
 
 
@@ -114,6 +115,8 @@ def _users_losing_access(record: Record, directory: Directory, members: frozense
             return frozenset({user} if role == "reader" else ())
         case RoomArchive():
             return members
+        case LogUpgrade(level=level):  # this node would miss later removals
+            return frozenset() if is_supported(level) else members
         case _:
             assert_never(record.body)
 

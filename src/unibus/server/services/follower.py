@@ -11,8 +11,11 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from unibus.crypto.encoding import load_json, unb64u
-from unibus.errors import InvalidInputError, StorageUnavailableError
-from unibus.model.records import DIRECTORY, RECORD_TYPES, ROOM_PREFIX, Record, read_record
+from unibus.errors import InvalidInputError, NodeOutdatedError, StorageUnavailableError
+from unibus.model.directory import Directory
+from unibus.model.levels import is_supported
+from unibus.model.records import DIRECTORY, RECORD_TYPES, ROOM_PREFIX, read_record
+from unibus.model.room import VerifiedRoom
 from unibus.server.services.effects import (
     Action,
     Disconnect,
@@ -24,7 +27,7 @@ from unibus.server.services.effects import (
 )
 from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.services.migration_log import MIGRATION_LOG
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.state_cache import InvalidRecordError, StateCache
 from unibus.server.store.interface import Store
 
 RETRY_INTERVAL = 0.5  # seconds
@@ -127,7 +130,7 @@ class RecordFollower:
             while self._queue:
                 name, position, revocation = self._queue[0]
                 try:
-                    await self._apply(name, revocation)
+                    await self._apply(name, position, revocation)
                 except StorageUnavailableError as error:
                     # A revocation must never be skipped, so retry until it succeeds.
                     log.warning("cannot apply a replicated record, retrying", reason=error.message)
@@ -136,21 +139,30 @@ class RecordFollower:
                     self._queue.popleft()
                     self._tracker.mark_enforced(name, position)
 
-    async def _apply(self, name: str, revocation: bytes | None) -> None:
+    async def _apply(self, name: str, position: int, revocation: bytes | None) -> None:
         if name == MIGRATION_LOG:
             await self._reload()
         if name == MIGRATION_LOG or self._cache.migrating:
             return  # no users are connected during a migration
         await self._cache.refresh()
         if revocation is not None:
-            actions = await self._compute_actions(read_record(revocation))
+            actions = await self._compute_actions(name, position, revocation)
             await perform([action for action in actions if isinstance(action, Disconnect | RevokeRoom)], self._effects)
 
-    async def _compute_actions(self, record: Record) -> Sequence[Action]:
-        directory = self._cache.directory
-        if record.log == DIRECTORY:
-            return directory_actions(record, directory)
-        return room_actions(record, await self._cache.room(record.log.removeprefix(ROOM_PREFIX)), directory, {})
+    async def _compute_actions(self, name: str, position: int, raw: bytes) -> Sequence[Action]:
+        """Return a record's actions. After a raised level there are none, as that record has closed the log."""
+        directory, room = self._cache.directory, name.removeprefix(ROOM_PREFIX)
+        if name == DIRECTORY:
+            return () if _is_beyond(directory, position) else directory_actions(read_record(raw), directory)
+        try:
+            state = await self._cache.readable_part(room)
+        except (InvalidRecordError, NodeOutdatedError):  # retrying would hold up the revocations in all other logs
+            return [RevokeRoom(user, room) for user in directory.users if directory.is_active(user)]
+        return () if _is_beyond(state, position) else room_actions(read_record(raw), state, directory, {})
+
+
+def _is_beyond(state: Directory | VerifiedRoom, position: int) -> bool:
+    return not is_supported(state.level) and position > state.head.sequence
 
 
 def may_revoke_access(raw: bytes) -> bool:

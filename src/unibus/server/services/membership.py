@@ -37,6 +37,7 @@ from unibus.model.bodies import (
     DeviceAdd,
     DeviceRequest,
     DeviceRevoke,
+    LogNote,
     RecoveryReplace,
     RoomAdd,
     RoomCreate,
@@ -48,7 +49,7 @@ from unibus.model.bodies import (
 from unibus.model.directory import Directory
 from unibus.model.directory.rules import get_usable_invite
 from unibus.model.directory.state import RECOVERY_NAME
-from unibus.model.records import DIRECTORY, Record, read_record, room_log
+from unibus.model.records import DIRECTORY, Record, is_unsupported_upgrade, read_record, room_log
 from unibus.model.room import VerifiedRoom, check_recipients
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import check_invite_after_restore
@@ -65,6 +66,8 @@ UNPRIVILEGED_RATE, UNPRIVILEGED_BURST = 1, 10
 """Records per second, and burst, that a user may append to one log without being an owner."""
 MAX_INVITATIONS = 32
 """Unanswered invitations from one inviter to one user."""
+NOTES_PER_DAY = 20
+"""Notes that a user may add to the directory, which every client downloads."""
 _MAX_RATE_LIMIT_KEYS = 10_000
 CLOCK_TOLERANCE = 300  # seconds between a record's `at` and this node's clock
 
@@ -97,6 +100,7 @@ class MembershipService:
         self._on_created = on_created
         self._monotonic = monotonic
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
+        self._note_limit = TokenBuckets(NOTES_PER_DAY / 86_400, NOTES_PER_DAY, _MAX_RATE_LIMIT_KEYS)
         self._recovery_priority = RecoveryPriority()
         self._tasks: set[asyncio.Task[Head]] = set()
 
@@ -248,8 +252,13 @@ class MembershipService:
             # Use this node's clock: the invitee could backdate the record by five minutes.
             get_usable_invite(directory, record.body.invite, int(self._clock()))
         directory.check(record)
+        _refuse_unknown_level(record)
         self._recovery_priority.check(directory, record, self._monotonic())
         check_daily_limit(directory, record, self._clock())
+        if isinstance(record.body, LogNote) and self._note_limit.acquire_or_delay(
+            self._signer(record), self._monotonic()
+        ):
+            raise LimitReachedError(f"a user can add at most {NOTES_PER_DAY} notes a day to the directory")
 
     async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Head:
         cache = self._cache
@@ -279,6 +288,7 @@ class MembershipService:
         self._check_member(record, state)
         self._check_time(record)
         self._check_rules(record, state)
+        _refuse_unknown_level(record)
         check_sealed_keys(state, record, sealed, cache.directory)
         self._limit_unprivileged(record, privileged=state.roles.get(self._signer(record)) == "owner")
         index_entries = index_changes(record, state, cache.directory)
@@ -307,8 +317,8 @@ class MembershipService:
         Every append forces concurrent writers to sign again, so a member who rotated the key constantly could keep an
         owner from removing them. Padded records are rejected because every connected client would download them.
         """
-        if not privileged and isinstance(record.body, RoomRotate | RoomDelete):
-            if record.padded:
+        if not privileged and isinstance(record.body, RoomRotate | RoomDelete | LogNote):
+            if record.padded and not isinstance(record.body, LogNote):
                 raise InvalidInputError("this record is padded: encode its JSON without whitespace")
             delay = self._rate_limit.acquire_or_delay(f"{record.log} {self._signer(record)}", self._monotonic())
             if delay:
@@ -361,6 +371,11 @@ class MembershipService:
         # Wait for duplicates too: the node that took the original may have crashed before its peers enforced it.
         if revoked or (not actions and may_revoke_access(record.raw)):
             await self._effects.confirm_revocation(record.log, record.sequence, revoked)
+
+
+def _refuse_unknown_level(record: Record) -> None:
+    if is_unsupported_upgrade(record):
+        raise ConstraintError("this node does not know that level: ask the operator to upgrade all nodes first")
 
 
 def _audit_target(record: Record) -> str | None:

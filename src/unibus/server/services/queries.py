@@ -3,11 +3,12 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from unibus.crypto.heads import Head
+from unibus.crypto.heads import Head, digest
 from unibus.crypto.nkeys import DeviceId
 from unibus.model.api.schemas import MAX_LISTED_INVITATIONS
 from unibus.model.directory import Invite
 from unibus.model.directory.rules import check_invite_open, get_usable_invite
+from unibus.model.levels import is_supported
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services.authorizer import Authorizer, check_invite_after_restore
 from unibus.server.services.room_index import invitation_index_key, scan_index
@@ -37,9 +38,12 @@ class QueryService:
 
     async def get_room_page(self, actor: str, room: str, after: int, limit: int) -> RawLogPage:
         """Return a page of a room's log. Former members can read up to their departure."""
-        return await self._read_page(
-            room_log(room), after, limit, await self._authorizer.get_readable_head(actor, room)
-        )
+        log = room_log(room)
+        page = await self._read_page(log, after, limit, await self._authorizer.get_readable_head(actor, room, after))
+        if not is_supported((await self._cache.readable_part(room)).level) and (last := await self._store.last(log)):
+            # A newer client must not take the upgrade for the log's end. It asks another node for the rest.
+            return RawLogPage(page.records, Head(last.position, digest(last.value)))
+        return page
 
     async def _read_page(self, log: str, after: int, limit: int, head: Head) -> RawLogPage:
         if after >= head.sequence:  # the common case: the client is up to date

@@ -1,7 +1,8 @@
 """The daemon's verified in-memory state: the whole directory and an LRU cache of rooms.
 
 It is built from stored records with the same checks that clients apply, so a tampered store fails to load. Services
-change it only through `append`.
+change it only through `append`. A log that a newer node has raised to an unknown level is read up to that record, and
+then used for no decision, because a later record could be a removal.
 """
 
 import asyncio
@@ -9,12 +10,15 @@ from collections import Counter, OrderedDict
 from collections.abc import Mapping, Sequence
 from weakref import WeakValueDictionary
 
+import structlog
+
 from unibus._util.tasks import map_in_threads
 from unibus.crypto.heads import EMPTY_HEAD, Head, digest
-from unibus.errors import HeadConflictError, NotFoundError, StorageUnavailableError, UnibusError
+from unibus.errors import HeadConflictError, NodeOutdatedError, NotFoundError, StorageUnavailableError, UnibusError
 from unibus.model.api.damage import Damage
 from unibus.model.directory import Directory
-from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_records, room_log
+from unibus.model.levels import is_supported
+from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, is_unsupported_upgrade, read_records, room_log
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.migration_log import MIGRATION_LOG, MigrationEntry, last_migration
 from unibus.server.store.damage import DamageTracker
@@ -25,6 +29,20 @@ MAX_CACHED_ROOMS = 2048
 MAX_PARTIAL_ROOMS = 64
 MIGRATION_IN_PROGRESS = "a restore or migration to this cluster is in progress: wait for the node with --import"
 _STILL_LOADING = "this node is still loading the bus's records: try again"
+
+logger = structlog.stdlib.get_logger("unibus.state")
+
+
+class InvalidRecordError(StorageUnavailableError):
+    """A stored record violates its log's rules, so reading it again does not help."""
+
+
+def check_level(state: Directory | VerifiedRoom) -> None:
+    """Raise `NodeOutdatedError` if this node cannot follow a log beyond the head of `state`."""
+    if not is_supported(state.level):
+        subject, extra = ("the bus", {}) if isinstance(state, Directory) else (f"room {state.id}", {"room": state.id})
+        message = f"a newer unibus has raised {subject} to level {state.level}: upgrade this node"
+        raise NodeOutdatedError(message, **extra)
 
 
 class StateCache:
@@ -107,15 +125,16 @@ class StateCache:
         """Check that the state can be used for authorization. A stale directory could include revoked users.
 
         Raises:
-            StorageUnavailableError: The state is stale, loading or being migrated.
+            StorageUnavailableError: The state is stale, loading, being migrated or too new.
         """
         self.check_loaded()
-        self.check_not_migrating()
+        self.check_open()
 
-    def check_not_migrating(self) -> None:
-        """Raise `StorageUnavailableError` if a migration is in progress."""
+    def check_open(self) -> None:
+        """Raise `StorageUnavailableError` if a migration is in progress, or the directory's level is too high."""
         if self.migrating:
             raise StorageUnavailableError(MIGRATION_IN_PROGRESS)
+        check_level(self.directory)
 
     def is_cached(self, room: str) -> bool:
         """Return whether the room's state is in memory."""
@@ -131,7 +150,14 @@ class StateCache:
         Raises:
             NotFoundError: The room does not exist.
             StorageUnavailableError: The store is unavailable or contains an invalid record.
+            NodeOutdatedError: The room's level is too high.
         """
+        state = await self.readable_part(room)
+        check_level(state)
+        return state
+
+    async def readable_part(self, room: str) -> VerifiedRoom:
+        """Like `room`, but return a room at a higher level as it was when the level was raised."""
         log = room_log(room)
         if room not in self._rooms:
             await self._load_room(room)
@@ -192,13 +218,16 @@ class StateCache:
 
     async def _catch_up(self, log: str, state: Directory | VerifiedRoom) -> None:
         """Apply the records that `state` does not have yet. Concurrent calls apply each record only once."""
-        while page := await self._store.entries(log, state.head.sequence, PAGE_SIZE):
+        while is_supported(state.level) and (page := await self._store.entries(log, state.head.sequence, PAGE_SIZE)):
             records = await map_in_threads(read_records, [entry.value for entry in page])
             for position, record in enumerate(records, page[0].position):
+                if not is_supported(state.level):
+                    return
                 if isinstance(record, UnibusError):
                     raise self._report_damage(log, record) from record
                 if state is not self.directory and _directory_sequence(record) > self.directory.head.sequence:
                     await self.load()
+                    check_level(self.directory)
                 if position == state.head.sequence + 1:
                     self._check_and_apply(log, record, state if isinstance(state, VerifiedRoom) else None)
 
@@ -211,10 +240,12 @@ class StateCache:
             self._apply(record, room)
         except UnibusError as error:
             raise self._report_damage(log, error) from error
+        if is_unsupported_upgrade(record):
+            logger.warning("a newer unibus has raised the level of a log: upgrade this node", log=log)
 
-    def _report_damage(self, log: str, error: UnibusError) -> StorageUnavailableError:
+    def _report_damage(self, log: str, error: UnibusError) -> InvalidRecordError:
         self._damage.report(Damage(kind="log", name=log, detail=error.message))
-        return StorageUnavailableError(f"a stored record is invalid: {error}; restore from a backup")
+        return InvalidRecordError(f"a stored record is invalid: {error}; restore from a backup")
 
     async def append(
         self,

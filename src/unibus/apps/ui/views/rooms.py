@@ -72,7 +72,9 @@ def _with_role(user: UserView, role: RoomRole) -> UserView:
 def change_views(room: Room, changes: list[RoomChange], client: Client) -> list[ChangeView]:
     """Describe a room's changes and the revocations of its members, by time."""
     directory = client.directory
-    entries = [(change.at.timestamp(), _CHANGES[change.kind].format(change)) for change in changes]
+    entries = [
+        (change.at.timestamp(), _CHANGES[change.kind].format(change)) for change in changes if change.kind in _CHANGES
+    ]
     entries += [
         (at, f"{directory.handle_of(user)} was revoked from the bus")
         for user, at in directory.revoked.items()

@@ -169,6 +169,16 @@ async def test_signal_is_bound_to_sender_and_recipient(
         assert isinstance((await listener.next_rejection()).error, FrameInvalidError)
 
 
+async def test_direct_signal_of_an_unknown_kind_is_ignored(scenario: Scenario) -> None:
+    async with bob_listener(scenario) as listener, serve_requests(scenario.bob_room) as requests:
+        frame = await scenario.seal(b"typing", bytes(ID_BYTES), b"", purpose=signal_purpose(user("bob")))
+        await scenario.publish(frame, to=user("bob"))
+        await scenario.attacker.client.flush()
+        assert await scenario.plans.request("bob", "next") == b"NEXT"
+        assert [request.text for request in requests] == ["next"]
+        assert listener.rejected.empty()
+
+
 async def test_malformed_and_oversized_signals_are_rejected(scenario: Scenario) -> None:
     async with bob_listener(scenario) as listener:
         await scenario.publish(b'{"error":{"code":"not-found","message":""}}')

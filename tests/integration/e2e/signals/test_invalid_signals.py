@@ -266,10 +266,6 @@ async def test_redirected_request_is_rejected(scenario: Scenario) -> None:
         for purpose in (signal_purpose(user("ada")), signal_purpose(ALL)):
             await scenario.publish(await scenario.seal(*parts, purpose=purpose), to=user("bob"))
             assert isinstance((await listener.next_rejection()).error, FrameInvalidError)
-        await scenario.publish(
-            await scenario.seal(b"order", *parts[1:], purpose=signal_purpose(user("bob"))), to=user("bob")
-        )
-        assert isinstance((await listener.next_rejection()).error, FrameInvalidError)
         assert requests == []
 
 

@@ -9,7 +9,6 @@ from unibus.model.api.health import Health
 HEADER = ("node", "status", "auth", "acl", "tls", "routes", "store", "replicas", "leader", "quorum", "lag", "version")
 
 _MUST_MATCH: dict[str, Callable[[Health], object]] = {
-    "version": lambda health: health.version,
     "auth": lambda health: health.bus_auth,
     "acl": lambda health: health.acl,
     "tls": lambda health: health.tls,
@@ -18,9 +17,8 @@ _MUST_MATCH: dict[str, Callable[[Health], object]] = {
     "durability": lambda health: health.store.durable,
     "replicas": lambda health: health.store.replicas,
     "cluster": lambda health: health.cluster.name if health.cluster else None,
-    "nats-server": lambda health: health.broker.version,
 }
-"""Settings that must match on all nodes."""
+"""Settings that must match on all nodes. Versions need not, because they differ during a rolling upgrade."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,8 @@
 
 Each member has exactly one valid tar header, so readers compare headers instead of interpreting them. This rules out
 links, path traversal, long names and every other tar feature.
+
+Unknown JSON members are ignored. Anything else that is new needs a higher `version` in the manifest's first line.
 """
 
 import tarfile
@@ -18,7 +20,7 @@ from pydantic import AfterValidator, ConfigDict, Field, TypeAdapter, ValidationE
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, dump_json, load_json
 from unibus.crypto.nkeys import DeviceId, SigningKey
-from unibus.errors import BackupInvalidError, InvalidInputError, MalformedRecordError
+from unibus.errors import BackupInvalidError, InvalidInputError, MalformedRecordError, UpgradeRequiredError
 from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
 from unibus.model.bodies import Digest, StrictModel, UserText
 from unibus.model.numbering import Numbering
@@ -121,6 +123,11 @@ class BackupSignature(StrictModel):
     sha256: Digest
 
 
+def newer_backup_error(marker: str) -> UpgradeRequiredError:
+    """Return the error for a backup or export with a version, described by `marker`, that is too high."""
+    return UpgradeRequiredError(f"a newer unibus wrote this backup ({marker}): upgrade unibus on this machine")
+
+
 def write_line(line: ManifestLine) -> bytes:
     """Serialize one manifest line."""
     return dump_json(line.model_dump()) + b"\n"
@@ -130,16 +137,19 @@ def read_line(text: bytes) -> ManifestLine:
     """Parse one manifest line.
 
     Raises:
-        BackupInvalidError: The line is malformed or from an unsupported version.
+        BackupInvalidError: The line is malformed or from an older version.
+        UpgradeRequiredError: It is the header of a newer version.
     """
     try:
         match fields := load_json(text):
-            case {"kind": "backup", "version": int(version)} if version != FORMAT_VERSION:
+            case {"kind": "backup", "version": int(version)} if version > FORMAT_VERSION:
+                raise newer_backup_error(f"format version {version}")
+            case {"kind": "backup", "version": int(version)} if version < FORMAT_VERSION:
                 raise BackupInvalidError(
                     f"it has format version {version}, but this unibus reads only version {FORMAT_VERSION}: "
                     "use the unibus version that created it"
                 )
-        return _LINE.validate_python(fields)
+        return _LINE.validate_python(fields, extra="ignore")
     except (ValidationError, InvalidInputError) as error:
         raise BackupInvalidError("the manifest has a malformed or unsupported line") from error
 
@@ -186,9 +196,13 @@ def read_signature(token: bytes) -> tuple[DeviceId, BackupSignature]:
 
     Raises:
         BackupInvalidError: The signature is malformed or invalid.
+        UpgradeRequiredError: Its version is newer.
     """
     try:
         verified = jws.verify_compact(token, TYP)
-        return DeviceId(verified.signer), BackupSignature.model_validate(load_json(verified.payload))
+        match fields := load_json(verified.payload):
+            case {"v": int(version)} if version > 1:
+                raise newer_backup_error(f"signature version {version}")
+        return DeviceId(verified.signer), BackupSignature.model_validate(fields, extra="ignore")
     except (MalformedRecordError, InvalidInputError, ValidationError) as error:
         raise BackupInvalidError("invalid signature on the backup: the file was altered or damaged") from error

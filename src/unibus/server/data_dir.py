@@ -16,7 +16,13 @@ from typing import Self
 
 from unibus._util.files import replace, sync, sync_tree, write_new
 from unibus._util.permissions import find_directory_problem, inspect_access
-from unibus.errors import ConfigurationError, StartupError, StorageUnavailableError, describe_os_error
+from unibus.errors import (
+    ConfigurationError,
+    StartupError,
+    StorageUnavailableError,
+    UpgradeRequiredError,
+    describe_os_error,
+)
 from unibus.model.records import DIRECTORY
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
 from unibus.server.store.blobs.files import FileBlobStore
@@ -26,7 +32,8 @@ from unibus.server.store.interface import Store
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 
-FORMAT_FILE = "format-3"
+_FORMAT_VERSION = 3
+FORMAT_FILE = f"format-{_FORMAT_VERSION}"
 """An empty file whose name is the version of the directory's layout and contents. It is created before any data."""
 TOKEN_FILE = "bootstrap-token"  # noqa: S105 - a file's name
 STORE_FILE, BLOBS_DIR, MESSAGES_DIR = "unibus.sqlite3", "blobs", "nats"
@@ -86,7 +93,8 @@ class DataDir:
     """A context manager that locks the data directory.
 
     Raises:
-        StartupError: On entry, if the directory is unusable, has another format, or is locked by another process.
+        StartupError: On entry, if the directory is unusable, has an older format, or is locked by another process.
+        UpgradeRequiredError: On entry, if it has a newer format.
     """
 
     def __init__(self, path: Path) -> None:
@@ -124,7 +132,13 @@ class DataDir:
         return self
 
     def check_format(self) -> None:
-        """Raise StartupError if the directory has another format. This needs no lock and changes nothing."""
+        """Raise StartupError for an older format, or UpgradeRequiredError. This needs no lock and changes nothing."""
+        for marker in self.path.glob("format-*"):
+            if (version := marker.name.removeprefix("format-")).isdecimal() and int(version) > _FORMAT_VERSION:
+                raise UpgradeRequiredError(
+                    f"a newer unibus wrote the data directory {self.path} (format {version}, "
+                    f"this version supports {_FORMAT_VERSION}): upgrade this node"
+                )
         if self.needs_format_file and not (self.path / FORMAT_FILE).exists():
             raise ConfigurationError(
                 f"the data directory {self.path} was written by an incompatible version of unibus "

@@ -75,9 +75,9 @@ def test_healthy_cluster_has_no_faults() -> None:
         (node("c", {"quorum": None}), ["c: no quorum: check that a majority of nodes is running and connected"]),
         (node("c", {"replicas": 1}), ["c: replicas is 1, but most nodes have 3"]),
         (node("c", {"durable": False}), ["c: durability is no, but most nodes have yes"]),
-        (node("c", version="0.9"), ["c: version is 0.9, but most nodes have 1.0"]),
+        (node("c", version="0.9"), []),
         (node("c", cluster={"name": "other"}), ["c: cluster is other, but most nodes have unibus"]),
-        (node("c", broker={"version": "2.14.0"}), ["c: nats-server is 2.14.0, but most nodes have 2.15.1"]),
+        (node("c", broker={"version": "2.14.0"}), []),
         (node("c", status="degraded", reasons=["the disk is full"]), ["c: the disk is full"]),
         (
             node(
@@ -99,7 +99,7 @@ def test_fault_names_the_node(third: NodeReport, messages: list[str]) -> None:
 
 
 def test_lists_all_values_without_majority() -> None:
-    assert find_faults([node("a", version="1"), node("b", version="2")]) == ["the nodes differ in version: a 1, b 2"]
+    assert find_faults([node("a"), node("b", {"replicas": 1})]) == ["the nodes differ in replicas: a 3, b 1"]
 
 
 def test_missing_fields_are_faults() -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.full_disk import full_disk
-from unibus.errors import StartupError, StorageUnavailableError
+from unibus.errors import StartupError, StorageUnavailableError, UpgradeRequiredError
 from unibus.server.data_dir import FORMAT_FILE, RESTORED_DIR, STORE_FILE, TOKEN_FILE, DataDir
 from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 
@@ -21,8 +21,8 @@ def test_writable_directory_is_rejected_untouched(tmp_path: Path, mode: int) -> 
 
 
 @pytest.mark.parametrize("data", ["unibus.sqlite3", "replica.sqlite3", "blobs/held/x", "nats/x", "restored/nats/x"])
-@pytest.mark.parametrize("marker", [(), ("format-4",)], ids=["older", "newer"])
-def test_other_format_is_rejected_untouched(tmp_path: Path, data: str, marker: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("marker", [(), ("format-2",)], ids=["unmarked", "older"])
+def test_older_format_is_rejected_untouched(tmp_path: Path, data: str, marker: tuple[str, ...]) -> None:
     for name in (data, "backup/leftover", *marker):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
@@ -30,6 +30,18 @@ def test_other_format_is_rejected_untouched(tmp_path: Path, data: str, marker: t
     with pytest.raises(StartupError, match="written by an incompatible version of unibus"), DataDir(tmp_path):
         pass
     assert set(tmp_path.rglob("*")) == before
+
+
+@pytest.mark.parametrize("others", [(), (STORE_FILE,), (STORE_FILE, "format-3")])
+def test_newer_format_is_rejected_untouched(tmp_path: Path, others: tuple[str, ...]) -> None:
+    for name in ("format-10", *others):
+        (tmp_path / name).touch()
+    with (
+        pytest.raises(UpgradeRequiredError, match=r"a newer unibus wrote.*format 10.*: upgrade this node$"),
+        DataDir(tmp_path),
+    ):
+        pass
+    assert {path.name for path in tmp_path.iterdir()} == {"format-10", *others}
 
 
 def test_directory_without_a_bus_gets_the_current_format(tmp_path: Path) -> None:

@@ -24,8 +24,8 @@ def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...], req
     """Compare the health and security settings of all nodes.
 
     Takes node URLs or a nodes.env file; the default is --url. Exits with status 1 if a node is unreachable or degraded,
-    has no quorum, differs from the others, or does not enforce authentication, ACLs and TLS. Needs an identity only
-    for a node behind a proxy.
+    has no quorum, has other settings than the rest, or does not enforce authentication, ACLs and TLS. Versions may
+    differ. Needs an identity only for a node behind a proxy.
     """
     import asyncio
 

@@ -59,6 +59,7 @@ def unpack(path: Path, directory: Path, sha256: str | None, progress: ProgressHa
 
     Raises:
         BackupInvalidError: The archive fails verification.
+        UpgradeRequiredError: A newer unibus wrote it.
         OSError: A file cannot be read or written.
     """
     manifest, size = Manifest(directory / MANIFEST), path.stat().st_size

@@ -22,8 +22,10 @@ from unibus.errors import (
     DataDamagedError,
     InvalidInputError,
     LimitReachedError,
+    NodeOutdatedError,
     NotFoundError,
     StorageUnavailableError,
+    UpgradeRequiredError,
     describe_os_error,
     is_disk_full,
 )
@@ -179,6 +181,7 @@ class BackupService:
 
         Raises:
             NotFoundError: The bus has not been created yet.
+            NodeOutdatedError: The level of a log is too high for this node.
             StorageUnavailableError: The copies cannot be written.
         """
         bus = self._cache.directory.bus
@@ -202,6 +205,11 @@ class BackupService:
         except OSError as error:
             reason = "the disk is full" if is_disk_full(error) else describe_os_error(error)
             raise StorageUnavailableError(f"the node cannot copy its data: {reason}; fix that and try again") from error
+        except UpgradeRequiredError as error:
+            raise NodeOutdatedError(
+                "a newer unibus has raised the level of a log, so this node cannot check or back up the bus: "
+                "upgrade this node, or use another one"
+            ) from error
         return ScanResult(size, findings, loss)
 
     async def _check_messages(self, part: MessagesPart) -> Damage | None:

@@ -69,6 +69,7 @@ async def restore(
 
     Raises:
         BackupInvalidError: The backup fails verification.
+        UpgradeRequiredError: A newer unibus wrote the backup or the directory.
         InvalidInputError: The backup cannot be decrypted.
         StartupError: The directory is in use or has a bus, the clock is wrong, or nats-server is missing.
         ConstraintError: The disk is too small.

@@ -2,6 +2,7 @@
 
 Signatures, hash chains, rules and commitments are checked by the same code as in clients. Index entries must match the
 records. Messages are left to readers to verify, because with `--bus-auth off` anyone may have published them.
+Logs and index entries of unknown kinds come from a newer unibus, and are kept without being interpreted.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -13,7 +14,7 @@ from pathlib import Path
 from unibus.crypto.encoding import b64u, load_json, unb64u
 from unibus.crypto.frames import read_envelope, verify_frame
 from unibus.crypto.heads import digest
-from unibus.errors import BackupInvalidError, UnibusError
+from unibus.errors import BackupInvalidError, UnibusError, UpgradeRequiredError
 from unibus.model.api.damage import Damage, DamageHandler, catch_damage, fail_fast
 from unibus.model.backup import BlobPart, LogHead
 from unibus.model.blobs import manifest_purpose
@@ -25,7 +26,7 @@ from unibus.server.backup.restore_log import RESTORE_LOG
 from unibus.server.services.audit import read_entry
 from unibus.server.services.membership import check_sealed_keys
 from unibus.server.services.migration_log import MIGRATION_LOG
-from unibus.server.services.room_index import index_changes
+from unibus.server.services.room_index import index_changes, is_known_index_key
 from unibus.server.store.sqlite.snapshot import SnapshotReader, read_snapshot
 
 AUDIT_PREFIX = "audit/"
@@ -68,6 +69,7 @@ def verify(
 
     Raises:
         BackupInvalidError: The copy is unreadable or does not belong to the manifest.
+        UpgradeRequiredError: The copy's schema or the level of a log is too high for this version.
     """
     total, counter = sum(head.sequence for head in manifest.heads()), count(1)
     with read_snapshot(records) as snapshot:
@@ -110,7 +112,12 @@ def verify_records(
                 _verify_unsigned_log(snapshot, log, verified, progress)
     if (missing := next(expected_heads, None)) is not None:
         raise BackupInvalidError(f"the log {missing.log!r} is listed in the manifest but missing")
-    if not verified.damaged_logs and dict(snapshot.index_entries()) != verified.index_entries:
+    index_entries = {
+        name: value
+        for name, value in snapshot.index_entries()
+        if is_known_index_key(name) or name.rpartition("/")[2] not in verified.epochs
+    }
+    if not verified.damaged_logs and index_entries != verified.index_entries:
         on_damage(Damage(kind="database", detail="the membership index does not match the records"))
     return verified
 
@@ -136,6 +143,7 @@ def _verify_directory(snapshot: SnapshotReader, verified: VerifiedState, progres
             if attachments:
                 raise BackupInvalidError("a user directory record has unexpected sealed keys")
             directory.apply(record)
+            directory.check_supported()  # the next record may not even parse
             progress()
     verified.records += directory.head.sequence
 
@@ -152,20 +160,21 @@ def _verify_room(snapshot: SnapshotReader, log: str, verified: VerifiedState, pr
                 verified.index_entries.pop(name, None)
                 verified.index_entries |= {name: value} if value is not None else {}
             room.apply(record, directory)
+            room.check_supported()
             progress()
     verified.records += room.head.sequence
     verified.epochs[room.id] = len(room.epochs)
 
 
 def _verify_unsigned_log(snapshot: SnapshotReader, log: str, verified: VerifiedState, progress: Progress) -> None:
-    if log not in {MIGRATION_LOG, RESTORE_LOG} and not log.startswith(AUDIT_PREFIX):
-        raise BackupInvalidError(f"unexpected log {log!r}")
+    is_known = log in {MIGRATION_LOG, RESTORE_LOG} or log.startswith(AUDIT_PREFIX)
     last = 0.0
     for number, (position, raw, attachments) in enumerate(snapshot.entries(log), 1):
         with _wrap_errors(f"the log {log!r}"):
-            load_json(raw)
+            if is_known:
+                load_json(raw)
             entry = read_entry(position, raw) if log.startswith(AUDIT_PREFIX) else None
-        if position != number or attachments or (entry is not None and entry.number != number):
+        if position != number or (is_known and attachments) or (entry is not None and entry.number != number):
             raise BackupInvalidError(f"the log {log!r} has gaps or unexpected sealed keys")
         if entry is not None:
             last = entry.at  # not max(): earlier entries may date from when the clock was ahead
@@ -178,7 +187,7 @@ def _wrap_errors(item: str) -> Iterator[None]:
     """Convert validation errors to a `BackupInvalidError` that names `item`."""
     try:
         yield
-    except BackupInvalidError:
+    except (BackupInvalidError, UpgradeRequiredError):
         raise
     except (UnibusError, ValueError) as error:
         reason = error.message if isinstance(error, UnibusError) else "malformed entry"

@@ -43,6 +43,7 @@ async def verify_backup(
 
     Raises:
         InvalidInputError: The backup cannot be decrypted.
+        UpgradeRequiredError: A newer unibus wrote it.
     """
     findings: list[Damage] = []
     report = findings.append

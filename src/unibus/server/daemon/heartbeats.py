@@ -1,7 +1,8 @@
 """The heartbeats that cluster nodes send every second, and pure functions that evaluate them.
 
 A node must not serve if its name is taken or its settings differ from its peers': it could admit a member that another
-node has removed. A heartbeat never contains a secret or a user's name.
+node has removed. A heartbeat never contains a secret or a user's name. Later releases may add members, but never
+remove one or change its type.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,14 +16,15 @@ from unibus.model.api.health import NodeStatus
 
 HEARTBEAT_TIMEOUT = 5.0
 """Seconds without a heartbeat after which a node counts as down."""
+PROTOCOL = 1
+"""The revision of what nodes exchange. Nodes with different revisions run together, down to each `min_protocol`."""
 
 
 class SharedSettings(BaseModel):
-    """Settings that must match on all nodes. `protocol` changes when two versions cannot run together."""
+    """Settings that must match on all nodes."""
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
-    protocol: int = 1
     cluster: str | None
     bus_auth: str
     tls: bool
@@ -34,6 +36,7 @@ class Heartbeat(BaseModel):
 
     `instance` is a random id for the process, `url` its public URL, and `now` its clock in Unix seconds.
     `receiving_from` lists the nodes whose route to it works, or is None if it cannot tell.
+    `min_protocol` is the lowest `protocol` that it can work with.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -41,6 +44,8 @@ class Heartbeat(BaseModel):
     instance: str
     version: str
     settings: SharedSettings
+    protocol: int = PROTOCOL
+    min_protocol: int = 1
     url: str | None = None
     draining: bool = False
     now: float = 0.0
@@ -104,10 +109,13 @@ def find_name_conflict(states: Sequence[PeerState], own_name: str, instance: str
 
 
 def find_settings_conflict(states: Sequence[PeerState], own_name: str, settings: SharedSettings) -> str | None:
-    """Return an error message if a live peer has different settings."""
+    """Return an error message if a live peer has different settings or needs a newer protocol."""
     for node in states:
         if node.name == own_name or not node.alive or node.heartbeat is None:
             continue
+        if node.heartbeat.min_protocol > PROTOCOL:
+            version = node.heartbeat.version
+            return f"{node.name} runs a newer unibus ({version}) that cannot work with this one: upgrade this node"
         theirs, ours = node.heartbeat.settings.model_dump(), settings.model_dump()
         for name, value in ours.items():
             if theirs[name] != value:

@@ -18,7 +18,7 @@ from unibus import __version__
 from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks
 from unibus._util.usage import format_usage_error
-from unibus.errors import ConfigurationError, StartupError, UnibusError
+from unibus.errors import ConfigurationError, StartupError, UnibusError, UpgradeRequiredError
 from unibus.model.addresses import connect_host, host_port
 from unibus.model.api.health import BrokerStatus
 from unibus.server.daemon.config.flags import (
@@ -71,7 +71,7 @@ def command(**values: object) -> None:
         notifier.notify(STATUS=error.message)
         _print_error(error.message)
         # The systemd units do not restart the daemon after this status, or after click's 2.
-        sys.exit(os.EX_CONFIG if isinstance(error, ConfigurationError) else 1)
+        sys.exit(os.EX_CONFIG if isinstance(error, ConfigurationError | UpgradeRequiredError) else 1)
 
 
 def _load_options(values: dict[str, object]) -> Options:

@@ -201,4 +201,6 @@ def read_entry(position: int, value: bytes) -> AuditEntry:
     """
     fields = load_json(value)
     # An entry's number is its position in the log.
-    return AuditEntry.model_validate({"number": position, **fields} if isinstance(fields, dict) else fields)
+    return AuditEntry.model_validate(
+        {"number": position, **fields} if isinstance(fields, dict) else fields, extra="ignore"
+    )

@@ -7,10 +7,15 @@ checks every entry once after it starts, which also tells it about the frames th
 import asyncio
 from collections.abc import Callable
 
+import structlog
+from pydantic import ValidationError
+
 from unibus.errors import BrokerUnavailableError, StorageUnavailableError
 from unibus.model.bodies import RoomDelete
 from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.store.interface import Store
+
+log = structlog.stdlib.get_logger("unibus.maintenance")
 
 INTERVAL, RETRY_INTERVAL = 60.0, 5.0  # seconds
 _PAGE_SIZE = 500
@@ -47,10 +52,18 @@ class ErasureSweeper:
                     if after in self._done:
                         continue
                     self._check_ready()
-                    if await self._effects.erase_frame(after.rpartition("/")[2], RoomDelete.model_validate_json(value)):
+                    if await self._erase(after.rpartition("/")[2], value):
                         self._done.add(after)
                     else:
                         finished = False
         except (StorageUnavailableError, BrokerUnavailableError):  # `/readyz` says why
             return False
         return finished
+
+    async def _erase(self, room: str, value: bytes) -> bool:
+        try:
+            deletion = RoomDelete.model_validate_json(value)
+        except ValidationError:  # the record of a higher level, whose unknown members may limit what is erased
+            log.warning("skipping a deletion that a newer unibus wrote: upgrade this node", room=room)
+            return True
+        return await self._effects.erase_frame(room, deletion)

@@ -7,11 +7,11 @@ tell which requests the source has already accepted. It rejects all that may hav
 
 from typing import Literal
 
-from pydantic import ValidationError
+from pydantic import ConfigDict, ValidationError
 
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import StorageUnavailableError
+from unibus.errors import NodeOutdatedError, StorageUnavailableError
 from unibus.model.bodies import Digest, StrictModel
 from unibus.server.store.interface import Append, Store
 
@@ -27,6 +27,8 @@ class MigrationEntry(StrictModel):
         at: A Unix time by which the source had stopped.
         node: The only node that may continue the import.
     """
+
+    model_config = ConfigDict(extra="allow")
 
     stage: Literal["started", "aborted", "finished"]
     bus: Digest
@@ -44,6 +46,7 @@ async def last_migration(store: Store) -> tuple[int, MigrationEntry | None]:
     """Return the log's length and its last entry.
 
     Raises:
+        NodeOutdatedError: The entry has an unknown stage.
         StorageUnavailableError: The log is unreadable or damaged.
     """
     last = await store.last(MIGRATION_LOG)
@@ -52,6 +55,8 @@ async def last_migration(store: Store) -> tuple[int, MigrationEntry | None]:
     try:
         return last.position, MigrationEntry.model_validate_json(last.value)
     except ValidationError as error:
+        if any(detail["type"] == "literal_error" for detail in error.errors()):
+            raise NodeOutdatedError("a newer unibus wrote the migration log: upgrade this node") from error
         raise StorageUnavailableError("the migration log is damaged: restore from a backup") from error
 
 

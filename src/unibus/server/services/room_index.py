@@ -25,6 +25,11 @@ PAGE_SIZE = 500
 IndexChanges = dict[str, bytes | None]
 
 
+def is_known_index_key(key: str) -> bool:
+    """Return whether `index_changes` maintains keys of this kind. A newer unibus may add other kinds."""
+    return key.partition("/")[0] in {"member", "name", "invitation", "vacant", "retention", "erasure"}
+
+
 def member_index_key(user: str, room: str = "") -> str:
     """Return the index key for a membership, or without `room` the prefix of all the user's memberships."""
     return f"member/{user}/{room}"

@@ -34,6 +34,8 @@ _MESSAGE_NOT_FOUND = 10037
 _DELETE_FAILED = 10057
 _SERVER_NOT_MEMBER = 10044
 
+_SETTINGS_KEY, _SETTINGS_REVISION = "unibus-settings", 1
+"""Stream metadata that a release raises when it changes a setting which earlier ones would reset. Absent means 1."""
 _DIRECT_GET_IDLE_TIMEOUT = 2.0
 _PAGE_OVERLAP = 1000
 """Pages are addressed by offset, so without an overlap a deletion between two requests would hide a subject."""
@@ -278,6 +280,28 @@ class JetStream:
             headers |= {"Nats-Batch-Id": batch, "Nats-Batch-Sequence": str(len(messages)), "Nats-Batch-Commit": "1"}
         ack = await self._context.publish(last.subject, last.data, headers=headers)
         return ack.seq
+
+
+def is_newer(config: Mapping[str, Any], key: str, supported: int) -> bool:
+    """Return whether the version in a stream's metadata under `key` is above `supported`."""
+    version = config.get("metadata", {}).get(key, "")
+    return bool(version.isdecimal()) and int(version) > supported
+
+
+def merge_settings(config: Mapping[str, Any], settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Apply `settings` to a stream's configuration, unless a newer unibus manages it.
+
+    The replica count, and all other settings, subjects and metadata are kept.
+    """
+    if is_newer(config, _SETTINGS_KEY, _SETTINGS_REVISION):
+        return dict(config)
+    return {
+        **config,
+        **settings,
+        "num_replicas": config["num_replicas"],
+        "subjects": list(dict.fromkeys([*config.get("subjects", ()), *settings["subjects"]])),
+        "metadata": {**config.get("metadata", {}), **settings.get("metadata", {})},
+    }
 
 
 async def _none_if_missing(request: Awaitable[T]) -> T | None:

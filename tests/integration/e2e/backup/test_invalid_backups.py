@@ -3,22 +3,27 @@
 import asyncio
 import time
 from collections.abc import Callable
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
-from tests.support.archives import Forgery, Mutation, pack_member
+from tests.support.archives import Forgery, Mutation, pack_member, tar_members
 from tests.support.builders import identity, user
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from tests.support.node_options import node_options
 from unibus.client._admin.backup import fetch_backup
-from unibus.crypto.encoding import b64u
-from unibus.errors import BackupInvalidError, StartupError
-from unibus.model.backup import MANIFEST, SIGNATURE, TAR_BLOCK_BYTES, TAR_TRAILER, LogHead, member_header
+from unibus.crypto import jws
+from unibus.crypto.encoding import b64u, dump_json
+from unibus.errors import BackupInvalidError, NodeOutdatedError, StartupError, UpgradeRequiredError
+from unibus.model.backup import MANIFEST, SIGNATURE, TAR_BLOCK_BYTES, TAR_TRAILER, TYP, LogHead, member_header
+from unibus.model.bodies import LogUpgrade
+from unibus.model.records import room_log, write_record
 from unibus.server.backup.restore import restore
 from unibus.server.backup.verify_file import verify_backup
 from unibus.server.daemon.node import open_node
+from unibus.server.store.interface import Append
 
 
 @pytest.fixture(scope="module")
@@ -149,7 +154,6 @@ def append_member(extra: bytes) -> Callable[[bytes], bytes]:
         (lambda data: member_header(MANIFEST, 2**40) + data[TAR_BLOCK_BYTES:], "truncated"),
         (lambda data: data.replace(b'"kind":"backup"', b'"kind":"backuq"'), "malformed or unsupported line"),
         (lambda data: data.replace(b'"version":3', b'"version":2'), "format version 2, but this unibus reads only"),
-        (lambda data: data.replace(b'"version":3', b'"version":4'), "format version 4, but this unibus reads only"),
         (lambda data: data.replace(b'"node":"here"', b'"node":"hers"'), "do not match the signature"),
         (
             lambda data: data[: data.index(SIGNATURE.encode() + b"\0")] + TAR_TRAILER,
@@ -267,9 +271,9 @@ OTHER_ID = b64u(bytes(32))
         (
             alter_store(
                 "INSERT INTO logs (name) VALUES (CAST('zoo' AS BLOB))",
-                "INSERT INTO entries SELECT id, 1, CAST('{}' AS BLOB) FROM logs ORDER BY id DESC LIMIT 1",
+                "INSERT INTO entries SELECT id, 2, CAST('{}' AS BLOB) FROM logs ORDER BY id DESC LIMIT 1",
             ),
-            "unexpected log 'zoo'",
+            "the log 'zoo' has gaps",
         ),
         (
             alter_store("UPDATE entries SET value = CAST('{}' AS BLOB) WHERE log = :audit AND position = 1"),
@@ -288,7 +292,6 @@ OTHER_ID = b64u(bytes(32))
             alter_store("CREATE TRIGGER more AFTER INSERT ON index_entries BEGIN DELETE FROM claims; END", heads=False),
             "unexpected schema",
         ),
-        (alter_store("PRAGMA user_version = 99", heads=False), "written by a newer unibus"),
         (alter_store("PRAGMA application_id = 1", heads=False), "unexpected schema"),
         (lambda forgery: forgery.replace_member("store.sqlite3", b"no database " * 1000), "its store is damaged"),
         (lambda forgery: forgery.replace_member("store.sqlite3", b""), "unexpected schema"),
@@ -320,3 +323,52 @@ async def test_signed_forgery_is_rejected(backup: Path, tmp_path: Path, change: 
 
 async def test_clock_behind_the_backup_is_rejected(backup: Path, target: Path) -> None:
     assert "clock is behind" in await restore_error(backup, target, clock=lambda: time.time() - 3600)
+
+
+def rewrite(backup: Path, path: Path, old: bytes, new: bytes, **signature_members: object) -> None:
+    """Write a validly signed copy of `backup`, with changes to its manifest and its signature."""
+    members = tar_members(backup)
+    members[MANIFEST] = members[MANIFEST].replace(old, new)
+    body = b"".join(pack_member(name, data) for name, data in members.items() if name != SIGNATURE)
+    payload = {"v": 1, "bus": Forgery(backup, path.parent).bus, "at": 1, "sha256": b64u(sha256(body).digest())}
+    signature = jws.sign(identity("ada").signing, TYP, dump_json(payload | signature_members))
+    path.write_bytes(body + pack_member(SIGNATURE, signature) + TAR_TRAILER)
+
+
+async def test_unknown_members_are_ignored(backup: Path, tmp_path: Path) -> None:
+    rewrite(backup, tmp_path / "newer", b'"kind":', b'"later":[1],"kind":', later=[1])
+    summary = await restore(tmp_path / "newer", tmp_path / "target", nats_server=None, clock=time.time, progress=print)
+    assert (summary.rooms, summary.messages, summary.blobs) == (1, 3, 1)
+
+
+@pytest.mark.parametrize("marker", ["format version 4", "signature version 2", "store schema 99"])
+async def test_newer_backup_is_not_called_invalid(backup: Path, tmp_path: Path, marker: str) -> None:
+    path = tmp_path / "newer"
+    if marker.startswith("format"):
+        rewrite(backup, path, b'"version":3', b'"version":4')
+    elif marker.startswith("signature"):
+        rewrite(backup, path, b"", b"", v=2)
+    else:
+        forgery = Forgery(backup, tmp_path)
+        forgery.alter_store("CREATE TABLE later (x)", "PRAGMA user_version = 99", heads=False)
+        forgery.write(path)
+    message = rf"^a newer unibus wrote this backup \({marker}\): upgrade unibus on this machine$"
+    with pytest.raises(UpgradeRequiredError, match=message):
+        await restore(path, tmp_path / "target", nats_server=None, clock=time.time, progress=lambda *_: None)
+    assert not (tmp_path / "target").exists()
+    with pytest.raises(UpgradeRequiredError, match=message):
+        await verify_backup(path, progress=lambda *_: None)
+
+
+async def test_node_does_not_call_an_upgraded_room_damaged(tmp_path: Path) -> None:
+    async with open_node(node_options(tmp_path / "data")) as node:
+        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path / "data")
+        await endpoint.bootstrap()
+        async with endpoint.connect_as("ada") as ada:
+            room, key, body = await ada.create_room("ops"), identity("ada").signing, LogUpgrade(level=2)
+            log, now = room_log(room.id), int(time.time())
+            upgrade = write_record(key, ada.id, log, room.state.head, body, at=now, directory=ada.directory.head)
+            await node.state.store.append(Append(log, None, upgrade), Append(log, None, b"no record of level 1"))
+            with pytest.raises(NodeOutdatedError, match="upgrade this node"):
+                await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)
+        assert node.state.damage.summary is None

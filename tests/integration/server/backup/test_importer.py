@@ -21,8 +21,10 @@ from unibus.errors import (
     BackupInvalidError,
     BrokerUnavailableError,
     ConstraintError,
+    NodeOutdatedError,
     StorageUnavailableError,
     UnibusError,
+    UpgradeRequiredError,
 )
 from unibus.model.backup import (
     MANIFEST,
@@ -38,16 +40,17 @@ from unibus.model.backup import (
     sign_backup,
     write_line,
 )
-from unibus.model.records import room_log
+from unibus.model.bodies import LogUpgrade
+from unibus.model.records import DIRECTORY, room_log
 from unibus.server.backup.contents import unpack
 from unibus.server.backup.export import hash_file, write_heads
 from unibus.server.backup.importer import ImportTarget, import_bus
 from unibus.server.backup.restore_log import read_replay_cutoff, record_restore
 from unibus.server.services.interfaces import Capacity, StreamState
-from unibus.server.services.migration_log import last_migration
+from unibus.server.services.migration_log import MIGRATION_LOG, last_migration, record_migration
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey
-from unibus.server.store.interface import Append
+from unibus.server.store.interface import Append, Entry
 
 STOPPED_AT, NOW = SIGNED_AT + 10, SIGNED_AT + 20
 FRAMES = b"stream snapshot"
@@ -285,11 +288,9 @@ TAMPERED: dict[str, tuple[str, Callable[[Export], object]]] = {
             "INSERT INTO index_entries VALUES (?, ?)", f"member/{user('eve')}/x".encode(), b"owner"
         ),
     ),
-    "an unknown log": (
-        "unexpected log",
-        lambda export: export.alter(
-            "UPDATE logs SET name = CAST('secrets' AS BLOB) WHERE name = CAST('audit/test' AS BLOB)"
-        ),
+    "an index entry of no room": (
+        "membership index",
+        lambda export: export.alter("INSERT INTO index_entries VALUES (?, ?)", b"pin/x", b""),
     ),
 }
 
@@ -300,6 +301,49 @@ async def test_tampered_data_is_rejected_before_writing(target: Target, export: 
     reason, tamper = TAMPERED[case]
     tamper(export)
     assert reason in await rejection_message(target, export)
+
+
+async def test_unknown_logs_and_index_entries_are_imported(
+    target: Target, node: ServiceHarness, room: RoomBuilder, tmp_path: Path
+) -> None:
+    await node.store.append(Append("later/x", 1, b"\xff", {"a": b"b"}, {f"pin/{room.id}": b"1"}))
+    await target.migrate(await Export.from_node(node, tmp_path / "sent.sqlite3"))
+    assert await target.node.store.last("later/x") == Entry(1, b"\xff")
+    assert await target.node.store.attachments("later/x", "a", 0, 9) == [Entry(1, b"b")]
+    assert await target.node.store.index_entries("pin/", "", 9) == [(f"pin/{room.id}", b"1")]
+
+
+@pytest.mark.parametrize("later_records", [[], [b"no record of level 1"]])
+@pytest.mark.parametrize("in_directory", [False, True])
+async def test_upgraded_log_needs_a_newer_unibus(
+    target: Target,
+    node: ServiceHarness,
+    room: RoomBuilder,
+    tmp_path: Path,
+    in_directory: bool,
+    later_records: list[bytes],
+) -> None:
+    log, upgrade = room_log(room.id), room.sign("ada", LogUpgrade(level=2)).raw
+    if in_directory:
+        log, upgrade = DIRECTORY, room.builder.sign("ada", LogUpgrade(level=2))
+    for raw in (upgrade, *later_records):
+        await node.store.append(Append(log, None, raw))
+    with pytest.raises(UpgradeRequiredError, match="to level 2 with a newer unibus"):
+        await target.migrate(await Export.from_node(node, tmp_path / "sent.sqlite3"))
+    assert await target.node.stored_logs() == {}
+
+
+async def test_migration_log_of_a_newer_node(target: Target, export: Export) -> None:
+    store, digest = target.node.store, export.header.bus
+    fields = {"stage": "started", "bus": digest, "source": digest, "at": 1, "node": "a", "later": [1]}
+    await store.append(Append(MIGRATION_LOG, 1, json.dumps(fields).encode()))
+    position, entry = await last_migration(store)
+    assert entry is not None
+    await record_migration(store, position, entry.model_copy(update={"stage": "aborted"}))
+    assert json.loads((await target.node.stored_logs())[MIGRATION_LOG][-1]) == fields | {"stage": "aborted"}
+    await store.append(Append(MIGRATION_LOG, 3, json.dumps(fields | {"stage": "paused"}).encode()))
+    with pytest.raises(NodeOutdatedError, match="newer unibus"):
+        await last_migration(store)
 
 
 async def test_bus_must_match_manifest(target: Target, export: Export) -> None:

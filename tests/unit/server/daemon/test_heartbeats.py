@@ -1,5 +1,7 @@
 """Evaluating the heartbeats of cluster nodes."""
 
+import json
+
 import pytest
 
 from unibus.server.daemon.heartbeats import (
@@ -67,7 +69,6 @@ def test_name_conflict_is_detected() -> None:
         ({"tls": False}, "tls is on here and off on b: they must match"),
         ({"route_tls": False}, "route tls is on here and off on b: they must match"),
         ({"cluster": "d"}, "cluster is c here and d on b: they must match"),
-        ({"protocol": 2}, "protocol is 1 here and 2 on b: they must match"),
     ],
 )
 def test_settings_conflict_names_the_setting(changes: dict[str, object], expected: str) -> None:
@@ -76,6 +77,18 @@ def test_settings_conflict_names_the_setting(changes: dict[str, object], expecte
         find_settings_conflict(peer_states(("a", heartbeat(), 1000.0), ("b", other, 999.0)), "a", SETTINGS) == expected
     )
     assert find_settings_conflict(peer_states(("b", other, 900.0)), "a", SETTINGS) is None  # a dead node is ignored
+
+
+@pytest.mark.parametrize(
+    ("min_protocol", "conflict"),
+    [(1, None), (2, "b runs a newer unibus (2) that cannot work with this one: upgrade this node")],
+)
+def test_newer_node_conflicts_only_if_it_says_so(min_protocol: int, conflict: str | None) -> None:
+    fields = heartbeat(version="2", protocol=2, min_protocol=min_protocol, url="https://b:8470").model_dump()
+    fields |= {"level": 2, "settings": {**fields["settings"], "compression": True}}
+    states = parse_heartbeats({"b": (json.dumps(fields).encode(), 1000.0, True)}, 1000.0)
+    assert find_settings_conflict(states, "a", SETTINGS) == conflict
+    assert public_urls(states) == ["https://b:8470"]
 
 
 def test_only_live_undrained_nodes_are_advertised() -> None:

@@ -25,7 +25,7 @@ _MAX_FILE_BYTES = 4096
 
 
 class _Seeds(BaseModel):
-    model_config = ConfigDict(extra="forbid", strict=True)
+    model_config = ConfigDict(strict=True)
 
     issuer: str
     auth: str

@@ -39,7 +39,7 @@ class StreamCheckpoint(BaseModel):
     `suspect` keeps `LossDetector.replica_suspect` across restarts.
     """
 
-    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+    model_config = ConfigDict(extra="allow", strict=True, frozen=True)
 
     last: int = 0
     messages: int | None = None
@@ -216,7 +216,8 @@ class LossDetector:
                 raise
 
     async def _save(self, checkpoint: StreamCheckpoint) -> None:
-        checkpoint = checkpoint.model_copy(update={"suspect": self.replica_suspect})
+        unknown_members = self._checkpoint.model_extra or {}
+        checkpoint = checkpoint.model_copy(update={**unknown_members, "suspect": self.replica_suspect})
         if time.monotonic() < self._uncounted_until:
             checkpoint = checkpoint.model_copy(update={"messages": None})
         if checkpoint == self._checkpoint and self._path.exists():

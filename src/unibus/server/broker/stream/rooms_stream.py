@@ -11,6 +11,7 @@ from unibus.model.numbering import Numbering
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
+from unibus.server.store.jetstream import merge_settings
 
 DUPLICATE_WINDOW = 600
 """Seconds for which JetStream deduplicates messages by id."""
@@ -92,11 +93,11 @@ async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, 
         return
     if is_unfinished_import(config.get("subjects")):
         return
-    settings = build_config(max_payload, config.get("num_replicas", 1))
+    settings = build_config(max_payload)
     if keep_max_bytes:
         settings["max_bytes"] = config.get("max_bytes", -1)
-    if differs(config, settings):
-        await conns.js.update_stream({**settings, "metadata": config.get("metadata")})
+    if differs({"metadata": {}, **config}, merged_config := merge_settings(config, settings)):
+        await conns.js.update_stream(merged_config)
 
 
 def with_numbering(config: Mapping[str, Any], numbering: Numbering) -> dict[str, object]:

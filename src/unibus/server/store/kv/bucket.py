@@ -15,7 +15,7 @@ from nats.aio.msg import Msg
 from nats.js.errors import APIError, ServiceUnavailableError
 
 from unibus._util.tasks import wait_first
-from unibus.errors import NoQuorumError, StorageUnavailableError
+from unibus.errors import NodeOutdatedError, NoQuorumError, StorageUnavailableError
 from unibus.server.store import jetstream
 from unibus.server.store.jetstream import JetStream, Publication, Replication, StreamMessage
 from unibus.server.store.kv.gate import WriteGate
@@ -25,7 +25,7 @@ _GATE_TIMEOUT = 1.5  # below the callers' timeout, so that they learn that nothi
 _MAX_FETCH_MESSAGES = 512
 _MAX_FETCH_BYTES = 8 * 1024 * 1024
 _CONFLICT_CODES = jetstream.CONFLICT | {10176}  # 10176: incomplete atomic batch
-_FORMAT_KEY, _FORMAT_VERSION = "unibus-format", "3"  # also covers the blob bucket and the message stream
+_FORMAT_KEY, _FORMAT_VERSION = "unibus-format", 3  # also covers the blob bucket and the message stream
 NO_QUORUM = "the cluster has no quorum now: try again in a moment"
 
 
@@ -80,21 +80,26 @@ class RecordBucket:
         return self._gate.paused
 
     async def ensure(self, replicas: int) -> str:
-        """Create the bucket or reset its settings, except the replica count, and return its creation time."""
+        """Create the bucket or update its settings, and return its creation time."""
         desired_config = stream_config(self._name, replicas)
         with _storage_errors():
             existing = await self._js.request_or_none(f"STREAM.INFO.{self._stream}")
             config = existing["config"] if existing else {}
-            desired_config["metadata"] = {**config.get("metadata", {}), _FORMAT_KEY: _FORMAT_VERSION}
+            desired_config["metadata"] = {_FORMAT_KEY: str(_FORMAT_VERSION)}
             version = config.get("metadata", {}).get(_FORMAT_KEY, "1")
             if existing is None:
                 await self._js.add_stream(desired_config)
-            elif version != _FORMAT_VERSION and existing["state"]["last_seq"]:  # an operator may create an empty one
+            elif jetstream.is_newer(config, _FORMAT_KEY, _FORMAT_VERSION):
+                raise NodeOutdatedError(
+                    f"a newer unibus wrote the stream {self._stream} (format {version}, this version supports "
+                    f"{_FORMAT_VERSION}): upgrade this node"
+                )
+            elif version != str(_FORMAT_VERSION) and existing["state"]["last_seq"]:  # operators may create it empty
                 raise StorageUnavailableError(
                     f"the stream {self._stream} has format version {version}, but this unibus reads only version "
                     f"{_FORMAT_VERSION}: run the unibus version that created it, or use an empty nats-server"
                 )
-            elif (merged_config := {**config, **desired_config, "num_replicas": config["num_replicas"]}) != config:
+            elif (merged_config := jetstream.merge_settings(config, desired_config)) != config:
                 await self._js.update_stream(merged_config)
             # The creation time identifies the stream, and nats.js would truncate it.
             info = await self._js.request(f"STREAM.INFO.{self._stream}")

@@ -11,7 +11,8 @@ Integers are big endian, and every field is prefixed with its 4-byte length:
     entry  = 0x01, tag (16 random bytes), fields
     fields = value, attachment count (4 bytes), name and value of each attachment and then each index update
 
-An index value is 0x01 followed by the data, or 0x00 for a deletion.
+An index value is 0x01 followed by the data, or 0x00 for a deletion. Nodes ignore keys of other kinds, and stop
+replicating at an entry whose first byte is higher.
 """
 
 import hashlib
@@ -19,7 +20,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from unibus.crypto.encoding import b64u
-from unibus.errors import InvalidInputError
+from unibus.errors import InvalidInputError, NodeOutdatedError
 from unibus.server.store.interface import INVALID_UNICODE, Append
 
 MAX_ENTRY_BYTES = 960 * 1024
@@ -127,7 +128,13 @@ def unpack(log: str, position: int, data: bytes) -> tuple[Append, bytes]:
 
     Raises:
         DecodeError: The data is malformed.
+        NodeOutdatedError: Its version is newer.
     """
+    if data and data[0] > _VERSION:
+        raise NodeOutdatedError(
+            f"a newer unibus wrote to the cluster (entry version {data[0]}, this version supports {_VERSION}): "
+            "upgrade this node"
+        )
     if len(data) < _TAG_END or data[0] != _VERSION:
         raise DecodeError("truncated entry or unknown version")
     fields = _fields(data[_TAG_END:])

@@ -17,7 +17,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._util import nats_compat
 from unibus._util.tasks import cancel_tasks, wait_first
-from unibus.errors import NoQuorumError, StorageUnavailableError
+from unibus.errors import NodeOutdatedError, NoQuorumError, StorageUnavailableError
 from unibus.server.store.kv.bucket import NO_QUORUM, RecordBucket
 from unibus.server.store.kv.entry import node_key
 from unibus.server.store.kv.follower import REPLACED, AppliedEntry, BucketFollower, StreamReplacedError, digest
@@ -165,6 +165,11 @@ class KvNode:
                     self._bucket = self._follower = None
                     self._error = _lag_error(_NO_SERVER)  # until the reason is known
                     await nats_compat.close(client)
+            except NodeOutdatedError as error:  # final, but the daemon stays up: its nats-server counts for the quorum
+                self._error = error
+                self.progress.invalidate()
+                self._log.error("cannot replicate records from the cluster", reason=error.message)
+                return
             except StreamReplacedError as error:
                 self._invalidate(error.message)
                 self._log.warning("resynchronizing with the cluster", reason=error.message)

@@ -1,7 +1,7 @@
 """The SQLite schema and its migrations.
 
-Never edit a released migration; add a new one. Files from another program or with an unsupported version are never
-modified.
+Never edit a released migration; add a new one, even for a new table or column. Files from another program or with an
+unsupported version are never modified.
 """
 
 import sqlite3
@@ -12,7 +12,7 @@ from pathlib import Path
 import aiosqlite
 
 from unibus._util.files import rename_durably
-from unibus.errors import StartupError
+from unibus.errors import StartupError, UpgradeRequiredError
 from unibus.server.store.sqlite.errors import primary_code
 from unibus.server.store.sqlite.files import create_private
 
@@ -75,7 +75,8 @@ def first_pending_migration(info: SchemaInfo, latest: int, path: Path) -> int:
     """Return the index of the first migration to run: 0 for an empty file, past the end for one at version `latest`.
 
     Raises:
-        StartupError: The file is not a store, or its version is not supported.
+        StartupError: The file is not a store, or its version is too old.
+        UpgradeRequiredError: Its version is above `latest`.
     """
     if info == SchemaInfo(0, 0, 0):
         return 0
@@ -87,9 +88,8 @@ def first_pending_migration(info: SchemaInfo, latest: int, path: Path) -> int:
             "run that version, or use another data directory"
         )
     if info.version > latest:
-        raise StartupError(
-            f"{path} was written by a newer unibus (schema {info.version}, this version supports {latest}): "
-            f"upgrade unibus, or restore the pre-migration copy {path.name}.before-v…"
+        raise UpgradeRequiredError(
+            f"a newer unibus wrote {path} (schema {info.version}, this version supports {latest}): upgrade this node"
         )
     return info.version - FIRST_VERSION + 1
 

@@ -14,6 +14,7 @@ from typing import Any
 import aiosqlite
 
 from unibus.errors import BackupInvalidError
+from unibus.model.backup import newer_backup_error
 from unibus.server.store.sqlite.files import create_private, sqlite_path
 from unibus.server.store.sqlite.schema import (
     APPLICATION_ID,
@@ -94,6 +95,7 @@ def read_snapshot(path: Path, *, checked: bool = False) -> Iterator[SnapshotRead
 
     Raises:
         BackupInvalidError: The file is damaged or has an unexpected schema.
+        UpgradeRequiredError: Its schema version is newer.
     """
     with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as db:
         if checked:
@@ -105,7 +107,7 @@ def read_snapshot(path: Path, *, checked: bool = False) -> Iterator[SnapshotRead
             ((version,),) = db.execute("PRAGMA user_version")
             is_store = application == APPLICATION_ID and version >= FIRST_VERSION
             if is_store and version > latest_version(MIGRATIONS):
-                raise BackupInvalidError("its store was written by a newer unibus: upgrade unibus")
+                raise newer_backup_error(f"store schema {version}")
             valid = is_store and db.execute(_SCHEMA).fetchall() == _schema(MIGRATIONS[: version - FIRST_VERSION + 1])
             valid = valid and all(db.execute(query).fetchall() == expected for query, expected in _CHECKS.items())
         except sqlite3.Error as error:

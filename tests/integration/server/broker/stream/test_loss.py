@@ -1,5 +1,6 @@
 """Detection of message loss. Intentional purges do not count."""
 
+import json
 import os
 import signal
 from pathlib import Path
@@ -34,6 +35,15 @@ async def test_removing_checkpoint_clears_loss(tmp_path: Path) -> None:
         (tmp_path / CHECKPOINT_FILE).unlink()
         await broker.stop()
         assert (loss is not None) is expect_loss
+
+
+async def test_checkpoint_keeps_unknown_members(tmp_path: Path) -> None:
+    (tmp_path / CHECKPOINT_FILE).write_text('{"later": {"a": 1}}')
+    broker = Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger)
+    await broker.start()
+    await broker.stop()
+    saved = json.loads((tmp_path / CHECKPOINT_FILE).read_text())
+    assert (saved["later"], saved["messages"]) == ({"a": 1}, 0)
 
 
 async def test_unreadable_checkpoint_fails_startup(tmp_path: Path) -> None:

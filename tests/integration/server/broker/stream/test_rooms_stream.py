@@ -8,7 +8,7 @@ import pytest
 from tests.support.broker.harness import LogRecorder, TablePolicy
 from tests.support.nats_server import nats_server
 from unibus._util.nats_compat import HardenedClient
-from unibus.model.subjects import STREAM
+from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
@@ -37,5 +37,26 @@ async def test_externally_managed_limit_is_preserved(tmp_path: Path, bounded: bo
             await rooms_stream.ensure(conns, 1 << 20, keep_max_bytes=bounded)
             config = (await client.jetstream().stream_info(STREAM)).config
             assert (config.max_bytes, config.max_msgs) == (max_bytes, -1)
+        finally:
+            await client.close()
+
+
+@pytest.mark.parametrize(
+    ("newer", "max_msg_size"),
+    [
+        ({"subjects": [STORED, "later.>"], "compression": "s2", "metadata": {"unibus-later": "x"}}, 1 << 19),
+        ({"allow_msg_ttl": True, "metadata": {"unibus-settings": "2"}}, 1 << 20),
+    ],
+    ids=["additions", "higher revision"],
+)
+async def test_settings_of_a_newer_node_are_kept(tmp_path: Path, newer: dict[str, object], max_msg_size: int) -> None:
+    async with nats_server(tmp_path, f'jetstream {{ store_dir: "{tmp_path}" }}') as server:
+        client = HardenedClient()
+        await client.connect(server.url)
+        try:
+            conns = SystemConnections(client, client, client, asyncio.get_running_loop().create_future(), ())
+            created = await conns.js.request(f"STREAM.CREATE.{STREAM}", SETTINGS | newer)
+            await rooms_stream.ensure(conns, 1 << 19, keep_max_bytes=False)
+            assert await conns.js.stream_config(STREAM) == created["config"] | {"max_msg_size": max_msg_size}
         finally:
             await client.close()

@@ -23,10 +23,10 @@ from tests.support.store.kv_servers import (
     put_raw,
     run_servers,
 )
-from unibus.errors import StartupError, StorageUnavailableError, TooLargeError
+from unibus.errors import NodeOutdatedError, StartupError, StorageUnavailableError, TooLargeError
 from unibus.server.store.interface import Append, Entry
 from unibus.server.store.kv.bucket import stream_config
-from unibus.server.store.kv.engine import boottime
+from unibus.server.store.kv.engine import KvStore, boottime
 from unibus.server.store.kv.entry import MAX_ENTRY_BYTES, TAG_BYTES, pack
 
 
@@ -83,6 +83,43 @@ async def test_older_bucket_is_rejected_untouched(server: JetStreamServer, bucke
             await store.append(Append("log", 1, b"v"))
     info = await jetstream(server, f"STREAM.INFO.KV_{bucket}")
     assert (info["config"], info["state"]["last_seq"]) == (created["config"], 1)
+
+
+async def assert_outdated(store: KvStore, log: LogRecorder) -> None:
+    async with asyncio.timeout(TIMEOUT):
+        await log.wait_for("cannot replicate records from the cluster")
+    with pytest.raises(NodeOutdatedError, match=r"^a newer unibus wrote .*: upgrade this node$"):
+        await store.last("log")
+    with pytest.raises(NodeOutdatedError):
+        await store.append(Append("other", 1, b"v"))
+
+
+async def test_newer_bucket_is_rejected_untouched(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+    config = {**stream_config(bucket, 1), "deny_delete": False, "metadata": {"unibus-format": "10"}}
+    created, log = await jetstream(server, f"STREAM.CREATE.KV_{bucket}", config), LogRecorder()
+    async with open_kv_store(server, tmp_path / "replica", bucket, log=log.logger, wait_current=False) as store:
+        await assert_outdated(store, log)
+    info = await jetstream(server, f"STREAM.INFO.KV_{bucket}")
+    assert (info["config"], info["state"]["last_seq"]) == (created["config"], 0)
+
+
+async def test_newer_entry_ends_the_lease_at_once(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+    log = LogRecorder()
+    async with open_kv_store(server, tmp_path / "replica", bucket, log=log.logger, lease=3600) as store:
+        await put_raw(server, bucket, "log.log.1", b"\2 perhaps a removal")
+        await assert_outdated(store, log)
+
+
+async def test_additions_of_a_newer_node_are_kept(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+    additions = {"subjects": [f"$KV.{bucket}.>", f"later.{bucket}"], "metadata": {"unibus-format": "3", "later": "x"}}
+    config = {**stream_config(bucket, 1), **additions, "compression": "s2", "allow_direct": False}
+    created = await jetstream(server, f"STREAM.CREATE.KV_{bucket}", config)
+    await put_raw(server, bucket, "later.key", b"\xff")
+    async with open_kv_store(server, tmp_path / "replica", bucket) as store:
+        await store.append(Append("log", 1, b"v"))
+    info = await jetstream(server, f"STREAM.INFO.KV_{bucket}")
+    assert info["config"] == created["config"] | {"allow_direct": True}
+    assert await get_raw(server, bucket, "later.key") == b"\xff"
 
 
 async def test_lease_expiry_during_read(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:

@@ -26,6 +26,12 @@ def test_keys_are_created_once_and_private(tmp_path: Path) -> None:
     assert stat.S_IMODE((tmp_path / KEY_FILE_NAME).stat().st_mode) == 0o600
 
 
+def test_unknown_member_is_ignored(tmp_path: Path) -> None:
+    keys, path = load_or_create_keys(tmp_path, os.urandom), tmp_path / KEY_FILE_NAME
+    path.write_text(path.read_text().replace("{", '{"later":"x",'))
+    assert public_keys(load_or_create_keys(tmp_path, os.urandom)) == public_keys(keys)
+
+
 def test_permissive_umask_is_ignored(tmp_path: Path) -> None:
     before = os.umask(0)
     try:

@@ -3,6 +3,7 @@
 import base64
 import json
 from collections.abc import Callable
+from dataclasses import replace
 from hashlib import sha256
 from itertools import accumulate
 
@@ -123,6 +124,12 @@ def test_metadata_round_trip() -> None:
     blob_object = BlobObject(BlobInfo(KEY, 9, b"metadata", 1_700_000_000), "nuid", 2, ((0, 70),))
     assert parse_object("room", KEY.blob, blob_object.encode("blobs")) == blob_object
     assert parse_meta_subject(SUBJECTS.meta("room", KEY.blob)) == ("room", KEY.blob)
+
+
+def test_upload_state_keeps_unknown_members() -> None:
+    stored = UploadState(Upload(KEY, 9, 4, 1.5), "nuid").encode().replace(b"{", b'{"later":[1],')
+    written = json.loads(replace(parse_upload_state(SUBJECTS.upload(KEY), stored), chunks=3).encode())
+    assert (written["later"], written["chunks"]) == ([1], 3)
 
 
 def test_metadata_follows_adr_20() -> None:

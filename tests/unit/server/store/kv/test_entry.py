@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from tests.support.store.conformance import NAMES
 from unibus.crypto import jws
 from unibus.crypto.sealing import SEALED_BYTES
-from unibus.errors import InvalidInputError
+from unibus.errors import InvalidInputError, NodeOutdatedError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
 from unibus.server.services.room_index import member_index_key
 from unibus.server.store.interface import Append
@@ -142,7 +142,9 @@ def test_largest_room_record_fits_in_one_entry() -> None:
 def test_other_versions_are_rejected() -> None:
     entry = pack(Append("log", 1, b"value"), TAG)
     with pytest.raises(DecodeError, match="unknown version"):
-        unpack("log", 1, b"\2" + entry[1:])
+        unpack("log", 1, b"\0" + entry[1:])
+    with pytest.raises(NodeOutdatedError, match="newer unibus"):
+        unpack("log", 1, b"\2")
 
 
 def test_invalid_names_are_rejected() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.errors import StartupError, StorageUnavailableError
+from unibus.errors import StartupError, StorageUnavailableError, UpgradeRequiredError
 from unibus.server.store.interface import Append, Entry
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.schema import (
@@ -150,7 +150,9 @@ async def test_older_file_is_rejected_untouched(path: Path) -> None:
 async def test_newer_file_is_rejected_untouched(path: Path) -> None:
     await (await SqliteStore.open(path, migrations=FUTURE_MIGRATIONS)).close()
     before = content(path)
-    with pytest.raises(StartupError, match=r"newer unibus \(schema 4, this version supports 2\)"):
+    with pytest.raises(
+        UpgradeRequiredError, match=r"newer unibus.*schema 4, this version supports 2\): upgrade this node$"
+    ):
         await SqliteStore.open(path, migrations=MIGRATIONS[:1])
     assert content(path) == before
 
@@ -171,7 +173,6 @@ def test_first_pending_migration(info: SchemaInfo, migration: int) -> None:
         SchemaInfo(0x42D43379, 1, 9),
         SchemaInfo(APPLICATION_ID, 0, 0),
         SchemaInfo(APPLICATION_ID, -1, 9),
-        SchemaInfo(APPLICATION_ID, 4, 9),
     ],
 )
 def test_unknown_schema_is_rejected(info: SchemaInfo) -> None:

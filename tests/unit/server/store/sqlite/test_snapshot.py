@@ -55,7 +55,6 @@ def test_reading_does_not_modify_snapshot(copy: Path) -> None:
         "ALTER TABLE index_entries ADD COLUMN more TEXT",
         "INSERT INTO claims VALUES (CAST('nonce' AS BLOB), 1)",
         "INSERT INTO attachments VALUES (7, CAST('a' AS BLOB), 7, CAST('b' AS BLOB))",
-        "PRAGMA user_version = 99",
         "PRAGMA user_version = 1",
         "PRAGMA user_version = 0",
         "PRAGMA application_id = 1",

@@ -13,7 +13,7 @@ list and download blobs. Subjects are built only from validated components.
 import base64
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import StrEnum
 
@@ -134,6 +134,8 @@ class UploadState:
     chunks: int = 0
     last_sequence: int = 0
     seek_index: SeekIndex = ()
+    unknown: Mapping[object, object] = field(default_factory=dict)
+    """Members that a newer unibus added. They are written back unchanged."""
 
     @property
     def live(self) -> bool:
@@ -143,6 +145,7 @@ class UploadState:
     def encode(self) -> bytes:
         """Serialize the state as JSON."""
         fields = {
+            **self.unknown,
             "nuid": self.nuid,
             "phase": self.phase,
             "size": self.upload.size,
@@ -172,9 +175,11 @@ def parse_upload_state(subject: str, data: bytes) -> UploadState:
             "chunks": int(chunks),
             "last_sequence": int(last_sequence),
             "seek_index": list(seek_index),
+            **unknown,
         } if phase in list(UploadPhase) and is_safe_component(nuid):
             upload = Upload(BlobKey(scope, blob, owner), size, received, updated_at)
-            return UploadState(upload, nuid, UploadPhase(phase), chunks, last_sequence, _parse_seek_index(seek_index))
+            points = _parse_seek_index(seek_index)
+            return UploadState(upload, nuid, UploadPhase(phase), chunks, last_sequence, points, unknown)
         case _:
             raise _damage_error()
 

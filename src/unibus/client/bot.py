@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
-from unibus._util.files import replace
 from unibus._util.tasks import BackgroundTasks, wait_first
+from unibus._util.versions import FileFormat
 from unibus.client._backoff import backoff_delays
 from unibus.client._bot_chain import DEFAULT_MAX_DEPTH, BotChains
 from unibus.client._bot_policy import AllowList, explain_command_age, explain_earlier
@@ -30,7 +30,6 @@ from unibus.errors import (
     ForbiddenError,
     InvalidInputError,
     JobError,
-    KeyStoreError,
     NoQuorumError,
     NotFoundError,
     UnibusError,
@@ -38,7 +37,6 @@ from unibus.errors import (
     UnreachableError,
     UpgradeRequiredError,
     VerificationError,
-    describe_os_error,
     is_rollback,
     is_wrong_url,
 )
@@ -48,6 +46,7 @@ SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
 RECOVERY_SECONDS = 5.0
 """A room that failed counts as served again once a retry has run for this long."""
 _FATAL_ERRORS = (UnknownUserError, CursorInUseError)
+_FIRST_RUN = FileFormat("first-run file", "the bot skips the commands that were sent while it was stopped")
 _OUTAGE_ERRORS = (UnreachableError, BrokerUnavailableError, NoQuorumError)
 
 _Handler = Callable[..., Coroutine[Any, Any, Any]]
@@ -509,11 +508,7 @@ def _check_async(handler: _Handler) -> _Handler:
 def _record_first_run(state_path: Path, name: str, started: datetime) -> datetime:
     """Return when this bot first ran, so that a new bot does not execute old commands."""
     path = state_path.with_name(f"{state_path.name}.{name}.first-run")
-    try:
-        if not path.exists():
-            replace(path, started.isoformat().encode())
-        return datetime.fromisoformat(path.read_text()).astimezone(UTC)
-    except OSError as error:
-        raise KeyStoreError(f"cannot use {path}: {describe_os_error(error)}") from error
-    except ValueError as error:
-        raise KeyStoreError(f"{path} is damaged: delete it") from error
+    if first_run := _FIRST_RUN.load(path, lambda members: datetime.fromisoformat(members["time"]).astimezone(UTC)):
+        return first_run
+    _FIRST_RUN.save(path, {"time": started.isoformat()})
+    return started

@@ -31,7 +31,7 @@ from unibus.client.devices import Devices
 from unibus.client.identities.identity_file import load_identity
 from unibus.client.profiles import Profile, resolve_profile
 from unibus.client.room import Room
-from unibus.crypto.identity import Identity, read_card
+from unibus.crypto.identity import Identity, check_card_version, read_card
 from unibus.crypto.invites import InviteToken
 from unibus.errors import InvalidInputError, InviteUnknownError, WrongBusError
 from unibus.model.api.damage import DamageReport, ProgressHandler
@@ -134,8 +134,10 @@ class Client:
             ForbiddenError: This identity is not an admin.
             ConstraintError: The handle is taken, or the identity is already in the directory.
             InvalidInputError: The handle, card or role is invalid.
+            UpgradeRequiredError: A newer unibus wrote the card.
         """
         card = card.strip()  # a card file ends in a newline
+        check_card_version(card)
         read_card(card)  # gives a clearer error than the record's validation
         await self._append(lambda: UserAdmit(handle=check_handle(handle), role=role, card=card), recovery_code)
 

@@ -37,6 +37,7 @@ from unibus.errors import (
     KeyStoreError,
     NotFoundError,
     UnknownUserError,
+    UpgradeRequiredError,
     VerificationError,
     WrongBusError,
     is_rollback,
@@ -251,7 +252,7 @@ def _save(profile: Profile, handle: str, user: str, ca: tuple[bytes, ...] = ()) 
         save_profile(profile)
         if profile.identity == default_identity_path():
             use_profile(profile.name)
-    except KeyStoreError as error:  # the token is spent, so the call must not appear to have failed
+    except (KeyStoreError, UpgradeRequiredError) as error:  # the token is spent, so the call must not fail
         log.warning("the profile was not saved: %s", error.message)
         return Enrollment(profile, handle, user, saved=False)
     return Enrollment(profile, handle, user, saved=True)

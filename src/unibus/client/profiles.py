@@ -3,13 +3,12 @@
 Arguments override `UNIBUS_*` variables, which override the profile. No other client module reads those variables.
 """
 
-import json
 import logging
 import os
 import ssl
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
-from functools import cache
+from functools import cache, partial
 from itertools import chain, count
 from os.path import realpath  # unlike Path.resolve, it accepts a symlink loop
 from pathlib import Path
@@ -19,16 +18,18 @@ import platformdirs
 
 from unibus._util import files
 from unibus._util.variables import describe_unknown, find_unknown
+from unibus._util.versions import FileFormat
 from unibus.client._http.nodes import NodePool, format_url, parse_urls
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.identity_file import state_path
-from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, describe_os_error
+from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UpgradeRequiredError, describe_os_error
 from unibus.model.names import HANDLE
 
 DEFAULT_NAME = "default"
 DEFAULT_URL = "http://127.0.0.1:8470"
 _PATH_FIELDS = ("identity", "ca", "client_cert", "state")
+_FORMAT = FileFormat("profile", "you must give its URL, identity file and other settings again")
 
 log = logging.getLogger("unibus.client")
 
@@ -101,27 +102,28 @@ def load_profile(name: str | None = None) -> Profile:
     Raises:
         NotFoundError: There is no such profile.
         KeyStoreError: Its file is unreadable or invalid.
+        UpgradeRequiredError: A newer unibus wrote it.
     """
     name = name or current_profile_name()
     if name is None:
         raise NotFoundError("no profile is selected: run unibus join, unibus init or unibus profile use")
-    path = _profile_path(name)
-    content = _read(path)
-    if content is None:
+    if (profile := _FORMAT.load(_profile_path(name), partial(_parse_profile, name))) is None:
         raise _not_found(name)
-    try:
-        fields = json.loads(content)
-        if fields["url"] and fields["identity"] and all(isinstance(value, str | None) for value in fields.values()):
-            return Profile(**fields | {"name": name})
-    except (ValueError, TypeError, KeyError, RecursionError, InvalidInputError):
-        pass
-    raise KeyStoreError(f"{path} is not a valid profile: correct it, or run unibus profile remove {name}")
+    return profile
 
 
 def list_profiles() -> list[Profile]:
-    """Return all saved profiles, sorted by name. Raises `KeyStoreError` if one is invalid."""
-    names = sorted(path.stem for path in (_config_dir() / "profiles").glob("*.json")) if _has_config_dir() else []
-    return [load_profile(name) for name in names if HANDLE.fullmatch(name)]
+    """Return all saved profiles, sorted by name. Raises `KeyStoreError` if one is invalid.
+
+    One that a newer unibus wrote is left out, with a warning to the logger `unibus.client`.
+    """
+    profiles = []
+    for name in _saved_names():
+        try:
+            profiles.append(load_profile(name))
+        except UpgradeRequiredError as error:
+            _warn_once(error.message)
+    return profiles
 
 
 def save_profile(profile: Profile, *, select: bool = True) -> None:
@@ -133,9 +135,10 @@ def save_profile(profile: Profile, *, select: bool = True) -> None:
 
     Raises:
         InvalidInputError: Its name is invalid.
-        KeyStoreError: The file cannot be written.
+        KeyStoreError: The file is invalid or cannot be written.
+        UpgradeRequiredError: A newer unibus wrote the existing one.
     """
-    _write(_profile_path(profile.name), json.dumps(profile.to_dict(), indent=2) + "\n")
+    _FORMAT.save(_create_parents(_profile_path(profile.name)), profile.to_dict())
     if select and _selected_name() is None:
         use_profile(profile.name)
 
@@ -186,6 +189,7 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Path | str
     Raises:
         NotFoundError: There is no such profile.
         KeyStoreError: Its file is unreadable or invalid.
+        UpgradeRequiredError: A newer unibus wrote it.
     """
     source = source or os.environ.get("UNIBUS_PROFILE")
     if isinstance(source, Profile):
@@ -204,18 +208,19 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Path | str
 def draft_profile(name: str | None, **overrides: Path | str | None) -> Profile:
     """Return the unsaved profile for creating or joining a bus. It never replaces another identity's profile."""
     name = name or os.environ.get("UNIBUS_PROFILE")
-    saved = {profile.name: profile for profile in list_profiles()}
     settings = _with_environment(overrides)
     if name:
-        draft = replace(saved.get(name) or _blank_profile(name, settings.get("identity")), **settings)
-        if name in saved and not _same_files(draft, saved[name]):
+        existing = load_profile(name) if name in _saved_names() else None
+        draft = replace(existing or _blank_profile(name, settings.get("identity")), **settings)
+        if existing and not _same_files(draft, existing):
             raise InvalidInputError(f"profile {name} uses another identity or state file: choose another name")
         return draft
     draft = replace(_blank_profile(DEFAULT_NAME, settings.get("identity")), **settings)
     stem = draft.identity.stem[:24]
     prefix = stem if HANDLE.fullmatch(stem) and stem != "identity" else DEFAULT_NAME
     names = chain([prefix], (f"{prefix}-{number}" for number in count(2)))
-    return replace(draft, name=next(name for name in names if name not in saved or _same_files(draft, saved[name])))
+    taken = set(_saved_names()) - {profile.name for profile in list_profiles() if _same_files(draft, profile)}
+    return replace(draft, name=next(name for name in names if name not in taken))
 
 
 def save_ca(profile: Profile, pem: str) -> Path:
@@ -232,12 +237,24 @@ def default_identity_path() -> Path:
 
 def _implied_profile(identity: Path | str | None) -> Profile:
     """Return the profile that was saved for `identity`, or else the current one."""
-    candidates = [load_profile()] if _selected_name() else []
-    current = candidates[0] if candidates else _blank_profile(DEFAULT_NAME, identity)
-    if identity is None or not _has_config_dir():
-        return current
-    path = realpath(identity)
-    return next((profile for profile in candidates + list_profiles() if realpath(profile.identity) == path), current)
+    selected = _selected_name()
+    if identity is not None:
+        for profile in sorted(list_profiles(), key=lambda profile: profile.name != selected):
+            if realpath(profile.identity) == realpath(identity):
+                return profile
+    return load_profile(selected) if selected else _blank_profile(DEFAULT_NAME, identity)
+
+
+def _saved_names() -> list[str]:
+    paths = (_config_dir() / "profiles").glob("*.json") if _has_config_dir() else ()
+    return sorted(path.stem for path in paths if HANDLE.fullmatch(path.stem))
+
+
+def _parse_profile(name: str, members: dict[str, Any]) -> Profile:
+    fields: dict[str, Any] = {key: members.get(key) for key in ("url", "bus", *_PATH_FIELDS)}
+    if not (fields["url"] and fields["identity"] and all(isinstance(value, str | None) for value in fields.values())):
+        raise InvalidInputError("malformed profile")
+    return Profile(name, **fields)
 
 
 def _check_path(field: str, path: Path) -> Path:
@@ -326,10 +343,17 @@ def _read(path: Path) -> str | None:
         raise KeyStoreError(f"cannot read {path}: {describe_os_error(error)}") from error
 
 
-def _write(path: Path, text: str) -> None:
+def _create_parents(path: Path) -> Path:
     try:
         for directory in (_config_dir(), path.parent):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        files.replace(path, text.encode())
+    except OSError as error:
+        raise KeyStoreError(f"cannot write {path}: {describe_os_error(error)}") from error
+    return path
+
+
+def _write(path: Path, text: str) -> None:
+    try:
+        files.replace(_create_parents(path), text.encode())
     except OSError as error:
         raise KeyStoreError(f"cannot write {path}: {describe_os_error(error)}") from error

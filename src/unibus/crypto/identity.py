@@ -5,11 +5,13 @@ attacker cannot pair a user's signing key with a sealing key of their own. See `
 """
 
 import hashlib
+from contextlib import suppress
 from dataclasses import dataclass
 
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from unibus._util.versions import check_prefix, check_version
 from unibus.crypto import jws, nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
 from unibus.crypto.nats_login import NatsLogin
@@ -18,7 +20,8 @@ from unibus.errors import InvalidInputError, MalformedRecordError
 
 _CARD_KEY_INFO, _DEVICE_KEY_INFO = b"unibus sealing key v1", b"unibus device key v1"
 CARD_TYP = "unibus-card+jws"
-SEED_PREFIX = "unibus-identity-v1."
+SEED_FAMILY = "unibus-identity-v"
+SEED_PREFIX = f"{SEED_FAMILY}1."
 """Deliberately not the NATS seed format: a stock NATS client would sign anything with the identity key."""
 
 
@@ -67,7 +70,9 @@ class Identity:
 
         Raises:
             InvalidInputError: The text is in another format or damaged. The message never quotes it.
+            UpgradeRequiredError: A newer unibus wrote it.
         """
+        check_prefix("this identity", text, SEED_FAMILY)
         if text.startswith("SU"):
             raise InvalidInputError("this is a NATS seed, not a unibus identity: create one with unibus identity new")
         if not text.startswith(SEED_PREFIX):
@@ -125,6 +130,14 @@ class Identity:
 
 def _derive(secret: bytes, info: bytes) -> bytes:
     return HKDF(SHA256(), length=32, salt=None, info=info).derive(secret)
+
+
+def check_card_version(text: str) -> None:
+    """Raise `UpgradeRequiredError` for a newer card from a person. Inside a record, such a card is just invalid."""
+    with suppress(InvalidInputError, IndexError):
+        match load_json(unb64u(text.split(".")[1])):
+            case {"v": int(version)}:
+                check_version("this identity card", version)
 
 
 def read_card(text: str) -> PublicKeyBundle:

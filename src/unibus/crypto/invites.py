@@ -11,6 +11,7 @@ The first part's fields have 32 bytes each. A token that links a device names th
 
 from dataclasses import dataclass
 
+from unibus._util.versions import check_prefix
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, transcript, unb64u
 from unibus.errors import InvalidInputError
@@ -71,8 +72,11 @@ def read_token(text: str) -> InviteToken:
 
     Raises:
         InvalidInputError: The token is malformed. The message never quotes it.
+        UpgradeRequiredError: A newer unibus wrote it.
     """
-    parts = text.strip().removeprefix("unibus join ").split(".")
+    text = text.strip().removeprefix("unibus join ")
+    check_prefix("this token", text, "unibus")
+    parts = text.split(".")
     if not 3 <= len(parts) <= 3 + MAX_INVITE_CAS or not all(parts[3:]) or parts[0] != PREFIX:
         raise InvalidInputError(f"this is not an invite token: expected dot-separated parts, starting with {PREFIX}")
     try:

@@ -1,6 +1,8 @@
 """Recovery codes: a secret on paper, from which a device that outranks the user's others is derived.
 
 code = base32(20 random bytes | the first 5 bytes of their SHA-256), in eight groups of five characters
+
+This format has no marker, to keep it short. A later one must start with "unibus2.", like a token.
 """
 
 import base64
@@ -11,6 +13,7 @@ from hashlib import sha256
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from unibus._util.versions import check_prefix
 from unibus.crypto.encoding import transcript
 from unibus.crypto.identity import Identity
 from unibus.errors import InvalidInputError
@@ -35,7 +38,9 @@ def read_recovery_code(code: str) -> bytes:
 
     Raises:
         InvalidInputError: The code is mistyped. The message never quotes it.
+        UpgradeRequiredError: A newer unibus wrote it.
     """
+    check_prefix("this recovery code", code.strip().lower(), "unibus")
     text = re.sub(r"[\s-]", "", code).upper().translate(_LOOKALIKES)
     if len(text) != _LENGTH:
         raise InvalidInputError(f"a recovery code has {_LENGTH} letters and digits, not {len(text)}: type it again")

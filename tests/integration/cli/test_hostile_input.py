@@ -123,13 +123,13 @@ def test_unibus_variables(name: str, value: str) -> None:
 
 @given(
     st.dictionaries(st.sampled_from(["identity", "state", "ca", "client_cert", "bus", "x"]), PATHS | st.none())
-    .map(lambda fields: json.dumps({"url": str(LOCAL), "identity": "unibus/identity.nk"} | fields))
+    .map(lambda fields: json.dumps({"version": 1, "url": str(LOCAL), "identity": "unibus/identity.nk"} | fields))
     .map(str.encode)
     | st.binary()
 )
 @example(b"[" * 100_000)
-@example(b'{"url": "a", "identity": "\\u0000"}')
-@example(b'{"url": "a", "identity": "\\ud800"}')
+@example(b'{"version": 1, "url": "a", "identity": "\\u0000"}')
+@example(b'{"version": 1, "url": "a", "identity": "\\ud800"}')
 def test_profile_file(content: bytes) -> None:
     with environment(UNIBUS_PROFILE="work") as home:
         (home / "unibus" / "profiles").mkdir()

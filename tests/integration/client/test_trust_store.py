@@ -110,10 +110,9 @@ def test_in_memory_store_writes_nothing(tmp_path: Path) -> None:
         b"[]",
         b'{"version":3,"bus":"x","heads":{}}',
         b'{"version":2,"bus":"x","heads":{},"seen":{},"contradictions":[]}',
-        b'{"version":5,"bus":"x","heads":{}}',
         b'{"version":4,"bus":7,"heads":{}}',
         b'{"version":4,"bus":"x","heads":[]}',
-        b'{"version":4,"bus":"x","bus":"y","heads":{}}',
+        b'{"version":4,"bus":"x","heads":{"directory":[1e999,""]}}',
         b'{"version":4,"bus":"x","heads":{"directory":[1]}}',
         b'{"version":4,"bus":"x","heads":{"directory":["one","' + b64u(bytes(32)).encode() + b'"]}}',
         b'{"version":4,"bus":"x","heads":{"directory":[1,"short"]}}',
@@ -129,7 +128,7 @@ def test_in_memory_store_writes_nothing(tmp_path: Path) -> None:
 def test_damaged_file_is_rejected_and_kept(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "state.json"
     path.write_bytes(content)
-    with pytest.raises(KeyStoreError, match="move it away"):
+    with pytest.raises(KeyStoreError, match="move it aside"):
         TrustStore(path)
     assert path.read_bytes() == content
 

@@ -522,7 +522,7 @@ def test_new_replica_on_another_machine_runs_the_backlog(bus: TemporaryBus, room
     with bus.run_bot(replica(calls), handle):
         next(room.messages(room.send("/deploy first"), timeout=TIMEOUT))
     sent, state = room.send("/deploy backlog"), bus.profile(handle).state_path
-    state.with_name(f"{state.name}.bot.first-run").write_text("2999-01-01T00:00:00+00:00")
+    state.with_name(f"{state.name}.bot.first-run").write_text('{"version": 1, "time": "2999-01-01T00:00:00Z"}')
     with bus.run_bot(replica(calls), handle):
         assert next(room.messages(sent, timeout=TIMEOUT)).text == "backlog"
 

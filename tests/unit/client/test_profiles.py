@@ -63,10 +63,10 @@ def test_invalid_name(name: str) -> None:
             operation(name)
 
 
-@pytest.mark.parametrize("text", ["", "[]", "{}", '{"url": 1, "identity": "a"}', '{"url":"u","identity":"a","x":""}'])
+@pytest.mark.parametrize("text", ["", "[]", '{"version": 1}', '{"version": 1, "url": 1, "identity": "a"}'])
 def test_damaged_profile_is_reported_and_can_be_removed(tmp_path: Path, text: str) -> None:
     (tmp_path / "unibus/profiles/work.json").write_text(text)
-    with pytest.raises(KeyStoreError, match="not a valid profile"):
+    with pytest.raises(KeyStoreError, match="not a profile"):
         resolve_profile()
     remove_profile("work")
     assert resolve_profile().identity == tmp_path / "unibus/identity.nk"

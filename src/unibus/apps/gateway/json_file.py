@@ -2,54 +2,52 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from copy import deepcopy
 from pathlib import Path
 from typing import Generic, TypeVar
 
 from filelock import FileLock
-from pydantic import TypeAdapter, ValidationError
+from pydantic import BaseModel
 
-from unibus._util.files import replace
+from unibus._util.versions import FileFormat
 from unibus.errors import KeyStoreError, describe_os_error
 
-T = TypeVar("T")
+T = TypeVar("T", bound=BaseModel)
 
 
 class JsonFile(Generic[T]):
-    """Changes by other processes apply to the next `load`. A missing file reads as `{}`. `kind` names it in errors."""
+    """Changes by other processes apply to the next `load`. A missing file reads as the model's defaults.
 
-    def __init__(self, path: Path, adapter: TypeAdapter[T], kind: str) -> None:
+    Nested models need `extra="allow"`, so that their unknown members are saved again.
+    """
+
+    def __init__(self, path: Path, model: type[T], file_format: FileFormat) -> None:
         self._path = path
-        self._adapter = adapter
-        self._kind = kind
-        self._version: tuple[int, int, int] | None = None
-        self._content = adapter.validate_python({})
+        self._model = model
+        self._format = file_format
+        self._stamp: tuple[int, int, int] | None = None
+        self._content = model()
 
     def load(self) -> T:
         """Return the content, which the caller must not change."""
         try:
             status = self._path.stat()
-            version = (status.st_ino, status.st_mtime_ns, status.st_size)
-            if version != self._version:
-                self._content, self._version = self._adapter.validate_json(self._path.read_bytes()), version
-        except FileNotFoundError:
-            return self._adapter.validate_python({})
-        except OSError as error:
-            raise KeyStoreError(f"cannot read the {self._kind} {self._path}: {describe_os_error(error)}") from error
-        except ValidationError as error:
-            raise KeyStoreError(
-                f"{self._path} is not a {self._kind}: restore it, or remove it to start over"
-            ) from error
+        except OSError:
+            return self._read()
+        if (stamp := (status.st_ino, status.st_mtime_ns, status.st_size)) != self._stamp:
+            self._content, self._stamp = self._read(), stamp
         return self._content
+
+    def _read(self) -> T:
+        return self._format.load(self._path, self._model.model_validate) or self._model()
 
     @contextmanager
     def edit(self) -> Iterator[T]:
         """Yield a copy of the content to change, and save it unless the block raises."""
         try:
             with FileLock(f"{self._path}.lock", mode=0o600):  # a lost update could undo a revocation
-                self._version = None  # two writes can share a timestamp
-                content = deepcopy(self.load())
+                self._stamp = None  # two writes can share a timestamp
+                content = self._read()
                 yield content
-                replace(self._path, self._adapter.dump_json(content, indent=2))
+                self._format.save(self._path, content.model_dump(mode="json"))
         except OSError as error:
-            raise KeyStoreError(f"cannot write the {self._kind} {self._path}: {describe_os_error(error)}") from error
+            raise KeyStoreError(f"cannot lock {self._path}: {describe_os_error(error)}") from error

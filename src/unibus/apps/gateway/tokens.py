@@ -5,16 +5,19 @@ import secrets
 from pathlib import Path
 from typing import Literal
 
-from pydantic import BaseModel, TypeAdapter
+from pydantic import BaseModel
 
+from unibus._util.versions import FileFormat
 from unibus.apps.gateway.json_file import JsonFile
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
 TOKEN_PREFIX = "tk_"  # noqa: S105 - ntfy clients recognize a token by this prefix
 Access = Literal["read", "write"]
+# A member that restricts a token needs a new version, or an older gateway would ignore it and grant too much.
+_FORMAT = FileFormat("token file", "all of the gateway's tokens stop working")
 
 
-class Token(BaseModel, frozen=True, extra="forbid"):
+class Token(BaseModel, frozen=True, extra="allow"):
     """A token's scope. `read` and `write` map names in URLs to room ids, so a new room cannot take over a name."""
 
     name: str
@@ -32,39 +35,40 @@ class Token(BaseModel, frozen=True, extra="forbid"):
         return room_id
 
 
-_TOKENS = TypeAdapter(dict[str, Token])
+class _Content(BaseModel):
+    tokens: dict[str, Token] = {}  # by hash
 
 
 class TokenStore:
     """The token file. Changes by other processes apply to the next lookup."""
 
     def __init__(self, path: Path) -> None:
-        self._file = JsonFile(path, _TOKENS, "token file")
+        self._file = JsonFile(path, _Content, _FORMAT)
 
     def find(self, secret: str) -> Token | None:
         """Look up a token by its secret."""
-        return self._file.load().get(hash_secret(secret))
+        return self._file.load().tokens.get(hash_secret(secret))
 
     def list(self) -> list[Token]:
         """Return all tokens, oldest first."""
-        return list(self._file.load().values())
+        return list(self._file.load().tokens.values())
 
     def add(self, token: Token) -> str:
         """Save a new token and return its secret."""
         secret = TOKEN_PREFIX + secrets.token_hex(20)
-        with self._file.edit() as tokens:
-            if any(other.name == token.name for other in tokens.values()):
+        with self._file.edit() as content:
+            if any(other.name == token.name for other in content.tokens.values()):
                 raise InvalidInputError(f"a token called {token.name!r} exists: choose another name, or revoke it")
-            tokens[hash_secret(secret)] = token
+            content.tokens[hash_secret(secret)] = token
         return secret
 
     def revoke(self, name: str) -> None:
         """Delete a token."""
-        with self._file.edit() as tokens:
-            hashes = {token.name: digest for digest, token in tokens.items()}
+        with self._file.edit() as content:
+            hashes = {token.name: digest for digest, token in content.tokens.items()}
             if name not in hashes:
                 raise NotFoundError(f"there is no token called {name!r}: see unibus gateway token list")
-            del tokens[hashes[name]]
+            del content.tokens[hashes[name]]
 
 
 def hash_secret(secret: str) -> str:

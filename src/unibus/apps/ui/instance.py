@@ -17,7 +17,7 @@ from pydantic import BaseModel, ValidationError
 from yarl import URL
 
 from unibus import current_profile_name
-from unibus._util import files
+from unibus._util.versions import FileFormat
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.launch import Launch, Proof, new_secret
 from unibus.apps.ui.server import HOST, serve_ui
@@ -30,6 +30,7 @@ MAX_PROOF_BYTES = 1024
 POLL_INTERVAL = 0.1
 PROBE_TIMEOUT = 3.0
 START_STOP_TIMEOUT = 30.0
+_FORMAT = FileFormat("web interface's address file", "a running interface is not found, and open pages need a new link")
 
 
 class _Address(BaseModel):
@@ -99,7 +100,8 @@ class Instance:
                     if candidate == candidates[-1]:
                         raise
                 else:
-                    self._save(_Address(port=URL(link).port or candidate, resume_key=key))
+                    address = _Address(port=URL(link).port or candidate, resume_key=key)
+                    _FORMAT.save(self._path, address.model_dump())
                     yield link
                     return
 
@@ -166,18 +168,7 @@ class Instance:
         return unlocked
 
     def _load(self) -> _Address | None:
-        try:
-            return _Address.model_validate_json(self._path.read_bytes())
-        except FileNotFoundError:
-            return None
-        except (OSError, ValidationError) as error:
-            raise KeyStoreError(f"cannot read {self._path}: delete the file") from error
-
-    def _save(self, address: _Address) -> None:
-        try:
-            files.replace(self._path, address.model_dump_json().encode())
-        except OSError as error:
-            raise KeyStoreError(f"cannot write {self._path}: {describe_os_error(error)}") from error
+        return _FORMAT.load(self._path, _Address.model_validate)
 
 
 def _choose_ports(requested: int | None, last: int | None) -> list[int]:

@@ -4,14 +4,15 @@ import logging
 from pathlib import Path
 from typing import Literal, Self
 
-from pydantic import BaseModel, ValidationError
+from pydantic import BaseModel
 
 from unibus import Position
-from unibus._util import files
-from unibus.errors import KeyStoreError, describe_os_error
+from unibus._util.versions import FileFormat
+from unibus.errors import UnibusError
 
 Theme = Literal["system", "light", "dark"]
 NotificationLevel = Literal["all", "mentions", "none"]
+_FORMAT = FileFormat("preferences file", "settings, read marks and the list of compared fingerprints start empty")
 _log = logging.getLogger(__name__)
 
 
@@ -28,16 +29,11 @@ class Preferences(BaseModel):
     @classmethod
     def load(cls, path: Path) -> Self:
         """Read the file, or return the defaults if there is none."""
-        try:
-            return cls.model_validate_json(path.read_bytes())
-        except FileNotFoundError:
-            return cls()
-        except (OSError, ValidationError) as error:
-            raise KeyStoreError(f"cannot read the preferences in {path}: repair or delete the file") from error
+        return _FORMAT.load(path, cls.model_validate) or cls()
 
     def save(self, path: Path) -> None:
         """Write the file. A failure is only logged, because chat works without it."""
         try:
-            files.replace(path, self.model_dump_json().encode())
-        except OSError as error:
-            _log.warning("cannot save %s: %s", path, describe_os_error(error))
+            _FORMAT.save(path, self.model_dump(mode="json"))
+        except UnibusError as error:
+            _log.warning("cannot save the preferences: %s", error.message)

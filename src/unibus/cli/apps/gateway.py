@@ -143,10 +143,9 @@ async def _enroll(
     """Check everything first, then take the steps that an earlier run has not taken."""
     from dataclasses import replace
 
-    saved = {profile.name: profile for profile in unibus.list_profiles()}
-    profile = saved.get(name) or replace(
-        own, name=name, identity=own.identity.with_name(f"{name}.nk"), state=None, bus=client.id
-    )
+    profile = replace(own, name=name, identity=own.identity.with_name(f"{name}.nk"), state=None, bus=client.id)
+    with suppress(NotFoundError):
+        profile = unibus.load_profile(name)
     identity = unibus.load_identity(profile.identity) if profile.identity.exists() else None
     users = {user.handle: user for user in await client.users()}
     expected = users[name].user if name in users else None
@@ -231,7 +230,9 @@ def list_tokens(cli: CliContext) -> None:
     _select_gateway(cli)
     tokens = _open_tokens(cli).list()
     rows = [(token.name, ", ".join(token.read) or "-", ", ".join(token.write) or "-") for token in tokens]
-    cli.print_table((token.model_dump() for token in tokens), ("NAME", "READ", "WRITE"), rows)
+    cli.print_table(
+        (token.model_dump(include={"name", "read", "write"}) for token in tokens), ("NAME", "READ", "WRITE"), rows
+    )
 
 
 @token_group.command("revoke", epilog=examples("unibus gateway token revoke dashboard"))

@@ -12,11 +12,13 @@ from hashlib import sha256
 from pathlib import Path
 
 from unibus._util.files import write_new
+from unibus._util.versions import FileFormat
 from unibus.crypto.blobs import KEY_BYTES
-from unibus.crypto.encoding import b64u, dump_json, load_json, transcript, unb64u
-from unibus.errors import InvalidInputError, KeyStoreError
+from unibus.crypto.encoding import b64u, dump_json, transcript, unb64u
+from unibus.errors import InvalidInputError, KeyStoreError, UpgradeRequiredError
 
 _DIGEST = re.compile(rb"[A-Za-z0-9_-]{43}\n")
+_FORMAT = FileFormat("resume file", "the upload starts again")
 
 
 class UploadJournal:
@@ -44,23 +46,27 @@ class FileUploadJournal(UploadJournal):
         identifier = transcript("unibus upload v2", room, os.fsencode(source.resolve()))
         self._path = directory / f"{sha256(identifier).hexdigest()[:32]}.upload"
         self._persisted = False
-        with contextlib.suppress(FileNotFoundError):
-            self._load(self._path.read_bytes())
-
-    def _load(self, content: bytes) -> None:
-        header, _, rest = content.partition(b"\n")
         with contextlib.suppress(InvalidInputError):
-            match load_json(header):
-                case {"key": str(key), "name": str(name)}:
+            match self._read():
+                case {"key": str(key), "name": str(name)}, rest:
                     digests = _DIGEST.findall(rest)
                     if b"".join(digests) == rest:
                         self.key, self.name = unb64u(key, size=KEY_BYTES), name
                         self.parts = [unb64u(digest.decode().strip()) for digest in digests]
                         self._persisted = True
 
+    def _read(self) -> tuple[dict[str, object], bytes]:
+        """Return the header and the other lines. An invalid journal counts as none, but a newer one is an error."""
+        try:
+            header, _, rest = self._path.read_bytes().partition(b"\n")
+            return _FORMAT.parse(self._path, header, dict), rest
+        except (FileNotFoundError, KeyStoreError):
+            return {}, b""
+
     def add(self, digest: bytes) -> None:
         """Record the next part and sync the journal to disk."""
         try:
+            self._read()  # a newer unibus may have replaced it
             if not self._persisted:
                 self._create()
             with self._path.open("ab") as file:
@@ -74,10 +80,12 @@ class FileUploadJournal(UploadJournal):
     def _create(self) -> None:
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         partial = self._path.with_suffix(f".{secrets.token_hex(4)}")
-        write_new(partial, dump_json({"key": b64u(self.key), "name": self.name}) + b"\n")
+        write_new(partial, dump_json({"version": _FORMAT.version, "key": b64u(self.key), "name": self.name}) + b"\n")
         partial.replace(self._path)
         self._persisted = True
 
     def discard(self) -> None:
-        """Delete the journal file."""
-        self._path.unlink(missing_ok=True)
+        """Delete the journal file, unless a newer unibus has replaced it."""
+        with contextlib.suppress(UpgradeRequiredError):
+            self._read()
+            self._path.unlink(missing_ok=True)

@@ -5,21 +5,21 @@ import logging
 import re
 import threading
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 import filelock  # loads its async locks, which are slow to import, on first use
 
-from unibus._util.files import replace
 from unibus._util.tasks import cancel_tasks
+from unibus._util.versions import FileFormat
 from unibus.client._checkpoint import Checkpoint, Watermark
 from unibus.client.messages import Bookmark, Position
-from unibus.crypto.encoding import dump_json, load_json
-from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, describe_os_error
+from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, UnibusError, describe_os_error
 from unibus.model.numbering import MAX_NUMBER
 
 SAVE_DELAY = 0.2  # seconds of progress that a killed process may repeat
 LOCK_TIMEOUT = 1.0  # seconds; after a `break`, the previous reader holds the lock until asyncio finalizes its iterator
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_FORMAT = FileFormat("cursor file", "its reader starts like a new one, and may repeat or skip messages")
 
 log = logging.getLogger("unibus.client")
 
@@ -53,8 +53,8 @@ class DurableCursor:
         except OSError as error:
             raise KeyStoreError(f"cannot lock {self._path}: {describe_os_error(error)}") from error
         try:
-            self.bookmark = self._saved = _load(self._path)
-        except KeyStoreError:
+            self.bookmark = self._saved = _FORMAT.load(self._path, _parse_bookmark)
+        except UnibusError:
             await self._lock.release()
             raise
         return self
@@ -86,7 +86,7 @@ class DurableCursor:
             while self._due_at is not None:
                 await asyncio.sleep(self._due_at - self._loop.time())
                 await self._save()
-        except KeyStoreError as error:
+        except UnibusError as error:
             log.warning("%s", error.message)
 
     async def _save(self) -> None:
@@ -94,29 +94,21 @@ class DurableCursor:
         if self.bookmark != self._saved:
             try:
                 await asyncio.to_thread(self._write)
-            except OSError as error:
+            except UnibusError:
                 self._due_at = self._loop.time()
-                raise KeyStoreError(f"cannot save the cursor {self._path}: {describe_os_error(error)}") from error
+                raise
 
     def _write(self) -> None:
         with self._write_lock:
-            if (bookmark := self.bookmark) != self._saved:
-                replace(self._path, dump_json(bookmark))
+            if (bookmark := self.bookmark) and bookmark != self._saved:
+                _FORMAT.save(self._path, bookmark._asdict())
                 self._saved = bookmark
 
 
-def _load(path: Path) -> Bookmark | None:
-    try:
-        value = load_json(path.read_bytes())
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise KeyStoreError(f"cannot read the cursor {path}: {describe_os_error(error)}") from error
-    except InvalidInputError:
-        value = None
-    match value:
+def _parse_bookmark(members: dict[str, Any]) -> Bookmark:
+    match members["position"], members["checkpoint"]:
         case [[int(sequence), int(offset)], [int(frame), int(stored_at), int(sent_at), [int(highest), int(latest)]]]:
             if offset >= -1 and all(0 <= number <= MAX_NUMBER for number in (sequence, frame, stored_at)):
                 checkpoint = Checkpoint(frame, stored_at, sent_at, Watermark(highest, latest))
                 return Bookmark(Position(sequence, offset), checkpoint)
-    raise KeyStoreError(f"the cursor {path} is damaged or has an unsupported format: delete it to start again")
+    raise InvalidInputError("malformed cursor")

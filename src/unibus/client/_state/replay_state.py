@@ -108,6 +108,7 @@ class ReplayState:
         self._heads: list[tuple[int, int, int]] = []
         self._sessions: dict[tuple[str, bytes], SessionWindow] = {}
         self._floors: dict[str, tuple[int, int]] = {}  # latest timestamp and sequence of evicted sessions
+        self._unknown: dict[str, object] = {}  # members that a newer unibus has saved
 
     def check(self, envelope: Envelope, sent_at: int, sequence: int, live_after: int | None) -> None:
         """Check a frame against those delivered earlier.
@@ -202,6 +203,7 @@ class ReplayState:
             self.record_heads(*heads)
         self.last_sequence = max(self.last_sequence, other.last_sequence)
         self.mark_contiguous(*other._contiguous)  # noqa: SLF001 - same class
+        self._unknown = other._unknown  # noqa: SLF001 - same class
 
     def dump(self) -> dict[str, object]:
         """Serialize for `load_replay_state`.
@@ -224,7 +226,7 @@ class ReplayState:
                 *window.sequence_deltas(since[sender]),
             ]
             sessions.setdefault(sender, []).append(fields)
-        return {
+        return self._unknown | {
             "last": [self.last_sequence, *self.heads()],
             "contiguous": self._contiguous,
             "heads": self._heads,
@@ -263,7 +265,9 @@ def load_replay_state(data: object) -> ReplayState:
             "heads": heads,
             "floors": dict(floors),
             "sessions": dict(sessions),
+            **unknown,
         }:
+            state._unknown = unknown  # noqa: SLF001 - same module
             state.last_sequence = _parse_numbers(last, 3)[0]
             start, end = _parse_numbers(contiguous, 2)
             state._contiguous = (start, end)  # noqa: SLF001 - same module

@@ -4,6 +4,8 @@ It lets a client detect rollbacks, forks and replays across runs, and contains n
 atomically under a lock, so processes with the same identity can share it. Their changes are merged by keeping the
 newer value. Only an accepted rollback goes back: it starts a new *generation*, whose view of the logs replaces that of
 all older ones.
+
+Unknown members of the file and of its replay states are kept as the file last had them. Its arrays cannot be extended.
 """
 
 import asyncio
@@ -14,14 +16,15 @@ import secrets
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from filelock import FileLock, Timeout
 
 from unibus._util.files import replace, retry_while_shared, write_new
+from unibus._util.versions import FileFormat
 from unibus.client._state.fork_evidence import ForkEvidence, load_fork_evidence
 from unibus.client._state.replay_state import ReplayState, load_replay_state
-from unibus.crypto.encoding import load_json, unb64u
+from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.errors import InvalidInputError, KeyStoreError, WrongBusError, describe_os_error, is_disk_full
 from unibus.model.names import check_room_id
@@ -33,6 +36,9 @@ REVOCATION_GRACE_PERIOD = 10.0
 FALLBACK_TTL = 3600
 """Seconds for which the WebSocket is preferred after the NATS port failed. It expires, as networks change."""
 DEVICE_PREFIX = "device/"
+_FORMAT = FileFormat(
+    "state file", "this device cannot detect a rollback, a fork or a replay of what it has seen so far", version=4
+)
 
 
 class KnownRevocation(NamedTuple):
@@ -63,6 +69,7 @@ class _State:
     peers: dict[str, tuple[float, list[str]]] = field(default_factory=dict)
     generation: int = 0
     changed_roles: dict[str, Mapping[str, str | None]] = field(default_factory=dict)
+    unknown: dict[str, object] = field(default_factory=dict)
 
 
 class TrustStore:
@@ -89,6 +96,7 @@ class TrustStore:
         self.fork_evidence = state.fork_evidence
         self._fallback = state.fallback
         self._peers = state.peers
+        self._unknown = state.unknown
         self.generation = state.generation
         self.changed_roles = state.changed_roles
         """By log, as of its head: the users whose role has changed, with None for a revocation or removal.
@@ -219,6 +227,7 @@ class TrustStore:
 
         Raises:
             KeyStoreError: The file cannot be read or written.
+            UpgradeRequiredError: A newer unibus has converted the file.
             WrongBusError: The file now belongs to another bus.
         """
         async with self._saving:
@@ -252,8 +261,8 @@ class TrustStore:
         return content
 
     def _serialize(self) -> bytes:
-        document = {
-            "version": 4,
+        document = self._unknown | {
+            "version": _FORMAT.version,
             "bus": self.bus,
             "generation": self.generation,
             "heads": {log: [head.sequence, head.hash] for log, head in self.heads.items()},
@@ -279,6 +288,7 @@ class TrustStore:
     def _merge(self, other: _State) -> None:
         if other.bus is not None and other.bus != self.bus:
             raise WrongBusError(f"{self._path} now belongs to another bus; use a separate state file for each bus")
+        self._unknown = other.unknown
         if other.generation > self.generation:
             self._forget_logs()
             self.generation = other.generation
@@ -354,47 +364,32 @@ def _read(path: Path) -> bytes | None:
 
 
 def _parse(path: Path, content: bytes | None) -> _State:
-    if content is None:
-        return _State()
-    try:
-        data = load_json(content)
-    except InvalidInputError as error:
-        # Suggest checking the path first: it could point to something valuable, such as the identity file.
-        raise KeyStoreError(
-            f"{path} is damaged or not a state file; check the path, or move it away to reset the client state"
-        ) from error
-    match data:
-        case {"version": 4, "bus": str(bus), "heads": dict(heads), **more}:
-            try:
-                return _State(
-                    bus,
-                    {log: Head(int(seq), unb64u(digest, size=32)) for log, (seq, digest) in heads.items()},
-                    {
-                        room: load_replay_state(entry)
-                        for room, entry in _parse_object(more.get("replay_states", {})).items()
-                    },
-                    _parse_revocation(more.get("revocation", NO_REVOCATION)),
-                    {
-                        log: int(str(sequence))
-                        for log, sequence in _parse_object(more.get("settled_revocations", {})).items()
-                    },
-                    {
-                        check_room_id(room): _parse_room(data)
-                        for room, data in _parse_object(more.get("rooms", {})).items()
-                    },
-                    load_fork_evidence(more.get("fork_evidence", [])),
-                    fallback=_parse_fallback(more.get("fallback", (0, False))),
-                    peers={url: _parse_peers(entry) for url, entry in _parse_object(more.get("peers", {})).items()},
-                    generation=int(str(more.get("generation", 0))),
-                    changed_roles={
-                        log: {user: None if role is None else str(role) for user, role in _parse_object(roles).items()}
-                        for log, roles in _parse_object(more.get("changed_roles", {})).items()
-                    },
-                )
-            except (InvalidInputError, ValueError, TypeError, AttributeError) as error:
-                raise KeyStoreError(f"{path} is damaged; move it away to reset the client state") from error
-        case _:
-            raise KeyStoreError(f"{path} has an unsupported state file format; move it away to reset the client state")
+    return _State() if content is None else _FORMAT.parse(path, content, _parse_members)
+
+
+def _parse_members(members: dict[str, Any]) -> _State:
+    def pop_object(name: str) -> dict[str, Any]:
+        return _parse_object(members.pop(name, {}))
+
+    if not isinstance(bus := members.pop("bus"), str) or "heads" not in members:
+        raise InvalidInputError("malformed state: expected a bus and heads")
+    return _State(
+        bus,
+        {log: Head(int(seq), unb64u(str(digest), size=32)) for log, (seq, digest) in pop_object("heads").items()},
+        {room: load_replay_state(entry) for room, entry in pop_object("replay_states").items()},
+        _parse_revocation(members.pop("revocation", NO_REVOCATION)),
+        {log: int(str(sequence)) for log, sequence in pop_object("settled_revocations").items()},
+        {check_room_id(room): _parse_room(entry) for room, entry in pop_object("rooms").items()},
+        load_fork_evidence(members.pop("fork_evidence", [])),
+        fallback=_parse_fallback(members.pop("fallback", (0, False))),
+        peers={url: _parse_peers(entry) for url, entry in pop_object("peers").items()},
+        generation=int(str(members.pop("generation", 0))),
+        changed_roles={
+            log: {user: None if role is None else str(role) for user, role in _parse_object(roles).items()}
+            for log, roles in pop_object("changed_roles").items()
+        },
+        unknown=members,
+    )
 
 
 def _parse_object(data: object) -> dict[str, object]:

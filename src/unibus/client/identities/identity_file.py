@@ -12,7 +12,8 @@ from platformdirs import user_state_path
 
 from unibus._util.files import write_new
 from unibus._util.permissions import is_read_only_mount, read_secret
-from unibus.crypto.identity import Identity
+from unibus._util.versions import check_prefix
+from unibus.crypto.identity import SEED_FAMILY, Identity
 from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
 
 
@@ -27,6 +28,7 @@ def load_identity(path: Path | str) -> Identity:
 
     Raises:
         KeyStoreError: The file is missing, invalid, or has an unsafe owner or mode.
+        UpgradeRequiredError: A newer unibus wrote it.
     """
     try:
         text = read_secret(Path(path), "the identity")[:256].decode("ascii", errors="replace").strip()
@@ -34,6 +36,7 @@ def load_identity(path: Path | str) -> Identity:
         raise KeyStoreError(f"there is no identity at {path}: create one with unibus identity new") from error
     except OSError as error:
         raise KeyStoreError(f"cannot read the identity {path}: {describe_os_error(error)}") from error
+    check_prefix(f"the identity {path}", text, SEED_FAMILY)
     try:
         return Identity.from_seed(text)
     except InvalidInputError as error:

@@ -52,6 +52,20 @@ def test_inaccessible_state(ada: CliUser, tmp_path: Path, state: str, restricted
     assert (doctor.returncode, failures(doctor.stdout)) == (1, {"state": message})
 
 
+def test_newer_files_are_reported(add_user: UserFactory, tmp_path: Path) -> None:
+    user = add_user("newer-files")
+    user.run_ok("profile", "save", "default")
+    state, profile = tmp_path / "state", user.identity.parent / "profiles" / "next.json"
+    for path in (state, profile):
+        path.write_text('{"version": 99}')
+    assert (
+        f"{state} was written by a newer" in failures(user.run("--json", "doctor", "--state", str(state)).out)["state"]
+    )
+    listing = user.run("profile", "list")
+    assert (listing.status, "default" in listing.out) == (0, True)
+    assert f"{profile} was written by a newer unibus" in listing.err
+
+
 def test_rollback_is_detected(add_user: UserFactory, tmp_path: Path) -> None:
     user = add_user("rolled-back")
     room = user.run_json("room", "create", "rolled-back")[0]["room"]

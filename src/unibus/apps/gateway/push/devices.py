@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Annotated, Literal
 
 from cryptography.hazmat.primitives.asymmetric import ec
-from pydantic import BaseModel, Field, TypeAdapter, field_validator
+from pydantic import BaseModel, Field, field_validator
 
+from unibus._util.versions import FileFormat
 from unibus.apps.gateway.json_file import JsonFile
 from unibus.apps.gateway.tokens import hash_secret
 from unibus.errors import InvalidInputError, NotFoundError
@@ -18,6 +19,7 @@ from unibus.errors import InvalidInputError, NotFoundError
 CODE_LIFETIME = 900  # seconds
 _CODE_ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"  # Crockford's base 32; twelve characters have 60 bits
 _CODE_SPELLINGS = str.maketrans("OIL", "011", "- ")
+_FORMAT = FileFormat("device file", "every device must be paired again")
 
 
 def decode_key(text: str) -> bytes:
@@ -25,7 +27,7 @@ def decode_key(text: str) -> bytes:
     return base64.urlsafe_b64decode(text + "==")
 
 
-class SubscriptionKeys(BaseModel, frozen=True):
+class SubscriptionKeys(BaseModel, frozen=True, extra="allow"):
     """A browser's public key and authentication secret (RFC 8291), in base64url."""
 
     p256dh: str
@@ -45,14 +47,18 @@ class SubscriptionKeys(BaseModel, frozen=True):
         return text
 
 
-class Subscription(BaseModel, frozen=True):
+class Subscription(BaseModel, frozen=True, extra="allow"):
     """The result of `PushSubscription.toJSON()` in a browser."""
 
     endpoint: Annotated[str, Field(max_length=2048)]
     keys: SubscriptionKeys
 
+    def dump_known(self) -> bytes:
+        """Return JSON without unknown members, which are kept for a newer unibus and must not come from a browser."""
+        return self.model_dump_json(include={"endpoint": True, "keys": {"p256dh", "auth"}}).encode()
 
-class Device(BaseModel, extra="forbid"):
+
+class Device(BaseModel, extra="allow"):
     """A browser that receives notifications. Times are Unix seconds.
 
     Attributes:
@@ -81,7 +87,7 @@ class Device(BaseModel, extra="forbid"):
         return "failing" if self.problem else "active"
 
 
-class _Content(BaseModel, extra="forbid"):
+class _Content(BaseModel):
     vapid_key: str = ""  # the private scalar, in hexadecimal
     devices: dict[str, Device] = {}
 
@@ -90,7 +96,7 @@ class DeviceStore:
     """The device file. Changes by other processes apply to the next lookup."""
 
     def __init__(self, path: Path) -> None:
-        self._file = JsonFile(path, TypeAdapter(_Content), "device file")
+        self._file = JsonFile(path, _Content, _FORMAT)
 
     def devices(self) -> Mapping[str, Device]:
         """Return all devices by name, oldest first."""
@@ -135,7 +141,8 @@ class DeviceStore:
             if (name := self.find_code(code)) is None:
                 raise NotFoundError("the code was used or revoked meanwhile: run unibus gateway push add again")
             device = content.devices[name]
-            device.code, device.subscription, device.page = None, subscription, page
+            device.code, device.page = None, page
+            device.subscription = Subscription.model_validate_json(subscription.dump_known())
             device.paired_at = device.paired_at or time.time()
 
     def is_current(self, name: str, device: Device) -> bool:

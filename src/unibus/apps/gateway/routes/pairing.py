@@ -93,10 +93,7 @@ class PairingRoutes:
         devices = [
             {"name": name, "rooms": list(device.read), "min_priority": device.min_priority}
             for name, device in self._devices.devices().items()
-            if device.subscription
-            and hmac.compare_digest(
-                device.subscription.model_dump_json().encode(), subscription.model_dump_json().encode()
-            )
+            if device.subscription and hmac.compare_digest(device.subscription.dump_known(), subscription.dump_known())
         ]
         return web.json_response({"devices": devices})
 

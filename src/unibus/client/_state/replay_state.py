@@ -108,7 +108,7 @@ class ReplayState:
         self._heads: list[tuple[int, int, int]] = []
         self._sessions: dict[tuple[str, bytes], SessionWindow] = {}
         self._floors: dict[str, tuple[int, int]] = {}  # latest timestamp and sequence of evicted sessions
-        self._unknown: dict[str, object] = {}  # members that a newer unibus has saved
+        self._unknown: dict[object, object] = {}  # members that a newer unibus has saved
 
     def check(self, envelope: Envelope, sent_at: int, sequence: int, live_after: int | None) -> None:
         """Check a frame against those delivered earlier.
@@ -205,7 +205,7 @@ class ReplayState:
         self.mark_contiguous(*other._contiguous)  # noqa: SLF001 - same class
         self._unknown = other._unknown  # noqa: SLF001 - same class
 
-    def dump(self) -> dict[str, object]:
+    def dump(self) -> dict[object, object]:
         """Serialize for `load_replay_state`.
 
         A session is a list of its id, four fields of its `SessionWindow`, and then its frames' sequences. To keep the

@@ -210,7 +210,7 @@ async def test_identity_passed_as_state_file_is_preserved(endpoint: BusEndpoint,
     await endpoint.bootstrap()
     key = tmp_path / "dan.nk"
     dan = new_identity(key)
-    with pytest.raises(KeyStoreError, match="is damaged or not a state file; check the path, or"):
+    with pytest.raises(KeyStoreError, match="is damaged or not a state file: check the path"):
         await connect(endpoint.url, dan, state=key).__aenter__()
     assert load_identity(key).device.nkey == dan.device.nkey
 

@@ -7,6 +7,8 @@ daemon and `unibus --help` do not load the client.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from unibus._util.version import __version__
+
 if TYPE_CHECKING:
     from unibus import errors
     from unibus.client._blobs.manifests import Blob
@@ -53,7 +55,6 @@ if TYPE_CHECKING:
     from unibus.model.names import check_handle
     from unibus.model.room.state import RoomState
 
-__version__ = "0.1.0"
 __all__ = [
     "START",
     "AffectedRoom",

@@ -29,7 +29,7 @@ class UnibusError(Exception):
     """
 
     code: ClassVar[str] = "internal"
-    status: ClassVar[int] = 500
+    status: int = 500
     title: ClassVar[str] = "Internal Server Error"
     default_message: ClassVar[str] = ""
 
@@ -436,6 +436,15 @@ class UpgradeRequiredError(UnibusError):
     code, status, title = "upgrade-required", 500, "Upgrade Required"
 
 
+class UnrecognizedError(UnibusError):
+    """A newer node sent an error code that this version does not know.
+
+    `status` is the one that the node sent, and decides whether to retry. `extra` has the node's code as `problem`.
+    """
+
+    code, status, title = "unrecognized", 500, "Unrecognized Error"
+
+
 class BackupInvalidError(UnibusError):
     """A backup is modified, truncated, inconsistent, or not signed by an admin of its bus."""
 
@@ -509,11 +518,6 @@ def _with_subclasses(base: type[UnibusError]) -> list[type[UnibusError]]:
 
 
 BY_CODE: Mapping[str, type[UnibusError]] = {error.code: error for error in _with_subclasses(UnibusError)}
-
-
-def from_code(code: str, message: str, extra: Mapping[str, object]) -> UnibusError:
-    """Build the error for a problem code, or a plain `UnibusError` if the code is unknown."""
-    return BY_CODE.get(code, UnibusError)(message, **extra)
 
 
 def describe_os_error(error: OSError) -> str:

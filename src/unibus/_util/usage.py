@@ -1,6 +1,25 @@
-"""Formats command-line usage errors for the CLI and the daemon."""
+"""Usage errors and `--version`, for the CLI and the daemon."""
+
+from collections.abc import Callable
+from typing import TypeVar
 
 import click
+
+from unibus._util.version import full_version
+
+F = TypeVar("F", bound=Callable[..., object])
+
+
+def version_option(program: str) -> Callable[[F], F]:
+    """Like `click.version_option`, but compute the build id only if it is asked for."""
+
+    def show(context: click.Context, _param: click.Parameter, value: bool) -> None:
+        if value and not context.resilient_parsing:
+            click.echo(f"{program}, version {full_version()}")
+            context.exit()
+
+    text = "Show the version and exit."
+    return click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=show, help=text)
 
 
 def format_usage_error(error: click.ClickException) -> str:

@@ -14,9 +14,8 @@ from typing import NoReturn
 import click
 from click.core import ParameterSource
 
-from unibus import __version__
 from unibus._util.platforms import WINDOWS
-from unibus._util.usage import format_usage_error
+from unibus._util.usage import format_usage_error, version_option
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_error, print_note, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt
@@ -167,7 +166,7 @@ class LazyGroup(click.Group):
     is_flag=True,
     help="Print one JSON value per line. Errors are JSON too, on standard error.",
 )
-@click.version_option(__version__, prog_name=PROGRAM)
+@version_option(PROGRAM)
 @click.pass_context
 def group(context: click.Context, /, **_options: object) -> None:
     """An end-to-end encrypted message bus for people, machines and bots.

@@ -13,6 +13,7 @@ from nats.errors import Error as NatsError
 from yarl import URL
 
 from unibus._util.tasks import for_each
+from unibus._util.version import full_version
 from unibus.client._http.api import ControlApi
 from unibus.client._http.bus_id import claimed_bus_id
 from unibus.client._http.health import fetch_public_health
@@ -40,7 +41,7 @@ from unibus.model.api.health import BriefHealth, Health
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import Directory
 
-CHECKS = ("dns", "tls", "http", "clock", "identity", "recovery", "state", "nats", "websocket")
+CHECKS = ("client", "dns", "tls", "http", "clock", "identity", "recovery", "state", "nats", "websocket")
 TIMEOUT = 5.0
 _TRANSPORT_FIXES = {
     "nats": "open that port, or give the daemon its forwarded address with --nats-advertise",
@@ -67,6 +68,7 @@ async def diagnose(
 async def _run_checks(
     node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity], state: Path, bus: str | None
 ) -> AsyncIterator[Check]:
+    yield Check("client", "ok", f"unibus {full_version()}")
     yield (dns := await _check_dns(node))
     if dns.status == "fail":
         return
@@ -125,11 +127,10 @@ async def _check_dns(node: URL) -> Check:
 
 
 def _check_http(node: URL, health: Health | BriefHealth) -> Check:
+    name = "a node" if isinstance(health, BriefHealth) else f"the node {health.node}, version {health.full_version}"
     if health.status != "ok":
-        return Check("http", "warn", f"{node} is degraded; run unibus health for the reasons")
-    if isinstance(health, BriefHealth):
-        return Check("http", "ok", f"{node} is a healthy node")
-    return Check("http", "ok", f"{node} is the node {health.node}, version {health.version}")
+        return Check("http", "warn", f"{node} is {name}; it is {health.status}: run unibus health for the reasons")
+    return Check("http", "ok", f"{node} is {'a healthy node' if isinstance(health, BriefHealth) else name}")
 
 
 def _check_tls(node: URL, health: Health | BriefHealth) -> Check:

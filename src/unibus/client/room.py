@@ -625,7 +625,8 @@ class Room:
         """List the room's files.
 
         Args:
-            on_rejected: Called for each blob whose manifest is invalid. The default logs a warning.
+            on_rejected: Called for each blob whose manifest is invalid or needs a newer unibus. The default
+                logs a warning.
 
         Returns:
             The blobs that this identity can decrypt, sorted by name.

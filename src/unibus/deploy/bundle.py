@@ -64,7 +64,8 @@ def build(checkout: Path, target: Path, report: ProgressReporter, nats_server: P
         sums["nats-server"] = _digest(shutil.copyfile(nats_server, staging / "nats-server"))
     _collect_wheels(checkout, staging, pins, report)
     digests = {path.name: _digest(path) for path in sorted((staging / WHEELS).iterdir())}
-    project_pin = Pin("unibus", project["version"], (), ())
+    version = next(name for name in digests if name.startswith("unibus-")).split("-")[1]
+    project_pin = Pin("unibus", version, (), ())
     (staging / REQUIREMENTS).write_text(render_requirements([*pins, project_pin], digests))
     (staging / SOURCE).write_text(source)
     sums |= {f"{WHEELS}/{name}": digest for name, digest in digests.items()}

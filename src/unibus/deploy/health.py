@@ -16,6 +16,7 @@ from pydantic import ValidationError
 from unibus._util.tls import create_client_context
 from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
 from unibus.errors import InvalidInputError
+from unibus.model.api.client_header import CLIENT_HEADER
 from unibus.model.api.health import BriefHealth, Health, PublicHealth
 from unibus.model.api.replicas import ReplicaStatus
 
@@ -85,7 +86,7 @@ def fetch_node_health(
     host = str(node.public)
     connection = http.client.HTTPSConnection(host, cluster.http_port, timeout=timeout, context=context)
     try:
-        connection.request("GET", "/healthz")
+        connection.request("GET", "/healthz", headers=CLIENT_HEADER)
         response = connection.getresponse()
         return parse_health(response.status, response.read(_MAX_RESPONSE_BYTES))
     except (OSError, http.client.HTTPException) as error:

@@ -52,7 +52,7 @@ def format_row(report: NodeReport) -> tuple[str, ...]:
         _format_value(health.store.leader),
         _format_value(health.store.quorum),
         _format_value(health.store.lag),
-        _format_value(health.version),
+        health.full_version,
     )
 
 

@@ -8,7 +8,7 @@ import re
 import unicodedata
 from typing import Annotated
 
-from pydantic import AfterValidator, Field
+from pydantic import AfterValidator, ConfigDict, Field
 
 from unibus.crypto.blobs import MAX_PLAINTEXT_BYTES
 from unibus.crypto.frames import Purpose
@@ -106,6 +106,8 @@ def manifest_purpose(blob: str) -> Purpose:
 
 class BlobManifest(StrictModel):
     """A blob's encrypted metadata. `size` is the plaintext size."""
+
+    model_config = ConfigDict(extra="ignore")
 
     name: BlobName
     size: Annotated[int, Field(ge=0, le=MAX_PLAINTEXT_BYTES)]

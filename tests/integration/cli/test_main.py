@@ -17,6 +17,7 @@ from tests.support.cli import DAEMON, CliUser
 from tests.support.daemon import run_until_exit
 from tests.support.paths import ROOT
 from tests.support.processes import all_exited
+from unibus._util.version import full_version
 from unibus.cli.demo import StepFailedError, demo_timeout
 from unibus.cli.main import PROGRAM, group
 from unibus.cli.output import with_global_options
@@ -184,7 +185,7 @@ def test_no_command_prints_help(cli_user: CliUser) -> None:
 
 
 def test_version(cli_user: CliUser) -> None:
-    assert cli_user.run_ok("--version").startswith("unibus, version ")
+    assert cli_user.run_ok("--version").strip() == f"unibus, version {full_version()}"
 
 
 @pytest.mark.system

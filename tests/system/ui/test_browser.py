@@ -15,6 +15,7 @@ from tests.support.cluster import open_cluster
 from tests.support.ui import RestartableNode, account_of
 from tests.system.ui.pages import OpenPage, bodies, check_screen, composer, press, say, see, submit, visit
 from unibus import connect, load_profile
+from unibus._util.version import full_version
 from unibus.apps._web import serve
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.demo import sample_bus
@@ -33,6 +34,7 @@ async def test_every_screen(node: RestartableNode, open_page: OpenPage, tmp_path
         await press(page, "Settings")
         await page.get_by_label("Theme").select_option("dark")
         await expect(page.locator("html")).to_have_attribute("data-theme", "dark")
+        await expect(page.get_by_text(full_version())).to_have_count(2)  # the interface's and the node's
         await check_screen(page, "settings", "Keyboard")
         await page.keyboard.press("Escape")
         await press(page, "Room details")

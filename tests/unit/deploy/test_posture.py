@@ -12,6 +12,7 @@ HEALTHY: dict[str, Any] = {
     "reasons": [],
     "node": "a",
     "version": "1.0",
+    "build": "abc",
     "bus_auth": "enforce",
     "acl": True,
     "tls": True,
@@ -44,7 +45,7 @@ def test_healthy_cluster_has_no_faults() -> None:
         "leader": "a",
         "quorum": "yes",
         "lag": "0",
-        "version": "1.0",
+        "version": "1.0 (build abc)",
     }
 
 
@@ -75,7 +76,7 @@ def test_healthy_cluster_has_no_faults() -> None:
         (node("c", {"quorum": None}), ["c: no quorum: check that a majority of nodes is running and connected"]),
         (node("c", {"replicas": 1}), ["c: replicas is 1, but most nodes have 3"]),
         (node("c", {"durable": False}), ["c: durability is no, but most nodes have yes"]),
-        (node("c", version="0.9"), []),
+        (node("c", version="0.9", build="def"), []),
         (node("c", cluster={"name": "other"}), ["c: cluster is other, but most nodes have unibus"]),
         (node("c", broker={"version": "2.14.0"}), []),
         (node("c", status="degraded", reasons=["the disk is full"]), ["c: the disk is full"]),

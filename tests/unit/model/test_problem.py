@@ -14,6 +14,7 @@ from unibus.errors import (
     TooLargeError,
     UnibusError,
     UnreachableError,
+    UnrecognizedError,
     VerificationError,
 )
 from unibus.model.api.problem import MAX_DETAIL_LENGTH, from_problem, plain_problem, to_problem
@@ -72,7 +73,7 @@ def test_extra_cannot_override_standard_members() -> None:
             UnibusError,
             "the server returned HTTP 404 without details",
         ),
-        (400, b'{"type": "urn:unibus:problem:from-the-future", "detail": "new"}', UnibusError, "new"),
+        (400, b'{"type": "urn:unibus:problem:from-the-future", "detail": "new"}', UnrecognizedError, "new"),
         (405, json.dumps(plain_problem(405, "allowed methods: GET")).encode(), UnibusError, "allowed methods: GET"),
         (404, b'{"type": "about:blank", "title": "not found"}', UnibusError, "not found"),
         (404, b'{"type": "not-found", "detail": "gone"}', UnibusError, "gone"),

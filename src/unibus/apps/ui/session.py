@@ -9,6 +9,7 @@ from pathlib import Path
 
 from unibus import START, Client, Invitation, Profile, Room, connect
 from unibus._util.tasks import cancel_tasks
+from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
 from unibus.apps.ui.preferences import Preferences
@@ -41,6 +42,7 @@ class Session:
         self.node_names: dict[str, str] = {}
         self._client: Client | None = None
         self._error: UnibusError | None = None
+        self._version = full_version()
         self._was_enrolled = False
         self._transfers: dict[str, float] = {}
         self._watchers: set[asyncio.Event] = set()
@@ -192,6 +194,7 @@ class Session:
     def _view(self) -> StateView:
         state = StateView(
             phase="connecting" if self.account.profile else "setup",
+            version=self._version,
             theme=self.preferences.theme,
             error=self._error.message if self._error else None,
             warnings=list(self.warnings.active.values()),

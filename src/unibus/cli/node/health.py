@@ -51,7 +51,7 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
     yield "status", health.status
     for reason in health.reasons:
         yield "", reason
-    yield "node", f"{health.node}, version {health.version}, up for {format_duration(health.uptime_seconds)}"
+    yield "node", f"{health.node}, version {health.full_version}, up for {format_duration(health.uptime_seconds)}"
     if not health.initialized:
         yield "users", with_global_options("none yet: run unibus init to create the first admin")
     durability_known = store.durable or store.engine != "kv" or broker.ready  # KV durability depends on the broker

@@ -37,7 +37,14 @@ from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import plaintext_size
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import FrameDecryptionError
-from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, UnibusError, VerificationError
+from unibus.errors import (
+    ForbiddenError,
+    InvalidInputError,
+    NotFoundError,
+    UnibusError,
+    UpgradeRequiredError,
+    VerificationError,
+)
 from unibus.model.api.schemas import BlobComplete, BlobsPage, BlobView
 from unibus.model.blobs import (
     BlobManifest,
@@ -133,7 +140,7 @@ class RoomBlobs:
                     if self._room.state.is_former_member(self._context.user):
                         raise
                     continue  # expired, or uploaded before this identity joined and history is not shared
-                except VerificationError as error:
+                except (VerificationError, UpgradeRequiredError) as error:
                     on_rejected(RejectedFrame(self._room.id, sequence=0, sender=view.uploader, error=error))
             if page.next is None:
                 return sorted(blobs, key=lambda blob: (blob.name, blob.id))

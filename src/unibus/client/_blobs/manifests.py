@@ -14,7 +14,7 @@ from unibus.crypto.blobs import sealed_size
 from unibus.crypto.encoding import load_json, unb64u
 from unibus.crypto.frames import Envelope, FrameContent, FrameDecryptionError, open_frame, read_envelope, seal_frame
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import BlobInvalidError, FrameInvalidError, InvalidInputError
+from unibus.errors import BlobInvalidError, FrameInvalidError, InvalidInputError, UpgradeRequiredError
 from unibus.model.api.schemas import BlobView
 from unibus.model.blobs import BlobManifest, manifest_purpose
 from unibus.model.directory.state import DirectoryState
@@ -110,12 +110,18 @@ def validate_manifest(
 
     Raises:
         BlobInvalidError: The manifest is malformed, or its size differs from the server's.
+        UpgradeRequiredError: The blob has a newer format.
     """
     envelope = read_envelope(unb64u(view.manifest))
     accept(envelope, content)
     try:
         (payload,) = content.messages
-        manifest = BlobManifest.model_validate(load_json(payload))
+        match fields := load_json(payload):
+            case {"v": int(version)} if version > 1:
+                raise UpgradeRequiredError(
+                    f"blob {view.id} was uploaded with a newer unibus: upgrade unibus on this machine"
+                )
+        manifest = BlobManifest.model_validate(fields)
     except (ValueError, InvalidInputError) as error:
         raise BlobInvalidError(f"the manifest of blob {view.id} is malformed") from error
     handle = directory.handle_of(view.uploader)

@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager
 from typing import TypeVar
 
 import aiohttp
-from pydantic import BaseModel, ValidationError
+from pydantic import ValidationError
 from yarl import URL
 
 from unibus.client._backoff import TRANSIENT_STATUSES, wait_log
@@ -37,6 +37,7 @@ from unibus.errors import (
     WrongBusError,
 )
 from unibus.model.api.health import Health
+from unibus.model.api.response import Response
 from unibus.model.api.schemas import (
     AppendRequest,
     AuditPage,
@@ -47,9 +48,9 @@ from unibus.model.api.schemas import (
     JoinRequest,
     JoinView,
     KeysPage,
-    NodeName,
     RecordsPage,
-    ReplicaCount,
+    RemovedNodeView,
+    ReplicaCountView,
     RoomsPage,
 )
 
@@ -57,7 +58,7 @@ DEFAULT_TIMEOUT = 30.0  # seconds per call, including retries
 WAIT_NOTICE_DELAY = 1.0  # seconds of failover after which the cause is logged
 MAX_VIEW_AGE = 5.0  # seconds for which `locate` may reuse the response to `get_bus`
 JSON_HEADERS = {"Content-Type": "application/json"}
-Model = TypeVar("Model", bound=BaseModel)
+Model = TypeVar("Model", bound=Response)
 T = TypeVar("T")
 
 log = logging.getLogger("unibus.client")
@@ -213,11 +214,11 @@ class ControlApi:
 
     async def set_replicas(self, replicas: int) -> None:
         """Raise the cluster's replica count. Requires the admin role."""
-        await self.call(ReplicaCount, "POST", URL("/v1/cluster/replicas"), dump_json({"replicas": replicas}))
+        await self.call(ReplicaCountView, "POST", URL("/v1/cluster/replicas"), dump_json({"replicas": replicas}))
 
     async def remove_peer(self, node: str) -> None:
         """Remove a permanently lost node from the cluster. Requires the admin role."""
-        await self.call(NodeName, "POST", URL("/v1/cluster/remove"), dump_json({"node": node}))
+        await self.call(RemovedNodeView, "POST", URL("/v1/cluster/remove"), dump_json({"node": node}))
 
     async def delete(self, path: URL) -> None:
         """Delete a resource. A 404 counts as success if an earlier attempt may have deleted it."""
@@ -389,8 +390,7 @@ class ControlApi:
             if response.content_type == "text/html":  # a web site that responds to every path
                 raise VerificationError(describe_response(response)) from error
             raise VerificationError(
-                f"invalid response from {path}: expected a {model.__name__}; "
-                "check that the client and the node run the same unibus version"
+                f"invalid response from {path}: expected a {model.__name__}; is it a unibus node?"
             ) from error
 
 

@@ -1,22 +1,22 @@
 """Reads a progress stream, the response of a long operation."""
 
 import asyncio
-import json
 from typing import TypeVar
 
 import aiohttp
 from aiohttp.http import HttpProcessingError
-from pydantic import BaseModel, ValidationError
+from pydantic import ValidationError
 
 from unibus.client._http.session import MAX_RESPONSE_BYTES
 from unibus.errors import UnreachableError, VerificationError
 from unibus.model.api.damage import ProgressHandler
-from unibus.model.api.problem import from_problem
+from unibus.model.api.problem import from_embedded_problem
 from unibus.model.api.progress import ProgressEvent
+from unibus.model.api.response import Response
 
 STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)
 """An operation may take any time, but the node reports progress several times per second."""
-Model = TypeVar("Model", bound=BaseModel)
+Model = TypeVar("Model", bound=Response)
 
 
 async def read_progress(response: aiohttp.ClientResponse, progress: ProgressHandler) -> int:
@@ -29,7 +29,7 @@ async def read_progress(response: aiohttp.ClientResponse, progress: ProgressHand
     """
     while (event := await _read_event(response)).result_bytes is None:
         if event.error is not None:
-            raise from_problem(500, json.dumps(event.error).encode())
+            raise from_embedded_problem(event.error)
         if event.stage is not None:
             progress(event.stage, event.done, event.total)
     return event.result_bytes

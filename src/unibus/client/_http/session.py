@@ -32,9 +32,11 @@ from unibus.errors import (
     RestoreCooldownError,
     UnibusError,
     UnreachableError,
+    UnrecognizedError,
     VerificationError,
     describe_errno,
 )
+from unibus.model.api.client_header import CLIENT_HEADER
 from unibus.model.api.problem import from_problem, printable
 
 CLOSED_MESSAGE = "the connection to the bus is closed"
@@ -108,7 +110,7 @@ def new_session(tls: ssl.SSLContext | None, timeout: aiohttp.ClientTimeout, node
         # Some forward proxies close after each cleartext response without saying so.
         connector=aiohttp.TCPConnector(ssl=tls or True, force_close=proxy is not None and node.scheme == "http"),
         timeout=timeout,
-        headers={"Accept-Encoding": "identity"},  # prevents decompression bombs
+        headers={**CLIENT_HEADER, "Accept-Encoding": "identity"},  # prevents decompression bombs
         auto_decompress=False,
         cookie_jar=aiohttp.DummyCookieJar(),  # one node's cookies could make requests to the others too large
     )
@@ -308,7 +310,8 @@ def response_error(response: aiohttp.ClientResponse, body: bytes) -> UnibusError
         # A proxy gives the delay only in the header (RFC 9110 section 10.2.3).
         seconds = response.headers.get("Retry-After", "")
         return RateLimitedError(error.message, retry_after=int(seconds) if _RETRY_AFTER.fullmatch(seconds) else 0)
-    if response.status in TRANSIENT_STATUSES and error.status not in TRANSIENT_STATUSES:
+    is_known_transient = error.status in TRANSIENT_STATUSES and not isinstance(error, UnrecognizedError)
+    if response.status in TRANSIENT_STATUSES and not is_known_transient:
         return UnreachableError(error.message, **error.extra)  # an unknown problem type, but worth a retry
     if error.code == UnibusError.code and response.status < 500 and response.status != 408:
         return UnibusError(error.message, wrong_url=True)

@@ -12,6 +12,7 @@ from websockets.protocol import State
 from yarl import URL
 
 from unibus.client._http.tls import certificate_error
+from unibus.model.api.client_header import CLIENT_HEADER
 
 MAX_MESSAGE_BYTES = 256 * 1024
 CLOSE_TIMEOUT = 1.0
@@ -34,6 +35,7 @@ async def open_websocket(address: str, tls: ssl.SSLContext | None, proxy: URL | 
             address,
             ssl=tls,
             proxy=None if proxy is None else str(proxy),
+            additional_headers=CLIENT_HEADER,
             compression=None,
             ping_interval=None,  # NATS has its own
             max_size=MAX_MESSAGE_BYTES,

@@ -4,27 +4,24 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Literal, NoReturn
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import Field
 
 from unibus.errors import BackupInvalidError
+from unibus.model.api.response import Response, UnknownValue
 
 DamageKind = Literal["archive", "database", "log", "blob", "messages", "replica"]
 
 
-class Damage(BaseModel):
+class Damage(Response):
     """One damaged item. `name` is a log's name, a blob's `<room>/<id>`, a replica's `<node>/<content>`, or empty."""
 
-    model_config = ConfigDict(frozen=True, defer_build=True)
-
-    kind: DamageKind
+    kind: DamageKind | UnknownValue
     name: str = ""
     detail: str
 
 
-class DamageReport(BaseModel):
+class DamageReport(Response):
     """The result of verifying a node. Items that are `unchecked` may or may not be damaged; `detail` says why."""
-
-    model_config = ConfigDict(defer_build=True)
 
     damage: list[Damage] = Field(fail_fast=True)  # collecting every error of a hostile response would exhaust memory
     unchecked: list[Damage] = Field(default=[], fail_fast=True)

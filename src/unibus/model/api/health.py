@@ -7,10 +7,11 @@ daemon's health evaluation and are not serialized.
 
 from typing import Annotated, Literal
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, RootModel
+from pydantic import AfterValidator, ConfigDict, Field, RootModel, model_validator
 from pydantic.json_schema import SkipJsonSchema
 
 from unibus.model.api.replicas import ReplicaStatus
+from unibus.model.api.response import Response, UnknownValue
 
 AuthMode = Literal["off", "enforce", "unknown"]
 
@@ -18,12 +19,7 @@ Reason = Annotated[str, AfterValidator(lambda text: text.encode(errors="backslas
 """Text that may name a path. Bytes that are not UTF-8 are escaped, because JSON cannot hold them."""
 
 
-class _HealthModel(BaseModel):
-    # Unknown fields are ignored, because a rolling upgrade reads the health of several versions.
-    model_config = ConfigDict(strict=True, frozen=True, defer_build=True)
-
-
-class StoreStatus(_HealthModel):
+class StoreStatus(Response):
     """The record store. Fields that do not apply to its engine, or are unknown, are null."""
 
     engine: str = "unknown"
@@ -40,7 +36,7 @@ class StoreStatus(_HealthModel):
     reasons: SkipJsonSchema[list[str]] = Field(default=[], exclude=True)
 
 
-class RouteStatus(_HealthModel):
+class RouteStatus(Response):
     """An open route to another nats-server: its name, server id and round-trip time."""
 
     name: str
@@ -48,7 +44,7 @@ class RouteStatus(_HealthModel):
     rtt: str
 
 
-class StreamStatus(_HealthModel):
+class StreamStatus(Response):
     """Replication of one JetStream stream."""
 
     replicas: int
@@ -58,7 +54,7 @@ class StreamStatus(_HealthModel):
     quorum: bool
 
 
-class NodeStatus(_HealthModel):
+class NodeStatus(Response):
     """A daemon in the cluster, according to its last heartbeat."""
 
     name: str
@@ -68,7 +64,7 @@ class NodeStatus(_HealthModel):
     draining: bool | None
 
 
-class ClusterStatus(_HealthModel):
+class ClusterStatus(Response):
     """The cluster as this node sees it."""
 
     name: str
@@ -78,19 +74,19 @@ class ClusterStatus(_HealthModel):
     ha: bool = Field(default=False, description="Every stream has at least three replicas.")
     route_tls: bool = False
     route_tls_not_after: SkipJsonSchema[float | None] = Field(default=None, exclude=True, description="Unix seconds.")
-    peers: list[RouteStatus] = []
-    streams: dict[str, StreamStatus] = {}
-    nodes: list[NodeStatus] = []
+    peers: list[RouteStatus] = Field(default=[])
+    streams: dict[str, StreamStatus] = Field(default={})
+    nodes: list[NodeStatus] = Field(default=[])
 
 
-class BrokerStatus(_HealthModel):
+class BrokerStatus(Response):
     """The state and settings that nats-server reports."""
 
     kind: str = Field(default="unknown", description="`embedded` or `external`.")
     up: bool = False
     ready: bool = False
     reason: Reason | None = Field(default=None, description="Why the broker is not ready.")
-    auth: AuthMode = "unknown"
+    auth: AuthMode | UnknownValue = "unknown"
     operator: bool = Field(default=False, description="An operator key is configured.")
     restarts: int = 0
     version: str | None = None
@@ -112,23 +108,23 @@ class BrokerStatus(_HealthModel):
     reasons: SkipJsonSchema[list[str]] = Field(default=[], exclude=True)
 
 
-class TlsStatus(_HealthModel):
+class TlsStatus(Response):
     """The result of a TLS handshake with the node's own HTTP port. `not_after` is in Unix seconds."""
 
     version: str | None
     not_after: float | None
-    reasons: list[str] = []
+    reasons: list[str] = Field(default=[])
 
 
-class HeartbeatStatus(_HealthModel):
+class HeartbeatStatus(Response):
     """The cluster's daemons, and the problems that their heartbeats reveal."""
 
     nodes: list[NodeStatus]
-    reasons: list[str] = []
+    reasons: list[str] = Field(default=[])
     connected: bool = Field(default=False, description="This node serves, and all nodes reach each other.")
 
 
-class BlobStatus(_HealthModel):
+class BlobStatus(Response):
     """Blob storage as the quotas count it, including uploads in progress."""
 
     stored_bytes: int = 0
@@ -137,20 +133,23 @@ class BlobStatus(_HealthModel):
     max_user_bytes: int = Field(default=0, description="The quota per user.")
 
 
-class Health(_HealthModel):
+class Health(Response):
     """A node's health and security posture."""
 
-    status: Literal["ok", "degraded"]
+    status: Literal["ok", "degraded"] | UnknownValue
     reasons: list[Reason] = Field(default=[], description="Why the node is degraded.")
     in_sync: bool = Field(
         default=False, description="The node serves, all nodes reach each other and the replicas are current."
     )
     node: str = ""
     version: str = "unknown"
+    build: str = Field(default="unknown", description="A digest of the code that the daemon started with.")
     uptime_seconds: float = 0.0
     time: float | None = Field(default=None, description="The node's clock, in Unix seconds.")
     initialized: bool = Field(default=False, description="The bus has its first admin.")
-    bus_auth: AuthMode = Field(default="unknown", description="`unknown` if nats-server runs another configuration.")
+    bus_auth: AuthMode | UnknownValue = Field(
+        default="unknown", description="`unknown` if nats-server runs another configuration."
+    )
     acl: bool = False
     tls: bool = False
     tls_proxy: bool = Field(
@@ -164,6 +163,11 @@ class Health(_HealthModel):
     broker: BrokerStatus = Field(default_factory=BrokerStatus)
     blobs: BlobStatus = Field(default_factory=BlobStatus)
     cluster: ClusterStatus | None = Field(default=None, description="Null on a single node.")
+
+    @property
+    def full_version(self) -> str:
+        """The node's version and build id, for display."""
+        return f"{self.version} (build {self.build})"
 
     @property
     def availability_problem(self) -> str | None:
@@ -185,13 +189,18 @@ class Health(_HealthModel):
         return self.tls or (self.tls_proxy and self.loopback_only)
 
 
-class BriefHealth(_HealthModel):
+class BriefHealth(Response):
     """What `/healthz` reports through a proxy."""
 
-    model_config = ConfigDict(extra="forbid")  # tells it apart from `Health`
-
-    status: Literal["ok", "degraded"]
+    status: Literal["ok", "degraded"] | UnknownValue
     time: float | None = Field(description="The node's clock, in Unix seconds.")
+
+    @model_validator(mode="before")
+    @classmethod
+    def _reject_full_report(cls, body: object) -> object:
+        if isinstance(body, dict) and "node" in body:
+            raise ValueError("only the full report names the node")
+        return body
 
 
 class PublicHealth(RootModel[Annotated[BriefHealth | Health, Field(union_mode="left_to_right")]]):

@@ -8,7 +8,7 @@ import unicodedata
 from collections.abc import Mapping
 from http import HTTPStatus
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import ConfigDict
 
 from unibus.crypto.encoding import load_json
 from unibus.errors import (
@@ -25,15 +25,17 @@ from unibus.errors import (
     TooLargeError,
     UnibusError,
     UnreachableError,
+    UnrecognizedError,
     UpgradeRequiredError,
     VerificationError,
-    from_code,
 )
+from unibus.model.api.response import Response
 
 CONTENT_TYPE = "application/problem+json"
 MAX_DETAIL_LENGTH = 500
 GATEWAY_STATUSES = frozenset({502, 503, 504})
 
+_ERROR_STATUSES = frozenset(status for status in HTTPStatus if status >= 400)
 _RESERVED = frozenset({"type", "title", "status", "detail", "instance"})
 _CLIENT_ONLY_ERRORS = (
     VerificationError,
@@ -45,11 +47,12 @@ _CLIENT_ONLY_ERRORS = (
     StartupError,
     ReplyTimeoutError,
     UnreachableError,
+    UnrecognizedError,
     UpgradeRequiredError,
 )
 
 
-class Problem(BaseModel):
+class Problem(Response):
     """Problem details (RFC 9457). `type` is `urn:unibus:problem:<code>`, or `about:blank` for plain HTTP errors.
 
     `detail` is a human-readable message. Some codes add members: `sequence` and `hash` of the current head (with `log`
@@ -57,7 +60,7 @@ class Problem(BaseModel):
     `server_time` in Unix seconds, and an `incident` ID to give to the operator.
     """
 
-    model_config = ConfigDict(extra="allow", strict=True, frozen=True, defer_build=True)
+    model_config = ConfigDict(extra="allow")
 
     type: str
     title: str
@@ -92,16 +95,23 @@ def plain_problem(status: int, detail: str) -> dict[str, object]:
 
 def to_error_reply(error: UnibusError) -> dict[str, object]:
     """Convert an error to the body of a NATS reply."""
-    return {"error": {"code": error.code, "message": error.message}}
+    return {"error": {"code": error.code, "message": error.message, "status": error.status}}
 
 
 def from_error_reply(reply: object) -> UnibusError | None:
     """Return the error in a decoded NATS reply, or None if it is not an error reply."""
     match reply:
-        case {"error": {"code": str(code), "message": str(message)}}:
-            return _to_error(500, {"type": PROBLEM_PREFIX + code, "detail": message})
+        case {"error": {"code": str(code), "message": str(message), **rest}}:
+            problem = {"type": PROBLEM_PREFIX + code, "detail": message, "status": rest.get("status")}
+            return from_embedded_problem(problem)
         case _:
             return None
+
+
+def from_embedded_problem(members: Mapping[str, object]) -> UnibusError:
+    """Convert problem details that arrived without an HTTP status of their own."""
+    status = members.get("status")
+    return _to_error(status if isinstance(status, int) else 500, members)
 
 
 def from_problem(status: int, body: bytes, fallback: str = "") -> UnibusError:
@@ -113,8 +123,8 @@ def from_problem(status: int, body: bytes, fallback: str = "") -> UnibusError:
         fallback: The message to use if the body has none, like a proxy's error page.
 
     Returns:
-        The matching class for a unibus problem, `UnreachableError` for a bare gateway error, and otherwise a plain
-            `UnibusError`.
+        The matching class for a unibus problem, `UnrecognizedError` if its code is unknown, `UnreachableError` for a
+            bare gateway error, and otherwise a plain `UnibusError`.
     """
     if status == TooLargeError.status and PROBLEM_PREFIX.encode() not in body:
         return TooLargeError("the request is too large for a proxy; raise its limit (nginx: client_max_body_size)")
@@ -126,9 +136,14 @@ def _to_error(status: int, members: Mapping[str, object], fallback: str = "") ->
     problem_type = members.get("type")
     if isinstance(problem_type, str) and problem_type.startswith(PROBLEM_PREFIX):
         code = problem_type.removeprefix(PROBLEM_PREFIX)
-        if not issubclass(BY_CODE.get(code, UnibusError), _CLIENT_ONLY_ERRORS):
-            extra = {name: value for name, value in members.items() if name not in _RESERVED}
-            return from_code(code, detail, extra)
+        extra = {name: value for name, value in members.items() if name not in _RESERVED}
+        if code not in BY_CODE:
+            error = UnrecognizedError(detail or printable(code), **extra | {"problem": printable(code)})
+            # An unregistered status counts as the first of its class (RFC 9110 section 15).
+            error.status = status if status in _ERROR_STATUSES else 400 if 400 <= status < 500 else 500
+            return error
+        if not issubclass(BY_CODE[code], _CLIENT_ONLY_ERRORS):
+            return BY_CODE[code](detail, **extra)
     if detail:
         return UnibusError(detail)
     message = fallback or f"the server returned HTTP {status} without details"

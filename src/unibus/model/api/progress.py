@@ -1,17 +1,17 @@
 """The format of a progress stream, the response of an operation that can take longer than a proxy's timeout."""
 
-from pydantic import BaseModel, ConfigDict, JsonValue
+from pydantic import JsonValue
+
+from unibus.model.api.response import Response
 
 CONTENT_TYPE = "application/x-ndjson"
 
 
-class ProgressEvent(BaseModel):
-    """One line of a progress stream. A line without members is a keepalive.
+class ProgressEvent(Response):
+    """One line of a progress stream. A line without known members is a keepalive.
 
     The last one has either `error`, with problem details, or `result_bytes`, the size of the result that follows it.
     """
-
-    model_config = ConfigDict(defer_build=True)
 
     stage: str | None = None
     done: int = 0

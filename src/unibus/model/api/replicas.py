@@ -2,25 +2,23 @@
 
 from typing import Literal
 
-from pydantic import BaseModel, ConfigDict
+from unibus.model.api.response import Response, UnknownValue
 
 ReplicaState = Literal["unverified", "intact", "damaged", "rebuilding"]
 
 
-class ReplicaStatus(BaseModel):
+class ReplicaStatus(Response):
     """One node's replica of one stream. `content` is `messages`, `records` or `blobs`."""
-
-    model_config = ConfigDict(frozen=True, defer_build=True)
 
     node: str
     content: str
-    state: ReplicaState
+    state: ReplicaState | UnknownValue
     detail: str = ""
 
     @property
     def damaged(self) -> bool:
-        """Whether the replica is known to be incomplete."""
-        return self.state in {"damaged", "rebuilding"}
+        """Whether the replica is incomplete, or in an unknown state, which must not be relied on either."""
+        return self.state not in {"unverified", "intact"}
 
     def __str__(self) -> str:
         summary = f"the {self.content} replica on {self.node} is {self.state}"

@@ -1,15 +1,16 @@
 """JSON request and response bodies of the HTTP API.
 
 Records are sent as compact JWS text and sealed keys as base64url. These models only check the shape; the client still
-verifies the contents.
+verifies the contents. Requests are closed and responses are open, so no model serves as both.
 """
 
 from typing import Annotated, Literal
 
-from pydantic import Field
+from pydantic import Field, JsonValue
 
 from unibus.crypto.blobs import sealed_size
 from unibus.crypto.jws import MAX_BYTES
+from unibus.model.api.response import Response, UnknownValue
 from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
 from unibus.model.bodies import MAX_ROOM_MEMBERS, Digest, StrictModel, UserText
 from unibus.model.names import NODE
@@ -25,14 +26,14 @@ JwsText = Annotated[str, Field(max_length=MAX_BYTES, pattern=_JWS)]
 _UncheckedJwsText = Annotated[str, Field(max_length=MAX_BYTES, json_schema_extra={"pattern": _JWS})]
 
 
-class HeadView(StrictModel):
+class HeadView(Response):
     """A log's head: the number of its last record (0 for none) and that record's hash."""
 
     sequence: Annotated[int, Field(ge=0)]
     hash: Digest
 
 
-class BusView(StrictModel):
+class BusView(Response):
     """Public information about a bus. `bus` is null until it is created.
 
     NATS listens on `nats_port`, on the HTTP host unless `nats_host` is set. `nats_private` means that only nodes can
@@ -66,7 +67,7 @@ class AppendRequest(StrictModel):
     )
 
 
-class JoinView(StrictModel):
+class JoinView(Response):
     """What an invitee needs to join: the directory head to extend, and the handle if the invite sets one.
 
     For a device invite, `requested_by` is the device that has used it, and `linked` says whether that was added.
@@ -84,34 +85,34 @@ class JoinRequest(StrictModel):
     record: JwsText
 
 
-class RecordsPage(StrictModel):
+class RecordsPage(Response):
     """Consecutive records and the log's current head. There are more pages until the last record is the head."""
 
     records: list[_UncheckedJwsText]
     head: HeadView
 
 
-class RoomsPage(StrictModel):
+class RoomsPage(Response):
     """The IDs of the caller's accepted rooms, sorted. `next` is the cursor for the next page, or null on the last."""
 
     rooms: list[str]
     next: str | None
 
 
-class InvitationView(StrictModel):
+class InvitationView(Response):
     """The `room.create` record of a room, and the `room.add` record that invites the caller to it."""
 
     create: JwsText
     add: JwsText
 
 
-class InvitationList(StrictModel):
+class InvitationList(Response):
     """The caller's unanswered invitations. If there are more than fit, answering some reveals the others."""
 
     invitations: Annotated[list[InvitationView], Field(max_length=MAX_LISTED_INVITATIONS)]
 
 
-class AuditEntry(StrictModel):
+class AuditEntry(Response):
     """One entry of a node's audit log.
 
     `at` is in Unix seconds, `actor` is a public nkey or `-`, and `origin` is the client address. `details` has further
@@ -125,12 +126,12 @@ class AuditEntry(StrictModel):
     action: str
     target: str | None
     origin: str
-    outcome: Literal["ok", "rejected"]
-    details: dict[str, str | int]
+    outcome: Literal["ok", "rejected"] | UnknownValue
+    details: dict[str, JsonValue]
     suppressed: int = 0
 
 
-class AuditPage(StrictModel):
+class AuditPage(Response):
     """Consecutive audit log entries. Pass the last entry's number as `after` to get the next page."""
 
     node: str
@@ -149,14 +150,26 @@ class NodeName(StrictModel):
     node: Annotated[str, Field(pattern=f"^{NODE.pattern}$")]
 
 
-class SealedKey(StrictModel):
+class ReplicaCountView(Response):
+    """The number of replicas that the cluster now aims for."""
+
+    replicas: int
+
+
+class RemovedNodeView(Response):
+    """The node that was removed."""
+
+    node: str
+
+
+class SealedKey(Response):
     """A room key sealed to the caller, with the sequence number of the record that it belongs to."""
 
     sequence: Annotated[int, Field(ge=1)]
     sealed: Annotated[str, Field(max_length=2048)]
 
 
-class KeysPage(StrictModel):
+class KeysPage(Response):
     """The keys sealed to the caller in one room, in order."""
 
     keys: list[SealedKey]
@@ -175,7 +188,7 @@ class BlobComplete(StrictModel):
     id: Digest | None = None
 
 
-class UploadView(StrictModel):
+class UploadView(Response):
     """The caller's upload. The next part starts at `offset`, unless the blob is already `stored`."""
 
     offset: Annotated[int, Field(ge=0)]
@@ -183,7 +196,7 @@ class UploadView(StrictModel):
     stored: bool
 
 
-class BlobView(StrictModel):
+class BlobView(Response):
     """A blob's server-side metadata. `size` and `manifest` are as encrypted; `stored_at` is in Unix seconds."""
 
     id: Digest
@@ -194,7 +207,7 @@ class BlobView(StrictModel):
     manifest: Annotated[str, Field(max_length=MAX_MANIFEST_BYTES * 4 // 3 + 1)]
 
 
-class BlobsPage(StrictModel):
+class BlobsPage(Response):
     """A room's blobs, sorted by ID. `next` is the cursor for the next page, or null on the last."""
 
     blobs: list[BlobView]

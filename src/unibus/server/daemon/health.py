@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable
 
-from unibus import __version__
+from unibus._util.version import __version__, build_id
 from unibus.errors import RestoreCooldownError, StorageUnavailableError
 from unibus.model.api.health import Health, StoreStatus
 from unibus.server.broker.broker import Broker
@@ -21,6 +21,7 @@ class HealthChecker:
         self._broker = broker
         self._certificates = certificates
         self._started_at = started_at
+        self._build = build_id()
 
     async def report(self) -> Health:
         """Return the report for `/healthz`."""
@@ -32,6 +33,7 @@ class HealthChecker:
         return build_health(
             node=state.options.node_name,
             version=__version__,
+            build=self._build,
             uptime=time.monotonic() - self._started_at,
             initialized=state.initialized,
             store=store,

@@ -14,10 +14,10 @@ import click
 import structlog
 import uvloop
 
-from unibus import __version__
 from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks
-from unibus._util.usage import format_usage_error
+from unibus._util.usage import format_usage_error, version_option
+from unibus._util.version import full_version
 from unibus.errors import ConfigurationError, StartupError, UnibusError, UpgradeRequiredError
 from unibus.model.addresses import connect_host, host_port
 from unibus.model.api.health import BrokerStatus
@@ -50,7 +50,7 @@ _SHUTDOWN_TIMEOUT = 120.0  # seconds to disconnect clients, flush writes and sto
     epilog="\b\nFor example:\n  unibus-membershipd --data-dir /var/lib/unibus --tls-cert node.crt --tls-key node.key",
     context_settings={"help_option_names": ["-h", "--help"]},
 )
-@click.version_option(__version__, prog_name=PROGRAM)
+@version_option(PROGRAM)
 def command(**values: object) -> None:
     """Run a unibus node: an HTTP control plane and a supervised nats-server with JetStream.
 
@@ -213,7 +213,7 @@ def status_line(addresses: str, broker: BrokerStatus, problems: Sequence[str] = 
 def banner(options: Options, http_port: int, nats_port: int, *, initialized: bool, program: str) -> list[str]:
     """Return the startup banner. For a bus without users, it includes the `unibus init` command."""
     lines = [
-        f"unibus {__version__}",
+        f"unibus {full_version()}",
         f"  http  {host_port(options.http_host, http_port)}",
         f"  nats  {host_port(options.nats_host, nats_port)}  bus-auth {options.bus_auth}",
         f"  data  {shell_quote(options.data_dir.absolute())}",

@@ -11,6 +11,7 @@ from aiohttp import ClientConnectionResetError, hdrs, web
 from pydantic import ValidationError
 
 from unibus.errors import InvalidInputError, ListTooLongError, RequestTimeoutError, TooLargeError
+from unibus.model.api.response import Response
 from unibus.model.bodies import StrictModel
 from unibus.server.http.limits import BODY_TIMEOUT
 
@@ -84,10 +85,12 @@ def parse_model(model: type[Model], body: bytes) -> Model:
         first = error.errors(include_url=False, include_input=False)[0]
         location = ".".join(str(part) for part in first["loc"])
         error_type = ListTooLongError if first["type"] == "too_long" else InvalidInputError
-        raise error_type(f"invalid request body at {location[:80]!r}: {first['msg'].lower()}") from error
+        unknown = first["type"] == "extra_forbidden"
+        reason = "unknown member; this node may be older than the client: upgrade it" if unknown else first["msg"]
+        raise error_type(f"invalid request body at {location[:80]!r}: {reason.lower()}") from error
 
 
-def json_response(model: StrictModel, status: int = 200) -> web.Response:
+def json_response(model: Response, status: int = 200) -> web.Response:
     """Serialize `model` as an uncacheable JSON response."""
     return web.json_response(
         body=model.model_dump_json().encode(), status=status, headers={"Cache-Control": "no-store"}

@@ -21,6 +21,9 @@ NATS, not through this API.
 Clients must not trust the node and must verify every record. The protocol reference explains how, with test vectors.
 
 Errors are problem details (RFC 9457). Statuses 405 and 417 have the type `about:blank`.
+
+Later versions add response members, enum values and problem types. Ignore unknown members, and handle an unknown
+problem type by its status.
 """
 
 _SECURITY_SCHEMES = {
@@ -186,7 +189,7 @@ def _error_response(
     if status == 400:
         types.append("about:blank")
         descriptions.append("`about:blank`: malformed HTTP request")
-    narrowed = {"type": "object", "properties": {"type": {"enum": types}, "status": {"const": status}}}
+    narrowed = {"type": "object", "properties": {"type": {"examples": types}, "status": {"const": status}}}
     schema = {"allOf": [{"$ref": f"#/components/schemas/{Problem.__name__}"}, narrowed]}
     text = [declared.description] if declared is not None else [HTTPStatus(status).phrase]
     spec: dict[str, Any] = {"description": "\n".join((*text, *(f"- {line}" for line in descriptions)))}

@@ -24,6 +24,7 @@ CLIENT_CLOSED_REQUEST = 499
 """The status recorded when a client disconnects before the response is complete, as in nginx."""
 FAILURE_LOG_LIMIT = 60
 """Failures of one kind that are logged in a burst, and per hour after that. In an outage, every request fails."""
+_MAY_BE_OLDER = "this node may be older than the client"
 
 
 def problem_response(error: UnibusError) -> web.Response:
@@ -41,12 +42,14 @@ def _from_http_exception(error: web.HTTPException) -> web.Response:
         return web.Response(status=error.status, headers=error.headers)
     match error.status:
         case 404:
-            return problem_response(NotFoundError("no such endpoint: check the URL, or see /openapi.json"))
+            return problem_response(
+                NotFoundError(f"no such endpoint: check the URL, or see /openapi.json; {_MAY_BE_OLDER}")
+            )
         case 413:
             return problem_response(TooLargeError())
         case 405:
             allowed = error.headers.get(hdrs.ALLOW, "")
-            return plain_response(405, f"allowed methods: {allowed}", {hdrs.ALLOW: allowed})
+            return plain_response(405, f"allowed methods: {allowed}; {_MAY_BE_OLDER}", {hdrs.ALLOW: allowed})
         case status:
             return plain_response(status, error.text or error.reason)
 

@@ -10,6 +10,7 @@ import pytest
 
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
+from unibus._util.version import full_version
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.identity_file import state_path
 from unibus.crypto.heads import Head
@@ -27,6 +28,11 @@ def run_unprivileged(user: CliUser, *arguments: str) -> subprocess.CompletedProc
     return subprocess.run(
         command, env=user.environment, capture_output=True, text=True, check=False, timeout=COMMAND_TIMEOUT
     )
+
+
+def test_doctor_shows_both_versions(ada: CliUser) -> None:
+    rows = ada.run_json("doctor")
+    assert [row["check"] for row in rows if full_version() in row["detail"]] == ["client", "http"]
 
 
 def test_doctor_creates_no_state(ada: CliUser, tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from tests.integration.client.fake_control_plane import (
 )
 from tests.support.builders import identity
 from tests.support.world import World
-from unibus import connect
+from unibus import __version__, connect, is_outage
 from unibus.client._http.api import ControlApi
 from unibus.client._http.nodes import parse_url
 from unibus.client._http.session import MAX_RESPONSE_BYTES
@@ -30,6 +30,7 @@ from unibus.errors import (
     UnibusError,
     UnreachableError,
     VerificationError,
+    is_wrong_url,
 )
 
 BOB = identity("bob")
@@ -69,7 +70,6 @@ def problem(status: int, code: str, detail: str = "as it is") -> web.Response:
         b'{"records":[],"head":{"sequence":-1,"hash":"' + b"A" * 43 + b'"}}',
         b'{"records":[],"head":{"sequence":0,"hash":"short"}}',
         b'{"records":[],"head":{"sequence":"0","hash":"' + b"A" * 43 + b'"}}',
-        b'{"records":[],"head":{"sequence":0,"hash":"' + b"A" * 43 + b'"},"admin":true}',
         b'{"records":[7],"head":{"sequence":0,"hash":"' + b"A" * 43 + b'"}}',
         b"[" * 100_000,
     ],
@@ -207,6 +207,20 @@ async def test_server_cannot_raise_client_side_errors(server: FakeControlPlane, 
 
     server.handlers[RECORDS] = handler
     assert type(await expect_error(api)) is UnibusError
+
+
+@pytest.mark.parametrize("status", [400, 404, 409, 429, 500, 503, 504])
+async def test_unknown_code_is_handled_by_its_status(server: FakeControlPlane, api: ControlApi, status: int) -> None:
+    async def handler(request: web.Request) -> web.Response:
+        sent.add(request.headers["Unibus-Client"])
+        return problem(status, "from-the-future", "the room is frozen")
+
+    sent: set[str] = set()
+    server.handlers[RECORDS] = handler
+    error = await expect_error(api)
+    assert (error.message, is_outage(error)) == ("the room is frozen", status in {429, 503, 504})
+    assert not is_wrong_url(error)
+    assert sent == {f'version="{__version__}", level=1'}
 
 
 async def test_unavailable_node_is_retried(server: FakeControlPlane, api: ControlApi) -> None:

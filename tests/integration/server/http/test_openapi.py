@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ from tests.support.builders import identity, seal_chunks
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon, fork
 from tests.support.processes import wait_nats_server_exit
+from unibus._util.version import __version__, build_id
 from unibus.errors import BY_CODE
 from unibus.model.api.problem import Problem, to_problem
 
@@ -69,6 +71,34 @@ async def test_document_is_valid_and_complete(daemon: Daemon) -> None:
     }
 
 
+async def test_requests_are_closed_and_responses_open(daemon: Daemon) -> None:
+    document = await fetch_document(daemon)
+    schemas = document["components"]["schemas"]
+
+    def reachable(part: object) -> set[str]:
+        names = set(re.findall(r"#/components/schemas/(\w+)", json.dumps(part)))
+        return names.union(*(reachable(schemas[name]) for name in names - {"JsonValue"}))
+
+    operations = [operation for methods in document["paths"].values() for operation in methods.values()]
+    closed = {name for name, schema in schemas.items() if schema.get("additionalProperties") is False}
+    responses = reachable([operation["responses"] for operation in operations])
+    assert closed == reachable([operation.get("requestBody") for operation in operations])
+    assert {"HeadView", "ReplicaStatus"} <= responses
+    assert closed.isdisjoint(responses)
+    members = [member for name in responses for member in schemas[name].get("properties", {}).values()]
+    assert [member for member in members if member.keys() & {"enum", "const"}] == []
+
+
+async def test_version_is_reported_except_through_a_proxy(daemon: Daemon) -> None:
+    health = json.loads((await fetch(daemon, "/healthz"))[0])
+    assert (health["version"], health["build"]) == (__version__, build_id())
+    async with (
+        aiohttp.ClientSession(headers={"X-Forwarded-For": "192.0.2.1", "Unibus-Client": "level=("}) as session,
+        session.get(daemon.url + "/healthz") as response,
+    ):
+        assert set(await response.json()) == {"status", "time"}
+
+
 async def test_minimum_blob_size(daemon: Daemon) -> None:
     schemas = (await fetch_document(daemon))["components"]["schemas"]
     minimums = [schemas[name]["properties"]["size"]["minimum"] for name in ("BlobBegin", "BlobView")]
@@ -81,7 +111,7 @@ async def test_every_operation_lists_its_errors(daemon: Daemon) -> None:
         for method, operation in methods.items():
             errors = {
                 int(status): spec["content"]["application/problem+json"]["schema"]["allOf"][1]["properties"]["type"][
-                    "enum"
+                    "examples"
                 ]
                 for status, spec in operation["responses"].items()
                 if "application/problem+json" in spec.get("content", {})
@@ -110,6 +140,8 @@ async def test_daemon_conforms_to_the_document(daemon: Daemon) -> None:
         await ada.create_room("plans")
     bus = json.loads((await fetch(daemon, "/v1/bus"))[0])["bus"]
     document = await fetch_document(daemon)
+    # The document admits the problem types of later versions, but this one must send only those that it lists.
+    document = json.loads(json.dumps(document).replace('"type": {"examples":', '"type": {"enum":'))
     signer = RequestSigner(identity("ada").signing, bus)
     findings = await asyncio.to_thread(fuzz, daemon.url, document, signer, 4)
     assert sorted(findings.failures) == []

@@ -123,7 +123,7 @@ async def test_405_lists_allowed_methods() -> None:
         response = await server.send(raw_request("PUT", "/", HOST))
     assert response is not None
     assert response.headers["allow"] == "GET,HEAD"
-    assert response.body["detail"] == "allowed methods: GET,HEAD"
+    assert response.body["detail"] == "allowed methods: GET,HEAD; this node may be older than the client"
 
 
 async def test_redirect_passes_through() -> None:

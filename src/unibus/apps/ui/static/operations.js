@@ -110,13 +110,12 @@ const Posture = ({ health }) => html`
     <dt>Connections</dt><dd>${health.broker.connections}</dd>
     <dt>Uptime</dt><dd>${formatDuration(health.uptime_seconds)}</dd>
     <dt>Version</dt><dd>${health.version}</dd>
+    <dt>Build</dt><dd>${health.build}</dd>
   </dl>`;
 
 function NodeCard({ node: { name, url, health, error }, leader }) {
-  const [label, tone] = { ok: ["Healthy", "good"], degraded: ["Degraded", "warn"] }[health?.status] ?? [
-    "Unreachable",
-    "bad",
-  ];
+  let [label, tone] = health ? [capitalize(health.status), "warn"] : ["Unreachable", "bad"];
+  if (health?.status === "ok") [label, tone] = ["Healthy", "good"];
   return html`
     <section class="card node" aria-label="Node ${name}">
       <div class="row">

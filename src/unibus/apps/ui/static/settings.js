@@ -1,5 +1,5 @@
 // The settings dialog.
-import { post } from "./api.js";
+import { post, useResource } from "./api.js";
 import { html, openDialog, Select } from "./components.js";
 import { NotificationSetting } from "./notifications/settings.js";
 
@@ -15,6 +15,18 @@ const SHORTCUTS = {
   Esc: "Close or cancel",
 };
 
+function Versions({ version }) {
+  const { data: nodes = [] } = useResource("nodes");
+  return html`
+    <dl>
+      <dt>This interface</dt><dd>${version}</dd>
+      ${nodes.map(
+        ({ name, health }) =>
+          html`<dt>Node ${name}</dt><dd>${health ? `${health.version} (build ${health.build})` : "Unreachable"}</dd>`,
+      )}
+    </dl>`;
+}
+
 export const openSettings = (state) =>
   openDialog({
     title: "Settings",
@@ -23,5 +35,7 @@ export const openSettings = (state) =>
       onChange=${(event) => post("preferences/set_theme", { theme: event.target.value })} />
     <${NotificationSetting} />
     <h3>Keyboard</h3>
-    <dl>${Object.entries(SHORTCUTS).map(([keys, text]) => html`<dt>${text}</dt><dd><kbd>${keys}</kbd></dd>`)}</dl>`,
+    <dl>${Object.entries(SHORTCUTS).map(([keys, text]) => html`<dt>${text}</dt><dd><kbd>${keys}</kbd></dd>`)}</dl>
+    <h3>Version</h3>
+    <${Versions} version=${state.version} />`,
   });

@@ -89,6 +89,7 @@ class StateView(View):
     """What the page knows in every phase. The bus rejects both a `revoked` identity and one that is `unknown`."""
 
     phase: Literal["setup", "connecting", "ready", "revoked", "unknown"]
+    version: str
     theme: Theme
     error: str | None
     warnings: list[WarningView]

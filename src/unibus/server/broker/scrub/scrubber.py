@@ -336,7 +336,7 @@ class Scrubber:
     async def _fetch_streams(self) -> list[StreamPlacement]:
         return [stream for name in CONTENTS if (stream := await describe(self._conns, name, self._server))]
 
-    def _state(self, name: str) -> ReplicaState | None:
+    def _state(self, name: str) -> str | None:
         return self._local_report.replicas[name].state if name in self._local_report.replicas else None
 
     def _set_state(self, name: str, state: ReplicaState, detail: str = "") -> None:

@@ -9,7 +9,7 @@ from unibus.errors import (
     NotFoundError,
     StorageUnavailableError,
 )
-from unibus.model.api.schemas import NodeName, ReplicaCount
+from unibus.model.api.schemas import NodeName, RemovedNodeView, ReplicaCount, ReplicaCountView
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.body import json_response, parse_model
 from unibus.server.http.limits import HttpLimits
@@ -34,7 +34,7 @@ class ClusterApi:
                 "/v1/cluster/replicas",
                 self.set_replicas,
                 Auth.USER,
-                [ResponseSpec(200, "The new replica count; replication may still be in progress", ReplicaCount)],
+                [ResponseSpec(200, "The new replica count; replication may still be in progress", ReplicaCountView)],
                 request_body=ReplicaCount,
                 errors=errors,
             ),
@@ -43,7 +43,7 @@ class ClusterApi:
                 "/v1/cluster/remove",
                 self.remove_node,
                 Auth.USER,
-                [ResponseSpec(200, "The removed node", NodeName)],
+                [ResponseSpec(200, "The removed node", RemovedNodeView)],
                 request_body=NodeName,
                 errors=(*errors, NotFoundError),
             ),
@@ -54,11 +54,11 @@ class ClusterApi:
         caller = await self._authenticator.authenticate(request, self._limits.record_body)
         body = parse_model(ReplicaCount, caller.body)
         await self._admin.set_replicas(caller.user, body.replicas)
-        return json_response(body)
+        return json_response(ReplicaCountView(replicas=body.replicas))
 
     async def remove_node(self, request: web.Request) -> web.Response:
         """Remove a permanently lost node. Requires an admin. A live node cannot be removed."""
         caller = await self._authenticator.authenticate(request, self._limits.record_body)
         body = parse_model(NodeName, caller.body)
         await self._admin.remove(caller.user, body.node)
-        return json_response(body)
+        return json_response(RemovedNodeView(node=body.node))

@@ -47,6 +47,22 @@ async def test_unknown_heads_cause_one_sync_per_page(server: FakeControlPlane, w
         assert server.requests.count(f"GET /v1/{log}/records") == 1
 
 
+async def test_newer_format_does_not_break_the_listing(server: FakeControlPlane, world: World, room_id: str) -> None:
+    state, views = world.rooms[room_id], []
+    for number, manifest in enumerate([b'{"v":2}', MANIFEST_JSON]):
+        blob, epoch = b64u(bytes([number]) * 32), state.epoch_ref(state.epoch.number)
+        content = FrameContent(SIGNED_AT * 1000, state.head, world.directory.head, (manifest,))
+        key, session = world.key(room_id), bytes([number]) * 16
+        frame = seal_frame(identity("ada").signing, key, epoch, session, 0, content, manifest_purpose(blob)).data
+        views.append(BlobView(id=blob, size=sealed_size(1), uploader=user("ada"), stored_at=0, manifest=b64u(frame)))
+    page = BlobsPage(blobs=views, next=None)
+    server.handlers[f"/v1/rooms/{room_id}/blobs"] = respond_with(200, page.model_dump_json().encode())
+    async with connect(server.url, identity("bob")) as client:
+        room, rejections = await client.room(room_id), list[RejectedFrame]()
+        assert [blob.name for blob in await room.blobs(on_rejected=rejections.append)] == ["x"]
+    assert [rejection.error.code for rejection in rejections] == ["upgrade-required"]
+
+
 async def test_hidden_epoch_is_reported(server: FakeControlPlane, room_id: str) -> None:
     real_world = server.world.fork()
     real_world.remove(room_id, "mallory")

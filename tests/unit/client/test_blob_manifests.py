@@ -73,6 +73,11 @@ def test_valid_manifest_is_accepted(room: RoomBuilder) -> None:
     assert b64u(blob.key) not in repr(blob) + repr(blob.manifest)
 
 
+def test_unknown_members_are_ignored(room: RoomBuilder) -> None:
+    text = MANIFEST.model_dump_json().replace("{", '{"thumbnail":{"width":8},').encode()
+    assert verify(blob_view(forge_manifest(room, text)), room).manifest == MANIFEST
+
+
 def test_manifest_stays_valid_after_removal(room: RoomBuilder) -> None:
     listing = blob_view(build_manifest(room))
     room.apply(room.sign_remove("bob"))

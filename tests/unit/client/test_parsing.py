@@ -12,7 +12,14 @@ from unibus.client._checkpoint import Checkpoint
 from unibus.client._reading.reader import parse_delivery_reply
 from unibus.client._sending.acks import read_ack
 from unibus.client.messages import FrameInfo, Message, Position, from_unix_ms, iter_frame_messages, parse_position
-from unibus.errors import InvalidInputError, LimitReachedError, NotFoundError, UnibusError, VerificationError
+from unibus.errors import (
+    InvalidInputError,
+    LimitReachedError,
+    NotFoundError,
+    UnibusError,
+    UnrecognizedError,
+    VerificationError,
+)
 from unibus.model.numbering import CONTINUOUS, MAX_NUMBER
 
 
@@ -101,7 +108,7 @@ def test_delivery_reply_has_start_sequence() -> None:
     ("reply", "error_type"),
     [
         (b'{"error":{"code":"not-found","message":"no such room, or you are not a member"}}', NotFoundError),
-        (b'{"error":{"code":"news","message":"from a later version"}}', UnibusError),
+        (b'{"error":{"code":"news","message":"from a later version"}}', UnrecognizedError),
         (b"", VerificationError),
         (b"[" * 100_000, VerificationError),
         (b'{"after":"12"}', VerificationError),

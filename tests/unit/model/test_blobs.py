@@ -52,7 +52,6 @@ def test_invalid_id(text: str) -> None:
         '{"name":"a","size":1.5,"key":"%s"}',
         '{"name":"a","size":281474976710657,"key":"%s"}',
         '{"name":"a","size":1,"key":"%sA"}',
-        '{"name":"a","size":1,"key":"%s","more":1}',
         '{"name":"a","size":1,"key":"%s","media_type":"no type"}',
         '{"name":"a","size":1}%.0s',
     ],

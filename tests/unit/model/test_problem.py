@@ -30,6 +30,7 @@ CLIENT_ONLY_CODES = {
     "key-store",
     "startup-failed",
     "unreachable",
+    "unrecognized",
     "upgrade-required",
 }
 

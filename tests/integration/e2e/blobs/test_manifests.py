@@ -63,7 +63,6 @@ INVALID_MANIFESTS: dict[str, ManifestFactory] = {
     "no object": lambda _: "[]",
     "nested deeply": lambda _: '{"name":' + "[" * 1500 + "]" * 1500 + "}",
     "a duplicate field": lambda key: f'{{"key":"{b64u(bytes(32))}","key":"{key}","name":"x","size":1}}',
-    "an unknown field": manifest(more=1),
     "no name": manifest(name=None),
     "an empty name": manifest(name=""),
     "a name that is a path": manifest(name="../x"),

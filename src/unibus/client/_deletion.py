@@ -6,7 +6,7 @@ from contextlib import suppress
 from unibus.client._blobs.blobs import RoomBlobs
 from unibus.client.messages import Message, frame_of
 from unibus.crypto.encoding import b64u
-from unibus.errors import NotFoundError, VerificationError
+from unibus.errors import NotFoundError, UpgradeRequiredError, VerificationError
 from unibus.model.bodies import RoomDelete
 from unibus.model.room.deletions import Deletions
 
@@ -14,7 +14,8 @@ from unibus.model.room.deletions import Deletions
 async def delete_attachments(blobs: RoomBlobs, messages: Iterable[Message]) -> None:
     """Delete the files that the messages' sender uploaded. Anyone can attach another member's file, which stays."""
     for blob, sender in {(message.attachment.id, message.sender) for message in messages if message.attachment}:
-        with suppress(NotFoundError, VerificationError):  # a bad attachment must not protect its message
+        # A bad attachment, or one that claims a newer format, must not protect its message.
+        with suppress(NotFoundError, UpgradeRequiredError, VerificationError):
             if (await blobs.find(blob)).sender == sender:
                 await blobs.delete(blob)
 

@@ -16,6 +16,7 @@ from tests.vectors.frames import frame_vectors
 from tests.vectors.headers import header_vectors
 from tests.vectors.identities import card_vectors, login_vectors, nkey_vectors
 from tests.vectors.keys import fresh_sealed, key_vectors, opens
+from tests.vectors.levels import level_vectors, upgraded_vectors
 from tests.vectors.logs import log_vectors
 
 HERE = Path(__file__).parent
@@ -34,6 +35,8 @@ def vectors() -> Mapping[str, str]:
         "blobs.json": blob_vectors(),
         "changes.json": change_vectors(),
         "devices.json": device_vectors(_sealed_seeds()),
+        "levels.json": level_vectors(),
+        "upgraded.json": upgraded_vectors(),
     }
     return {name: json.dumps(value, indent=1, ensure_ascii=False) + "\n" for name, value in documents.items()}
 

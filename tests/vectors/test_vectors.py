@@ -31,7 +31,8 @@ from unibus.errors import BY_CODE, UnibusError
 from unibus.model.blobs import manifest_purpose
 from unibus.model.directory import Directory, reduce_directory
 from unibus.model.headers import split_headers
-from unibus.model.records import RECORD_TYPES, read_record
+from unibus.model.records import RECORD_TYPES, Record, read_record
+from unibus.model.room import VerifiedRoom
 
 Case = dict[str, Any]
 
@@ -117,13 +118,18 @@ def test_invalid_cards(case: Case) -> None:
         read_card(case["card"])
 
 
-LOGS = ("records.json", "changes.json", "devices.json")
+LOGS = ("records.json", "changes.json", "devices.json", "levels.json", "upgraded.json")
 
 
 @cache
 def directory(name: str) -> Directory:
     records = load(name, "directory", "records")
     return reduce_directory(read_record(case["record"].encode()) for case in records)
+
+
+def read_next(log: Directory | VerifiedRoom, case: Case) -> Record:
+    log.check_supported()
+    return read_record(case["record"].encode())
 
 
 @pytest.mark.parametrize("name", LOGS)
@@ -141,7 +147,7 @@ def test_directory(name: str) -> None:
 )
 def test_invalid_directory_records(name: str, case: Case) -> None:
     with pytest.raises(UnibusError) as caught:
-        directory(name).check(read_record(case["record"].encode()))
+        directory(name).check(read_next(directory(name), case))
     assert caught.value.code == case["error"]
 
 
@@ -159,7 +165,7 @@ def test_rooms(name: str, room: Case) -> None:
     assert [record.head.hash for record in records] == [case["head"]["hash"] for case in room["records"]]
     for case in room["invalid"]:
         with pytest.raises(UnibusError) as caught:
-            state.check(read_record(case["record"].encode()), users)
+            state.check(read_next(state, case), users)
         assert caught.value.code == case["error"], case["comment"]
 
 

@@ -53,7 +53,7 @@ ROOM_PREFIX = "room/"
 MAX_PLAIN_BYTES, MAX_WITH_CARD_BYTES = 1536, 5120
 """Upper bounds on the size of an unpadded record, without and with a user's card."""
 RECORD_TYPES = DIRECTORY_TYPES | ROOM_TYPES
-NAME_FIELDS = frozenset({"handle", "name"})
+NAME_FIELDS = frozenset({("handle",), ("name",)})
 """Body fields whose validation errors are reported as `NameInvalidError`."""
 _BODIES_WITH_CARD = (BusCreate, UserAdmit, UserJoin)
 _BODIES_WITH_DEVICE_CARD = (DeviceRequest, DeviceAdd, RecoveryReplace)
@@ -214,9 +214,10 @@ def read_record(raw: bytes) -> Record:
             and verify_invite_proof(payload.bus or "", body.invite, device, body.proof),
         )
     except ValidationError as error:
-        location = error.errors()[0]["loc"]
-        field_path = ".".join(str(part) for part in location)
-        error_type = NameInvalidError if NAME_FIELDS.intersection(location) else MalformedRecordError
+        problems = error.errors()
+        names = [item for item in problems if item["loc"] in NAME_FIELDS and item["type"] != "extra_forbidden"]
+        field_path = ".".join(str(part) for part in (names or problems)[0]["loc"])
+        error_type = NameInvalidError if names else MalformedRecordError
         raise error_type(f"record field {field_path[:80]!r} is missing, unknown or invalid") from error
     except InvalidInputError as error:
         raise MalformedRecordError(f"cannot parse the record payload: {error}") from error

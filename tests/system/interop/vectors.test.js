@@ -53,7 +53,7 @@ async function directory(file) {
   return state;
 }
 
-for (const file of ["records", "changes", "devices"]) {
+for (const file of ["records", "changes", "devices", "levels", "upgraded"]) {
   const directoryPromise = directory(file);
   testEach(file, "directory.invalid", async (vector) => {
     const state = await directoryPromise;

@@ -81,7 +81,7 @@ export function checkRank(directory, { type, body, device }, signer) {
   const revokes = type === "user.revoke";
   const appoints = ["user.admit", "invite.create"].includes(type) && ["admin", "backup"].includes(body.role);
   const changesAdmins = appoints || type === "user.role" || (revokes && directory.isAdmin(body.user));
-  if ((revokes && body.user === signer) || (changesAdmins && directory.isAdmin(signer)))
+  if ((revokes && body.user === signer) || ((changesAdmins || type === "log.upgrade") && directory.isAdmin(signer)))
     check((directory.recoveryKey(signer) ?? device) === device, "this needs the recovery code", CODE_REQUIRED);
 }
 

@@ -5,7 +5,7 @@
 
 import { checkCardFor, checkNewDevice, checkRank, DEVICE_RULES } from "./devicerules.js";
 import { transcript, unb64u } from "./encoding.js";
-import { check, checkFollows, readRecord } from "./records.js";
+import { check, checkFollows, checkLevel, readRecord } from "./records.js";
 import { verify } from "./signing.js";
 
 const MAX_CLOCK_SKEW = 300; // seconds
@@ -16,6 +16,7 @@ const covers = (entry, seq) => entry !== undefined && entry.since <= seq && (ent
 export class Directory {
   constructor(bus) {
     this.bus = bus;
+    this.level = 1;
     this.hashes = []; // of the records, in order
     this.users = new Map(); // user → {user, handle, role, roles, keys, since, until}
     this.devices = new Map(); // device → {device, user, name, sealingKey, since, until, revokedAt}
@@ -93,6 +94,7 @@ export class Directory {
 
   /** Validate and apply the next record. */
   async append(text) {
+    checkLevel(this);
     const record = await readRecord(text, "directory");
     const change = this.validate(record);
     change();
@@ -103,8 +105,9 @@ export class Directory {
 
   /** Validate a record and return a function that applies it. */
   validate(record) {
-    checkFollows(record, this.bus, this.head, "bus.create");
+    checkFollows(record, this.bus, this.head);
     const { body, device, type } = record;
+    check((record.seq === 1) === (type === "bus.create"), "the directory begins with bus.create");
     if (type === "bus.create") {
       check(record.hash === this.bus, "the directory of another bus", "log-forked");
       check(record.card.user === device, "the card is not the signer's", "forbidden");
@@ -115,6 +118,7 @@ export class Directory {
     check(this.isActiveDevice(device), "the signer is not on the bus", "unknown-user");
     const signer = this.userOf(device);
     check(!this.isBackupUser(signer), "a backup user signs no records", "forbidden");
+    if (type === "log.note") return () => {};
     checkRank(this, record, signer);
     if (Object.hasOwn(DEVICE_RULES, type)) return DEVICE_RULES[type](this, record, signer);
     const withdrawn = type === "invite.withdraw" ? this.invites.get(body.invite) : undefined;
@@ -124,6 +128,9 @@ export class Directory {
     const linking = type === "invite.create" && body.role === "device";
     check(this.isAdmin(signer) || self || linking, "only an admin may do this", "forbidden");
     switch (type) {
+      case "log.upgrade":
+        check(body.level === this.level + 1, "not the next level");
+        return () => (this.level = body.level);
       case "user.admit": {
         const addUser = this.#validateNewUser(record, body.role);
         const release = this.#validateAssignment(record);

@@ -7,6 +7,7 @@
 import { ProtocolError, unb64u } from "./encoding.js";
 import { openUserKeys } from "./devices.js";
 import { Directory } from "./directory.js";
+import { checkLevel, isSupported } from "./records.js";
 import { Room } from "./room.js";
 import { roomKeys } from "./roomkeys.js";
 
@@ -79,7 +80,10 @@ export class Logs {
     for (;;) {
       const { records, head } = await this.#page(`${path}/records`, log.head.seq);
       if (head.sequence < log.head.seq) throw new ProtocolError("log-rolled-back", `${name} is shorter than it was`);
-      for (const text of records) await append(text).catch((error) => throwLogError(name, error));
+      for (const text of records) {
+        if (isSupported(log)) await append(text).catch((error) => throwLogError(name, error));
+      }
+      if (!isSupported(log)) break;
       if (head.sequence <= log.head.seq && log.hasHead({ seq: head.sequence, hash: head.hash })) break;
       if (head.sequence <= log.head.seq)
         throw new ProtocolError("log-forked", `${name}: head does not match the records`);
@@ -92,6 +96,7 @@ export class Logs {
       throw new ProtocolError("log-forked", `${name} does not contain the pinned head`);
     this.stateFile.heads[name] = log.head;
     await this.stateFile.save();
+    checkLevel(log); // after saving, so that the server cannot hide the upgrade later
   }
 
   #page(path, after) {
@@ -100,6 +105,6 @@ export class Logs {
 }
 
 function throwLogError(log, error) {
-  if (error.problem) throw error; // an HTTP error, not an invalid record
+  if (error.problem || error.code === "upgrade-required") throw error; // not an invalid record
   throw new ProtocolError(FORK_CODES.includes(error.code) ? "log-forked" : "log-invalid", `${log}: ${error.message}`);
 }

@@ -92,8 +92,11 @@ class Member {
   /** Find and verify a room by name. */
   async room(name) {
     for await (const id of this.requests.list("/v1/rooms", "rooms")) {
-      const room = await this.logs.refreshRoom(id);
-      if (room.name === name && room.state.roles.has(this.identity.user)) return room;
+      const room = await this.logs.refreshRoom(id).catch((error) => {
+        // Another room's level must not hide this one.
+        if (error.code !== "upgrade-required" || (this.logs.rooms.get(id)?.name ?? name) === name) throw error;
+      });
+      if (room?.name === name && room.state.roles.has(this.identity.user)) return room;
     }
     throw new ProtocolError("not-found", `room not found: ${name}`);
   }

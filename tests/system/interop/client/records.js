@@ -7,12 +7,13 @@
 import { readDeviceCard } from "./devices.js";
 import { b64u, ProtocolError, sha256 } from "./encoding.js";
 import { readCard, readSealingKey } from "./identity.js";
-import { any, bytes, card, exactly, handle, head, integer, nullOr, object, oneOf, optional } from "./schemas.js";
+import { bytes, card, exactly, handle, head, integer, isObject, nullOr, object, oneOf, optional } from "./schemas.js";
 import { bytesUpTo, listOf, mapOf, nameText, text, user } from "./schemas.js";
 import { readJws, signJws } from "./signing.js";
 
 const RECORD_TYPE = "unibus-record+jws";
 const MAX_RECORD_SIZE = 65_536;
+const MAX_LEVEL = 1;
 
 const role = oneOf("admin", "member", "backup");
 const roomRole = oneOf("owner", "member", "reader");
@@ -24,7 +25,13 @@ const sealedSeed = bytes(1175);
 const newKey = { sealing: bytes(1216), sealed: mapOf(user, sealedSeed), previous: bytesUpTo(1168) };
 const WITH_DEVICE_CARD = ["device.request", "device.add", "recovery.replace"];
 
+const COMMON = {
+  "log.note": object({ name: text(/^[a-z0-9][a-z0-9.-]{0,63}$/), data: bytesUpTo(6144) }),
+  "log.upgrade": object({ level: integer(2, 2 ** 16) }),
+};
+
 const DIRECTORY = {
+  ...COMMON,
   "bus.create": object({ handle, card, salt: bytes(16) }),
   "user.admit": object({ handle, role, card }),
   "user.revoke": object({ user }),
@@ -41,6 +48,7 @@ const DIRECTORY = {
 };
 
 const ROOM = {
+  ...COMMON,
   "room.create": object({ name: nameText, salt: bytes(16), history: oneOf("shared", "since-join"), epoch, sealed }),
   "room.add": object({ user, role: roomRole, epoch: optional(epoch), sealed }),
   "room.accept": object({}),
@@ -64,36 +72,40 @@ const ROOM = {
   "room.archive": object({}),
 };
 
-const SCHEMA = {
+const PAYLOAD = object({
   v: exactly(1),
   bus: nullOr(bytes(32)),
-  log: any,
+  log: text(/^(directory|room\/[a-z2-7]{26})$/),
   seq: integer(1, 2 ** 31),
   prev: nullOr(bytes(32)),
   at: integer(0, 2 ** 40),
-  dir: any,
-  type: any,
-  body: any,
-};
+  dir: nullOr(head),
+  type: text(/^/),
+  body: isObject,
+});
 
 /**
  * Verify a record of `log` and return its payload with `text`, `hash`, `device` and `card`.
- * Throws `malformed-record`.
+ * Throws `malformed-record` or `name-invalid`.
  */
 export async function readRecord(text, log) {
   try {
     if (text.length > MAX_RECORD_SIZE) throw new Error("too large");
     const { signer, payload } = await readJws(text, RECORD_TYPE);
-    const [dir, bodies] = log === "directory" ? [exactly(null), DIRECTORY] : [head, ROOM];
-    const body = Object.hasOwn(bodies, payload.type) ? bodies[payload.type] : () => false;
-    if (!object({ ...SCHEMA, log: exactly(log), dir, body })(payload)) throw new Error("invalid fields");
-    if ((payload.seq === 1) !== (payload.prev === null)) throw new Error("prev must be null exactly when seq is 1");
+    if (!PAYLOAD(payload)) throw new Error("invalid fields");
+    const bodies = payload.log === "directory" ? DIRECTORY : ROOM;
+    if (!Object.hasOwn(bodies, payload.type)) throw new Error("unknown type");
+    const schema = bodies[payload.type];
+    for (const name of ["handle", "name"])
+      check(schema.fields[name]?.(payload.body[name] ?? null) ?? true, `invalid ${name}`, "name-invalid");
+    if (!schema(payload.body)) throw new Error("invalid body");
+    if (payload.log !== log) throw new Error("a record of another log");
     if (payload.body.sealing) await readSealingKey(payload.body.sealing);
     const read = WITH_DEVICE_CARD.includes(payload.type) ? readDeviceCard : readCard;
     const verifiedCard = "card" in payload.body ? await read(payload.body.card) : null;
     return { ...payload, text, hash: b64u(sha256(Buffer.from(text, "utf-8"))), device: signer, card: verifiedCard };
   } catch (error) {
-    throw new ProtocolError("malformed-record", error.message);
+    throw error.code === "name-invalid" ? error : new ProtocolError("malformed-record", error.message);
   }
 }
 
@@ -103,14 +115,19 @@ export function writeRecord(identity, { bus, log, last, at, dir, type, body }) {
   return signJws(identity, RECORD_TYPE, payload);
 }
 
-/** Check that a record extends the head `last`. Only `firstType` may start a log. */
-export function checkFollows(record, bus, last, firstType) {
-  const createsBus = record.type === "bus.create";
-  if (record.bus !== (createsBus ? null : bus)) throw new ProtocolError("wrong-bus", "a record of another bus");
-  if (record.seq !== last.seq + 1 || record.prev !== last.hash)
-    throw new ProtocolError("head-conflict", "not the next record");
-  if ((record.seq === 1) !== (record.type === firstType))
-    throw new ProtocolError("constraint-violated", `a log begins with ${firstType}`);
+/** Return whether this client implements the level of a directory or room. */
+export const isSupported = (log) => log.level <= MAX_LEVEL;
+
+export function checkLevel(log) {
+  check(isSupported(log), `the log is at level ${log.level}: upgrade this client`, "upgrade-required");
+}
+
+/** Check that a record extends the head `last`. */
+export function checkFollows(record, bus, last) {
+  const inDirectory = record.log === "directory";
+  check(record.bus === (inDirectory && last.seq === 0 ? null : bus), "a record of another bus", "wrong-bus");
+  check(record.seq === last.seq + 1 && record.prev === last.hash, "not the next record", "head-conflict");
+  check(inDirectory === (record.dir === null), "missing or unexpected directory head", "malformed-record");
 }
 
 /** Throw a protocol error unless `condition` is true. */

@@ -17,6 +17,7 @@ const CLIENT_ONLY_CODES = [
   "sealed-key-invalid",
   "user-key-unreadable",
   "device-unknown",
+  "upgrade-required",
 ].concat(
   ["frame-invalid", "frame-replayed", "old-epoch", "blob-invalid", "verification-failed"], // a server must not send these
 );

@@ -5,7 +5,7 @@
 
 import { sha256, transcript } from "./encoding.js";
 import { base32 } from "./nkeys.js";
-import { check, checkFollows, readRecord } from "./records.js";
+import { check, checkFollows, checkLevel, readRecord } from "./records.js";
 import { directHandles, roomName } from "./schemas.js";
 
 /** Derive a room's ID from its creator and salt. */
@@ -19,6 +19,7 @@ export class Room {
   constructor(bus, id) {
     this.bus = bus;
     this.id = id;
+    this.level = 1;
     this.hashes = [];
     this.times = []; // of the records, by their signers' clocks
     this.states = []; // after each record: {roles, invited, archived, epoch, holders, dir}; roles: user → role
@@ -88,6 +89,7 @@ export class Room {
 
   /** Validate and apply the next record. */
   async append(text, directory) {
+    checkLevel(this);
     const record = await readRecord(text, `room/${this.id}`);
     const { roles, invited, archived, holders } = this.validate(record, directory);
     this.#apply(record, holders);
@@ -100,7 +102,7 @@ export class Room {
 
   /** Validate a record and return the resulting `{roles, invited, archived, holders}`. */
   validate(record, directory) {
-    checkFollows(record, this.bus, this.head, "room.create");
+    checkFollows(record, this.bus, this.head);
     check(directory.hasHead(record.dir), "unknown directory head", "log-forked");
     check(record.dir.seq >= (this.state?.dir ?? 0), "the directory head is older than the previous record's");
     const onBus = (user) => directory.isActive(user, record.dir.seq);
@@ -108,6 +110,7 @@ export class Room {
     const { body, device, type } = record;
     check(directory.isActiveDevice(device, record.dir.seq), "the signer is not on the bus", "unknown-user");
     const signer = directory.userOf(device);
+    check((record.seq === 1) === (type === "room.create"), "a room's log begins with room.create");
     if (type === "room.create") {
       check(this.id === roomIdOf(this.bus, signer, body.salt), "the room ID does not match creator and salt");
       check(!directory.isBackupUser(signer), "a backup user cannot be in a room");
@@ -143,7 +146,8 @@ export class Room {
       invited.delete(signer);
       return result();
     }
-    const allowed = { "room.rotate": ["owner", "member"], "room.leave": ["owner", "member", "reader"] }[type];
+    const writers = ["owner", "member"];
+    const allowed = { "room.rotate": writers, "log.note": writers, "room.leave": [...writers, "reader"] }[type];
     const hasOtherOwner = (user) =>
       [...roles].some(([other, role]) => other !== user && role === "owner" && onBus(other));
     // If all owners were revoked, a member may promote themselves.
@@ -202,7 +206,10 @@ export class Room {
         );
         check(![...this.state.holders].some(hasRekeyed), "a revoked device has the current key");
         return result();
-      default: // room.retention, room.archive
+      case "log.upgrade":
+        check(body.level === this.level + 1, "not the next level");
+        return result();
+      default: // room.retention, room.archive, log.note
         return result();
     }
   }
@@ -225,9 +232,9 @@ export class Room {
   #apply({ type, body, dir }, holders) {
     if (body.epoch != null) this.epochs.push({ ...body.epoch, holders: new Set(), dir: dir.seq });
     for (const user of holders) this.epochs.at(-1).holders.add(user);
-    if (type === "room.create") this.history = body.history;
+    if (type === "room.create") [this.name, this.history] = [body.name, body.history];
     if (type === "room.retention") this.retentions.push(body);
     if (type === "room.delete") this.deletions.push(body);
-    if (body.name !== undefined) this.name = body.name;
+    if (type === "log.upgrade") this.level = body.level;
   }
 }

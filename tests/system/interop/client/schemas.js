@@ -12,7 +12,7 @@ const parses = (parse) => (value) => {
   }
 };
 
-const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
+export const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
 
 export const exactly = (expected) => (value) => value === expected;
 export const oneOf =
@@ -33,9 +33,14 @@ export const user = parses(userKey);
 export const optional = (schema) => Object.assign(nullOr(schema), { optional: true });
 
 /** An object with exactly these fields. */
-export const object = (fields) => (value) =>
+export function object(fields) {
+  const isClosed = (value) => Object.keys(value).every((name) => Object.hasOwn(fields, name));
+  return Object.assign((value) => openObject(fields)(value) && isClosed(value), { fields });
+}
+
+/** An object with these fields, and any others. */
+export const openObject = (fields) => (value) =>
   isObject(value) &&
-  Object.keys(value).every((name) => Object.hasOwn(fields, name)) &&
   Object.entries(fields).every(([name, schema]) =>
     Object.hasOwn(value, name) ? schema(value[name]) : schema.optional,
   );

@@ -125,7 +125,7 @@ class VerifiedRoom(RoomState):
         if record.directory and record.directory.sequence > self.directory_sequence:
             for user in self.invitations.keys() - self.open_invitations(directory, record.directory.sequence).keys():
                 self._set_role(user, None, record)
-                self._departed_holders.add(user)
+                self._departed_holders |= {user} & self._holders  # a revoked invitee got no later keys
 
     def _update_key_holders(self, epoch: Epoch | None, recipients: frozenset[str], sequence: int, signer: str) -> None:
         new_holders = recipients - self._holders

@@ -5,8 +5,9 @@ from hashlib import sha256
 from tests.support.builders import first_identity, seal_chunks, user
 from tests.vectors.frames import HEADS, SESSION
 from tests.vectors.keys import EPOCH, KEY
+from tests.vectors.strict_json import REJECTED
 from unibus.crypto.blobs import COMMITMENT_BYTES, commitment
-from unibus.crypto.encoding import b64u
+from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey
@@ -53,6 +54,7 @@ def blob_vectors() -> Json:
             "error": "blob-invalid",
         },
         "manifest": _manifest(),
+        "manifests": _manifests(),
         "invite": _invite(),
     }
 
@@ -88,6 +90,34 @@ def _manifest() -> Json:
         "other_blob": b64u(bytes(32)),
         "error": "frame-invalid",
     }
+
+
+def _manifests() -> list[Json]:
+    fields = {"name": "notes.txt", "size": 5, "key": b64u(BLOB_KEY), "media_type": None}
+
+    def changed(**changes: object) -> bytes:
+        return dump_json(fields | changes)
+
+    def extended(value: bytes) -> bytes:
+        return b'{"future":%b,%b' % (value, changed()[1:])
+
+    names = {"a name that is not in NFC": "e\u0301", "an unassigned character": "\U00050000"}
+    valid = {comment: (changed(name=name), fields | {"name": name}) for comment, name in names.items()}
+    valid["an unknown member"] = extended(b"[1]"), fields
+    invalid = {
+        "a path as name": changed(name="a/b"),
+        "a direction override": changed(name="a\u202eb"),
+        "a format character of Unicode 15": changed(name="\U00013439"),
+        "a name of 256 bytes": changed(name="\xe9" * 128),
+        "a size with a fraction": changed(size=5.0),
+        "a size of -0": changed(size=0).replace(b":0", b":-0"),
+        "a size over 2^48": changed(size=2**48 + 1),
+        "a media type without a slash": changed(media_type="text"),
+        **{f"in an unknown member: {comment}": extended(text) for comment, text in REJECTED.items()},
+    }
+    cases: list[Json] = [{"comment": name, "json_hex": text.hex(), "fields": to} for name, (text, to) in valid.items()]
+    cases += [{"comment": name, "json_hex": text.hex(), "error": "blob-invalid"} for name, text in invalid.items()]
+    return [*cases, {"comment": "a newer format", "json_hex": b'{"v":2}'.hex(), "error": "upgrade-required"}]
 
 
 def _invite() -> Json:

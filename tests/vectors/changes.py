@@ -10,8 +10,9 @@ from tests.support.builders import (
     salt,
     user,
 )
+from tests.support.forging import alter_record, header, payload_of, token
 from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_cases
-from unibus.crypto.encoding import b64u
+from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.crypto.roomkey import encrypt_topic
@@ -23,6 +24,7 @@ from unibus.errors import (
     InviteUnknownError,
     InviteUsedError,
     MalformedRecordError,
+    NameInvalidError,
     UnibusError,
 )
 from unibus.model.bodies import (
@@ -140,6 +142,13 @@ def _invalid_names(dir_builder: DirectoryBuilder) -> Json:
         (comment, _sign(room, "ada", body.model_copy(update={"name": name})).raw, ConstraintError)
         for comment, name in names.items()
     ]
+    created = room.created.raw
+    surrogate = token(header(), dump_json(payload_of(created)).replace(b"unnamed", b"\\ud800"))
+    rejections += [
+        ("a name of 65 characters", alter_record(created, "body.name", "a" * 65), NameInvalidError),
+        ("a lone surrogate as name", surrogate, MalformedRecordError),
+        ("a salt of 15 bytes", alter_record(created, "body.salt", b64u(bytes(15))), MalformedRecordError),
+    ]
     return room_case(room, rejections)
 
 
@@ -188,6 +197,8 @@ def _later_changes(dir_builder: DirectoryBuilder) -> None:
     dir_builder.admit("dan", "fay", role="admin")
     dir_builder.apply(dir_builder.sign("dan", _invitation("of who goes")))
     dir_builder.apply(dir_builder.sign("fay", _invitation("of who steps down")))
+    link = InviteCreate(invite=_key("fay's link").public, role="device", expires=SIGNED_AT + 600)
+    dir_builder.apply(dir_builder.sign("fay", link))
     dir_builder.revoke("dan")
     dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("fay"), role="member")))
     for name in ("replaced", "late"):
@@ -234,6 +245,8 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
     mistyped = InviteCreate.model_construct(invite="U" + "A" * 55, role="member", expires=SIGNED_AT + 3600, handle=None)
     with_user_key = InviteCreate(invite=user("cyd"), role="member", expires=SIGNED_AT + 3600)
     expired = InviteCreate(invite=_key("another").public, role="member", expires=dir_builder.at)
+    unclean_proof = payload_of(_join_record(dir_builder, "named", "yan"))
+    unclean_proof["body"]["proof"] = "A" * 85 + "B"
 
     def join(comment: str, error: type[UnibusError], invite: str, **overrides: object) -> Rejection:
         return (comment, _join_record(dir_builder, invite, "yan", **overrides), error)  # type: ignore[arg-type]  # of _joining's names
@@ -252,6 +265,11 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
         join("an invite expired by an admin's later record", InviteExpiredError, "short"),
         join("a proof for another user", ForbiddenError, "open", proof=eves_proof),
         join("an all-zero proof", ForbiddenError, "open", proof=b64u(bytes(64))),
+        (
+            "a proof with unused bits set",
+            token(header(by="yan"), unclean_proof, by="yan"),
+            MalformedRecordError,
+        ),
         join("a card that belongs to another signer", ForbiddenError, "open", by="eve"),
         join("another handle than the invite's", ConstraintError, "named", handle="yanna"),
         join("an invite that a later one replaced", InviteRevokedError, "replaced", handle="robert"),
@@ -278,6 +296,17 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
         ("a card gets a handle that another admin reserved", dir_builder.sign_admit("ivy"), ConstraintError),
         by("cyd", "a member withdraws an invite", InviteWithdraw(invite=_key("open").public), ForbiddenError),
         by("ada", "a used invite is withdrawn", InviteWithdraw(invite=_key("used").public), InviteUsedError),
+        by("ada", "withdrawn twice", InviteWithdraw(invite=_key("withdrawn").public), InviteRevokedError),
+        by("ada", "withdrawn after a role change", InviteWithdraw(invite=_key("lost").public), InviteRevokedError),
+        by(
+            "ada", "withdrawn after a revocation", InviteWithdraw(invite=_key("of who goes").public), InviteRevokedError
+        ),
+        by(
+            "fay",
+            "a device invite withdrawn after a role change",
+            InviteWithdraw(invite=_key("fay's link").public),
+            ForbiddenError,
+        ),
         by("ada", "an unknown user is made an admin", UserRole(user=user("eve"), role="admin"), ConstraintError),
         by("cyd", "a member makes an admin", UserRole(user=user("cyd"), role="admin"), ForbiddenError),
         by("ada", "the role that the user already has", UserRole(user=user("cyd"), role="member"), ConstraintError),
@@ -314,10 +343,14 @@ def _topic_cases(dir_builder: DirectoryBuilder) -> Json:
     room = RoomBuilder(dir_builder, name="with a topic")
     room.apply(room.sign_rotate())
     room.apply(_sign(room, "ada", _topic(room, 2)))
-    short = RoomTopic.model_construct(key_epoch=2, ciphertext="A" * 37)
+    short = RoomTopic.model_construct(key_epoch=2, ciphertext="A" * 36)
+    unclean = RoomTopic.model_construct(key_epoch=2, ciphertext="A" * 37 + "B")
+    late = _deletion("ada").model_copy(update={"counter": 2**32})
     rejections: list[Rejection] = [
         ("a topic under an earlier key", _sign(room, "ada", _topic(room, 1)).raw, ConstraintError),
         ("a topic shorter than a nonce and a tag", _sign(room, "ada", short).raw, MalformedRecordError),
+        ("a topic with unused bits set", _sign(room, "ada", unclean).raw, MalformedRecordError),
+        ("a deletion with a counter over 32 bits", _sign(room, "ada", late).raw, MalformedRecordError),
     ]
     return room_case(room, rejections)
 

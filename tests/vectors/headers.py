@@ -1,16 +1,20 @@
 """Vectors for messages that start with headers."""
 
+from tests.vectors.strict_json import ACCEPTED, REJECTED
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.errors import FrameInvalidError
 from unibus.model.headers import MAX_HEADER_BYTES, add_headers
 
 ATTACHMENT = {"id": b64u(bytes(range(32))), "name": "report 1.pdf", "size": 5}
 MESSAGE_ID = f"{bytes(range(20)).hex()}-2"
+QUEUE_EVENT: dict[str, object] = {"kind": "queue", "queue": "jobs"}
 FIELDS: dict[str, object] = {
     "content_type": "text/plain; charset=utf-8",
     "reply_to": MESSAGE_ID,
     "reply_hint": 17,
     "attachment": ATTACHMENT,
+    "bot_depth": 1,
+    "bot_chain": MESSAGE_ID,
     "headers": {"title": "wörld", "empty": ""},
 }
 
@@ -19,8 +23,11 @@ def header_vectors() -> dict[str, object]:
     """Build `headers.json`."""
     valid = [
         ("all fields", add_headers(FIELDS, b"hello"), FIELDS, b"hello"),
+        ("an unknown kind, which readers skip", _message(b'{"kind":"future"}'), {"kind": "future"}, b"hello"),
+        ("a queue event", add_headers(QUEUE_EVENT, b"{}"), QUEUE_EVENT, b"{}"),
         ("no payload", add_headers({"reply_to": MESSAGE_ID}, b""), {"reply_to": MESSAGE_ID}, b""),
         ("unknown and null fields", _message(b'{"future":[1],"reply_to":null}'), {}, b"hello"),
+        *((f"ignored: {name}", _message(b'{"future":%b}' % text), {}, b"hello") for name, text in ACCEPTED.items()),
     ]
     invalid = {
         "no length": b"\0",
@@ -38,6 +45,12 @@ def header_vectors() -> dict[str, object]:
         "a lone surrogate": _message(b'{"headers":{"a":"\\ud800"}}'),
         "a path as file name": _message(dump_json({"attachment": ATTACHMENT | {"name": "../x"}})),
         "a path as blob id": _message(dump_json({"attachment": ATTACHMENT | {"id": "../x"}})),
+        "a negative bot depth": _message(b'{"bot_depth":-1}'),
+        "an empty bot chain": _message(b'{"bot_chain":""}'),
+        "an empty kind": _message(b'{"kind":""}'),
+        "a kind that is not a string": _message(b'{"kind":1}'),
+        "a space in a queue": _message(b'{"queue":"a b"}'),
+        **{f"in an unknown field: {name}": _message(b'{"future":%b}' % text) for name, text in REJECTED.items()},
     }
     return {
         "comment": "Messages whose length has the top bit set. One in `invalid` makes its whole frame invalid.",

@@ -10,6 +10,7 @@ import pytest
 from tests.support.builders import reduce_room, seal_chunks
 from tests.vectors.blobs import plaintext
 from tests.vectors.generate import HERE, vectors
+from unibus.client._blobs.manifests import validate_manifest
 from unibus.crypto import nkeys
 from unibus.crypto.blobs import CHUNK_BYTES, BlobDecryptor, sealed_size
 from unibus.crypto.encoding import b64u, unb64u
@@ -28,6 +29,7 @@ from unibus.crypto.nats_login import verify_certificate
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.roomkey import EpochRef, decrypt_topic, derive_pairwise_key, follow_link, open_sealed, sealed_digest
 from unibus.errors import BY_CODE, UnibusError
+from unibus.model.api.schemas import BlobView
 from unibus.model.blobs import manifest_purpose
 from unibus.model.directory import Directory, reduce_directory
 from unibus.model.headers import split_headers
@@ -303,6 +305,19 @@ def test_manifest_is_bound_to_blob() -> None:
     for purpose in (MESSAGE_PURPOSE, manifest_purpose(case["other_blob"])):
         with raises_code(case["error"]):
             open_frame(frame, envelope, key, epoch(case), purpose)
+
+
+@cases("blobs.json", "manifests")
+def test_manifests(case: Case) -> None:
+    valid, users = load("blobs.json", "manifest"), Directory()
+    frame = b64u(bytes.fromhex(valid["frame_hex"]))
+    view = BlobView(id=valid["blob"], size=sealed_size(5), uploader=valid["sender"], stored_at=0, manifest=frame)
+    content = FrameContent(0, users.head, users.head, (bytes.fromhex(case["json_hex"]),))
+    if "error" in case:
+        with pytest.raises(BY_CODE[case["error"]], match=r"malformed|newer"):
+            validate_manifest(view, content, users, lambda *_: None)
+    else:
+        assert validate_manifest(view, content, users, lambda *_: None).name == case["fields"]["name"]
 
 
 def test_invite() -> None:

@@ -23,6 +23,7 @@ Payload = str | bytes | dict[str, Any] | list[Any] | BaseModel
 """What `Room.send` accepts. Text is sent as UTF-8; a dict, a list or a pydantic model as JSON."""
 
 log = logging.getLogger("unibus.client")
+_MAX_PAYLOAD_DEPTH = 256  # generous, but well within Python's recursion limit
 
 
 class Position(NamedTuple):
@@ -303,10 +304,10 @@ class Message:
             The parsed value.
 
         Raises:
-            InvalidInputError: The payload is not valid JSON.
+            InvalidInputError: The payload is not valid JSON, or is nested more than 256 levels deep.
         """
         try:
-            return load_json(self.data)
+            return load_json(self.data, max_depth=_MAX_PAYLOAD_DEPTH)
         except InvalidInputError as error:
             raise InvalidInputError(f"message {self.position} from {self.handle} is not valid JSON") from error
 

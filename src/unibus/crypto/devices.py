@@ -15,7 +15,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from unibus.crypto import jws, sealing
-from unibus.crypto.encoding import b64u, dump_json, load_json, transcript, unb64u
+from unibus.crypto.encoding import b64u, dump_json, load_signed_json, transcript, unb64u
 from unibus.crypto.fingerprint import fingerprint
 from unibus.crypto.identity import Identity
 from unibus.crypto.nkeys import DeviceId
@@ -64,7 +64,7 @@ def read_device_card(text: str) -> DeviceCard:
         verified = jws.verify_compact(text.encode("ascii", "replace"), CARD_TYP)
     except MalformedRecordError as error:
         raise InvalidInputError(f"invalid device card: {error}") from error
-    match load_json(verified.payload):
+    match load_signed_json(verified.payload):
         case {
             "v": version,
             "bus": str(bus),

@@ -6,8 +6,13 @@ Padding, other alphabets and non-zero unused bits are rejected, so a signed valu
 import base64
 import json
 import math
+from itertools import accumulate
 
 from unibus.errors import InvalidInputError
+
+MAX_JSON_DEPTH = 32
+_DEPTH_STEPS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")  # +1 and -1 as signed bytes
+_NOT_STRUCTURE = bytes(set(range(256)) - set(b'[{]}"'))
 
 
 def b64u(data: bytes) -> str:
@@ -45,14 +50,44 @@ def dump_json(value: object) -> bytes:
     return _ENCODER.encode(value).encode()
 
 
-def load_json(data: bytes | str) -> object:
-    """Parse JSON, rejecting duplicate keys, non-finite numbers, invalid UTF-8 and excessive nesting."""
+def load_json(data: bytes | str, *, max_depth: int = MAX_JSON_DEPTH) -> object:
+    """Parse JSON, rejecting duplicate keys, non-finite numbers, invalid UTF-8 and nesting beyond `max_depth`."""
+    return _decode(_DECODER, data.encode(errors="surrogatepass") if isinstance(data, str) else data, max_depth)
+
+
+def load_signed_json(data: bytes) -> object:
+    """Like `load_json`, but also reject what parsers disagree on: lone surrogates, and numbers but safe integers."""
+    value = _decode(_SIGNED_DECODER, data, MAX_JSON_DEPTH)
+    if b"\\" in data:  # only an escape can produce a surrogate
+        try:
+            dump_json(value)
+        except UnicodeEncodeError as error:
+            raise InvalidInputError("lone surrogate in JSON") from error
+    return value
+
+
+def _decode(decoder: json.JSONDecoder, data: bytes, max_depth: int) -> object:
+    # The parser's own limit depends on the Python version and on the caller's stack.
+    if data.count(b"[") + data.count(b"{") > max_depth and _depth(data) > max_depth:
+        raise InvalidInputError(f"JSON is nested more than {max_depth} levels deep")
     try:
         # json.loads would also accept UTF-16, UTF-32 and encoded surrogates, which other parsers reject.
-        text = data.decode("utf-8") if isinstance(data, bytes) else data
-        return _DECODER.decode(text)
+        return decoder.decode(data.decode("utf-8"))
     except (ValueError, RecursionError) as error:
         raise InvalidInputError("not valid JSON") from error
+
+
+def _depth(data: bytes) -> int:
+    structure = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_DEPTH_STEPS, _NOT_STRUCTURE)
+    outside_strings = b"".join(structure.split(b'"')[::2])
+    return max(accumulate(memoryview(outside_strings).cast("b")), default=0)
+
+
+def _exact_integer(text: str) -> int:
+    number = int(text)  # raises for a fraction or an exponent
+    if abs(number) >= 2**53 or text == "-0":
+        raise InvalidInputError("JSON number is out of range")
+    return number
 
 
 def _reject_constant(name: str) -> object:
@@ -69,6 +104,12 @@ def _finite_float(text: str) -> float:
 _ENCODER = json.JSONEncoder(separators=(",", ":"), sort_keys=True, ensure_ascii=False, allow_nan=False)
 _DECODER = json.JSONDecoder(
     object_pairs_hook=_reject_duplicates, parse_constant=_reject_constant, parse_float=_finite_float
+)
+_SIGNED_DECODER = json.JSONDecoder(
+    object_pairs_hook=_reject_duplicates,
+    parse_constant=_reject_constant,
+    parse_float=_exact_integer,
+    parse_int=_exact_integer,
 )
 
 

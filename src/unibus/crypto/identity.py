@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from unibus._util.versions import check_prefix, check_version
 from unibus.crypto import jws, nkeys, sealing
-from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
+from unibus.crypto.encoding import b64u, dump_json, load_json, load_signed_json, unb64u
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.sealing import SealingKey
 from unibus.errors import InvalidInputError, MalformedRecordError
@@ -148,7 +148,7 @@ def read_card(text: str) -> PublicKeyBundle:
     """
     try:
         verified = jws.verify_compact(text.encode("ascii", "replace"), CARD_TYP)
-        payload = load_json(verified.payload)
+        payload = load_signed_json(verified.payload)
     except (MalformedRecordError, InvalidInputError) as error:
         raise InvalidInputError(
             f"invalid identity card: {error}; ask its owner to run `unibus identity show --card`"

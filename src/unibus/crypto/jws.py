@@ -7,7 +7,7 @@ these tokens; this module exists because the strict profile adds almost nothing 
 
 from typing import NamedTuple
 
-from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
+from unibus.crypto.encoding import b64u, dump_json, load_signed_json, unb64u
 from unibus.crypto.nkeys import SigningKey, verify
 from unibus.errors import InvalidInputError, MalformedRecordError
 
@@ -52,7 +52,7 @@ def verify_compact(token: bytes, typ: str) -> VerifiedJws:
 
 def _parse_signer(encoded_header: bytes, typ: str) -> str:
     raw = unb64u(encoded_header)
-    header = load_json(raw) if raw.count(b",") == 2 else None  # avoid parsing huge headers
+    header = load_signed_json(raw) if raw.count(b",") == 2 else None  # avoid parsing huge headers
     if not isinstance(header, dict) or set(header) != {"alg", "kid", "typ"}:
         raise MalformedRecordError("the JWS header must have exactly alg, kid and typ")
     signer = header["kid"]

@@ -20,8 +20,12 @@ MAX_PART_BYTES = 8 * 2**20
 MAX_SIZE = 2**53 - 1
 """The largest integer that every JSON parser reads exactly (RFC 8259 section 6)."""
 MAX_NAME_BYTES = 255  # the limit of most file systems
-_UNPRINTABLE = frozenset({"Cc", "Cf", "Co", "Cs", "Zl", "Zp", "Zs"})
-"""Rejected Unicode categories. Unassigned (Cn) is allowed, because the uploader may have a newer Unicode."""
+_FORBIDDEN = re.compile(
+    r"[/\\\x00-\x1f\x7f-\xa0\xad\u0600-\u0605\u061c\u06dd\u070f\u0890\u0891\u08e2\u1680\u180e\u2000-\u200f\u2028-\u202f"
+    r"\u205f-\u206f\u3000\ud800-\uf8ff\ufeff\ufff9-\ufffb\U000110bd\U000110cd\U00013430-\U0001343f\U0001bca0-\U0001bca3"
+    r"\U0001d173-\U0001d17a\U000e0000-\U000e007f\U000f0000-\U0010ffff]"
+)
+"""Path separators and unprintable characters. The list is fixed, so that all Unicode versions agree."""
 _INVISIBLE = re.compile(r"[\u00ad\u200b-\u200f\u202a-\u202c\u2060\u2066-\u2069\ufeff\U000e0020-\U000e007f]")
 """Joiners, direction marks and tags, which occur in emoji and right-to-left names. Direction overrides stay invalid."""
 _WINDOWS_INVALID = re.compile(r'[<>:"|?*]|[. ]$')
@@ -57,21 +61,11 @@ def check_blob_name(text: str) -> str:
     """Validate a blob name and return it.
 
     Raises:
-        InvalidInputError: It is not 1 to 255 bytes of printable NFC text, or it could act as a path.
+        InvalidInputError: It is not 1 to 255 bytes of printable text, or it could act as a path.
     """
-    has_invalid_chars = any(unicodedata.category(c) in _UNPRINTABLE and c != " " for c in text) or set(text) & set(
-        "/\\"
-    )
-    size = len(text.encode("utf-8", "surrogatepass"))
-    if (
-        has_invalid_chars
-        or not 0 < size <= MAX_NAME_BYTES
-        or text in {".", ".."}
-        or text != unicodedata.normalize("NFC", text)
-    ):
+    if _FORBIDDEN.search(text) or not 0 < len(text.encode()) <= MAX_NAME_BYTES or text in {".", ".."}:
         raise InvalidInputError(
-            f"a blob name must be 1 to {MAX_NAME_BYTES} bytes of printable text (Unicode NFC) without / or \\, "
-            "and not . or .."
+            f"a blob name must be 1 to {MAX_NAME_BYTES} bytes of printable text without / or \\, and not . or .."
         )
     return text
 

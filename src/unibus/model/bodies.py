@@ -50,9 +50,9 @@ Digest = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]$")]
 Salt = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{21}[AQgw]$")]
 Handle = Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,31}$")]
 CardText = Annotated[str, Field(max_length=4096)]
-InviteProof = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{86}$")]
+InviteProof = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{85}[AQgw]$")]
 SealedSeed = Annotated[str, _decodes_with(lambda text: unb64u(text, size=SEALED_BYTES))]
-DeviceKeys = Annotated[list[UserText], Field(min_length=1, max_length=MAX_DEVICES)]
+DeviceKeys = Annotated[list[UserId], Field(min_length=1, max_length=MAX_DEVICES)]
 
 
 class StrictModel(BaseModel):
@@ -151,7 +151,7 @@ class UserRekey(StrictModel):
     """
 
     sealing: Annotated[str, _decodes_with(lambda text: check_public(unb64u(text)))]
-    sealed: dict[UserText, SealedSeed]
+    sealed: dict[UserId, SealedSeed]
     previous: Annotated[str, Field(max_length=MAX_LINK_BYTES * 4 // 3 + 1), _decodes_with(unb64u)]
 
 
@@ -269,7 +269,8 @@ class RoomTopic(StrictModel):
     """An owner sets the topic, encrypted under the key of epoch `key_epoch`, which must be the current one."""
 
     key_epoch: Annotated[int, Field(ge=1, le=2**32 - 1)]
-    ciphertext: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{38,1403}$")]  # nonce, at most 1,024 bytes, and tag
+    # A nonce, at most 1,024 bytes, and a tag.
+    ciphertext: Annotated[str, Field(min_length=38, max_length=1403), _decodes_with(unb64u)]
 
 
 class RoomArchive(StrictModel):

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from pydantic import ConfigDict, Field, ValidationError
 
-from unibus.crypto.encoding import dump_json, load_json
+from unibus.crypto.encoding import dump_json, load_signed_json
 from unibus.crypto.frames import MessageWithHeaders
 from unibus.errors import FrameInvalidError, InvalidInputError, TooLargeError
 from unibus.model.blobs import BlobName
@@ -88,6 +88,6 @@ def split_headers(message: bytes) -> tuple[HeaderBlock | None, bytes]:
     if size > min(MAX_HEADER_BYTES, len(message) - 2):
         raise FrameInvalidError(f"invalid length of message headers: {size} bytes")
     try:
-        return HeaderBlock.model_validate(load_json(message[2 : 2 + size])), message[2 + size :]
+        return HeaderBlock.model_validate(load_signed_json(message[2 : 2 + size])), message[2 + size :]
     except (ValidationError, InvalidInputError) as error:
         raise FrameInvalidError("a message has malformed headers") from error

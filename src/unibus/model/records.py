@@ -19,7 +19,7 @@ from pydantic import Field, ValidationError
 
 from unibus.crypto import heads, jws
 from unibus.crypto.devices import DeviceCard, read_device_card
-from unibus.crypto.encoding import dump_json, load_json, transcript, unb64u
+from unibus.crypto.encoding import dump_json, load_signed_json, transcript, unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import PublicKeyBundle, read_card
 from unibus.crypto.invites import verify_invite_proof
@@ -64,7 +64,7 @@ _MAX_COMMAS = 100
 class DirectoryRef(StrictModel):
     """The directory head that a room record references."""
 
-    seq: Annotated[int, Field(ge=1)]
+    seq: Annotated[int, Field(ge=1, le=2**31)]
     hash: Digest
 
 
@@ -190,7 +190,7 @@ def read_record(raw: bytes) -> Record:
     if token.payload.count(b",") > _MAX_COMMAS:  # collecting every validation error would be 100 times slower
         raise MalformedRecordError("the record payload has too many fields")
     try:
-        payload = Payload.model_validate(load_json(token.payload))
+        payload = Payload.model_validate(load_signed_json(token.payload))
         model = (DIRECTORY_TYPES if payload.log == DIRECTORY else ROOM_TYPES).get(payload.type)
         if model is None:
             raise MalformedRecordError(

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { openBlob, purpose, sealBlob } from "./client/blobs.js";
+import { openBlob, parseManifest, purpose, sealBlob } from "./client/blobs.js";
 import { b64u, sha256, strictJson } from "./client/encoding.js";
 import { MESSAGE, openFrame, readEnvelope } from "./client/frames.js";
 import { identityOf, identitySeed } from "./client/identity.js";
@@ -35,6 +35,12 @@ test(`blobs: ${manifest.comment}`, async () => {
   await assertRejects(manifest.error, () => open(purpose(manifest.other_blob)));
   await assertRejects(manifest.error, () => open(MESSAGE));
 });
+
+testEach("blobs", "manifests", ({ json_hex, fields, error }) =>
+  error
+    ? assertRejects(error, () => parseManifest(hex(json_hex)))
+    : assert.deepEqual(parseManifest(hex(json_hex)), fields),
+);
 
 test(`blobs: ${invite.comment}`, async () => {
   const { bus, seed, url } = readToken(invite.token);

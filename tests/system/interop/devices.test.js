@@ -11,6 +11,7 @@ import { readToken } from "./client/member.js";
 import { Room } from "./client/room.js";
 import { FrameValidator } from "./client/validator.js";
 import { testEach, hex, load, assertRejects } from "./cases.js";
+import { offlineLogs } from "./offline.js";
 
 const vectors = load("devices");
 const directory = new Directory(vectors.directory.bus);
@@ -60,8 +61,7 @@ testEach("devices", "frames", async (vector) => {
     await room.append(record, directory);
   const frame = hex(vector.frame_hex);
   const keys = new Map([[readEnvelope(frame).number, hex(vector.room_key_hex)]]);
-  const logs = { directory, refreshDirectory() {}, verifyHeads() {}, keys: () => ({ keys }) }; // they are complete
-  const accept = () => new FrameValidator(logs, null, room).accept(frame, vector.subject);
+  const accept = () => new FrameValidator(offlineLogs(directory, keys), null, room).accept(frame, vector.subject);
   if (vector.error) await assertRejects(vector.error, accept);
   else assert.equal((await accept()).sender, vector.sender);
 });

@@ -12,7 +12,9 @@ import { signedHeaders } from "./client/requests.js";
 import { Room } from "./client/room.js";
 import { commitment, decryptTopic, followLink, openSealed, pairKey, sealedDigest } from "./client/roomkeys.js";
 import { verify } from "./client/signing.js";
+import { FrameValidator } from "./client/validator.js";
 import { testEach, hex, load, assertRejects } from "./cases.js";
+import { offlineLogs } from "./offline.js";
 
 testEach("nkeys", "keys", (vector) => {
   if (vector.kind !== "U") return assertRejects("invalid-input", () => userKey(vector.public));
@@ -140,6 +142,24 @@ testEach("headers", "messages", (vector) =>
   assert.deepEqual(splitVector(vector), { fields: vector.fields, payload: hex(vector.payload_hex) }),
 );
 testEach("headers", "invalid", (vector) => assertRejects(vector.error, () => splitVector(vector)));
+
+testEach("sequences", "sequences", async ({ steps }) => {
+  const { bus, room: id, directory_records, room_records, room_keys_hex } = load("sequences");
+  const [users, room] = [new Directory(bus), new Room(bus, id)];
+  const logs = offlineLogs(users, new Map(room_keys_hex.map((key, index) => [index + 1, hex(key)])));
+  const validator = new FrameValidator(logs, null, room);
+  for (const step of steps) {
+    if (step.logs) {
+      for (const record of directory_records.slice(users.head.seq, step.logs.directory)) await users.append(record);
+      for (const record of room_records.slice(room.head.seq, step.logs.room)) await room.append(record, users);
+    } else if (step.idle_seconds) validator.recordIdle(step.idle_seconds);
+    else if (step.frame_hex) {
+      const result = await validator.accept(hex(step.frame_hex), step.subject).catch((error) => ({ error }));
+      const errors = [...validator.missing.map(() => "frame-missing"), ...(result.error ? [result.error.code] : [])];
+      assert.deepEqual([errors, result.messages?.length ?? 0], [step.errors, step.messages]);
+    } else assert.equal(logs.conflicts.blocking(room, users), step.sending_blocked);
+  }
+});
 
 // Clients only sign requests, so the cases for rejected signatures do not apply.
 const requests = load("http-signatures");

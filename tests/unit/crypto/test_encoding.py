@@ -97,6 +97,19 @@ def test_ambiguous_json_is_rejected(data: bytes) -> None:
         load_json(data)
 
 
+@given(JSON, st.text('[]{}"\\a'), st.integers(0, 40))
+def test_nesting_limit_is_exact(value: object, text: str, levels: int) -> None:
+    def depth(item: object) -> int:
+        children = list(item.values()) if isinstance(item, dict) else item
+        return 1 + max(map(depth, children), default=0) if isinstance(children, list) else 0
+
+    for level in range(levels):
+        value = {text: value} if level % 2 else [text, value]
+    assert load_json(dump_json(value), max_depth=depth(value)) == value
+    with pytest.raises(InvalidInputError, match="nested"):
+        load_json(dump_json([value]), max_depth=depth(value))
+
+
 def test_canonical_json_is_compact_sorted_utf8() -> None:
     assert dump_json({"b": [1, None], "a": "é"}) == '{"a":"é","b":[1,null]}'.encode()
     with pytest.raises(ValueError, match="not JSON compliant"):

@@ -11,7 +11,7 @@ ID = b64u(bytes(32))
 
 
 @pytest.mark.parametrize(
-    "name", ["a", "report 2.pdf", ".env", "-rf", "ключ.txt", "日本.png", "a" * 255, "..a", "\U0001fae9.png"]
+    "name", ["a", "report 2.pdf", ".env", "-rf", "ключ.txt", "日本.png", "a" * 255, "..a", "\U0001fae9.png", "e\u0301"]
 )
 def test_valid_name(name: str) -> None:
     assert check_blob_name(name) == name
@@ -22,7 +22,7 @@ def test_valid_name(name: str) -> None:
     "name",
     [
         "", ".", "..", "/", "a/b", "../a", "/etc/passwd", "a\\b", "..\\a", "a\0b", "a\nb", "\x1b[2J", "a\u202eb",
-        "a\u200bb", "a\u2028b", "\ud800", "e\u0301", "a" * 256, "é" * 128,
+        "a\u200bb", "a\u2028b", "\ud800", "\U00013439", "a" * 256, "é" * 128,
     ],
     ids=ascii,
 )  # fmt: skip

@@ -11,7 +11,7 @@ from datetime import datetime
 
 from unibus.client.messages import from_unix_ms
 from unibus.crypto.blobs import sealed_size
-from unibus.crypto.encoding import load_json, unb64u
+from unibus.crypto.encoding import load_signed_json, unb64u
 from unibus.crypto.frames import Envelope, FrameContent, FrameDecryptionError, open_frame, read_envelope, seal_frame
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import BlobInvalidError, FrameInvalidError, InvalidInputError, UpgradeRequiredError
@@ -116,7 +116,7 @@ def validate_manifest(
     accept(envelope, content)
     try:
         (payload,) = content.messages
-        match fields := load_json(payload):
+        match fields := load_signed_json(payload):
             case {"v": int(version)} if version > 1:
                 raise UpgradeRequiredError(
                     f"blob {view.id} was uploaded with a newer unibus: upgrade unibus on this machine"

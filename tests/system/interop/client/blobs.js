@@ -7,18 +7,31 @@
 import { createCipheriv, createDecipheriv, createHmac, randomBytes } from "node:crypto";
 import { b64u, bigEndian, ProtocolError, sha256, strictJson, transcript, unb64u } from "./encoding.js";
 import { FrameValidator } from "./validator.js";
-import { bytes, integer, object, optional, text } from "./schemas.js";
+import { blobName, bytes, integer, openObject, optional, text } from "./schemas.js";
 
 const COMMITMENT_SIZE = 32;
 const CHUNK_SIZE = 65_536;
 const TAG_SIZE = 16;
 const PART_SIZE = 8 * 1024 * 1024;
-const MANIFEST = object({
-  name: text(/^/),
+const MANIFEST = openObject({
+  name: blobName,
   size: integer(0, 2 ** 48),
   key: bytes(32),
-  media_type: optional(text(/^/)),
+  media_type: optional(text(/^(?=.{1,127}$)[!-~]+\/[!-~]+$/)),
 });
+
+/** Parse a decrypted manifest. Throws `blob-invalid` or `upgrade-required`. */
+export function parseManifest(payload) {
+  try {
+    const fields = strictJson(payload);
+    if (integer(2, Infinity)(fields.v)) throw new ProtocolError("upgrade-required", "the blob has a newer format");
+    if (!MANIFEST(fields)) throw new Error("invalid fields");
+    return { name: fields.name, size: fields.size, key: fields.key, media_type: fields.media_type ?? null };
+  } catch (error) {
+    if (error.code === "upgrade-required") throw error;
+    throw new ProtocolError("blob-invalid", `invalid manifest: ${error.message}`);
+  }
+}
 
 /** Return the frame purpose that binds a manifest to its blob. */
 export const purpose = (id) => ({ label: "unibus blob manifest", context: [id] });
@@ -98,17 +111,11 @@ async function readManifest(member, room, { id, size, uploader, manifest }) {
   const content = await new FrameValidator(member.logs, member.identity, room).verify(unb64u(manifest), purpose(id));
   if (content === null) return null;
   const { messages, sender } = content;
-  try {
-    const fields = strictJson(messages[0]);
-    const valid =
-      messages.length === 1 &&
-      MANIFEST(fields) &&
-      size === COMMITMENT_SIZE + fields.size + chunkCount(fields.size) * TAG_SIZE;
-    if (!valid || sender !== uploader) throw new Error("wrong size, format or uploader");
-    return { ...fields, handle: member.logs.directory.users.get(sender).handle };
-  } catch (error) {
-    throw new ProtocolError("blob-invalid", `invalid manifest: ${error.message}`);
-  }
+  const fields = parseManifest(messages[0]);
+  const sealedSize = COMMITMENT_SIZE + fields.size + chunkCount(fields.size) * TAG_SIZE;
+  if (messages.length !== 1 || size !== sealedSize || sender !== uploader)
+    throw new ProtocolError("blob-invalid", "the manifest has the wrong size or uploader");
+  return { ...fields, handle: member.logs.directory.users.get(sender).handle };
 }
 
 async function fetchBlob(member, room, id, key) {

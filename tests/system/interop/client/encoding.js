@@ -49,11 +49,12 @@ function asBytes(part) {
   return typeof part === "string" ? Buffer.from(part, "utf-8") : part;
 }
 
+const MAX_DEPTH = 32;
 const TOKEN = /"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 /**
  * Parse signed JSON strictly: UTF-8 without a byte order mark, and no duplicate keys. Signed data has only integers,
- * and 1.0 can be told from 1 only in the text, so that is checked here too.
+ * and 1.0 can be told from 1 only in the text, so that is checked here too, as are nesting and lone surrogates.
  */
 export function strictJson(bytes) {
   const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
@@ -61,6 +62,7 @@ export function strictJson(bytes) {
   const stack = []; // the keys of each enclosing object, or null for an array
   const tokens = text.match(TOKEN);
   tokens.forEach((token, index) => {
+    if (token[0] === '"' && !JSON.parse(token).isWellFormed()) throw new SyntaxError("lone surrogate");
     if (token === "{") stack.push(new Set());
     else if (token === "[") stack.push(null);
     else if (token === "}" || token === "]") stack.pop();
@@ -68,7 +70,9 @@ export function strictJson(bytes) {
       const name = JSON.parse(token);
       if (stack.at(-1).has(name)) throw new SyntaxError("duplicate key");
       stack.at(-1).add(name);
-    } else if (/^[-\d]/.test(token) && !/^-?\d+$/.test(token)) throw new SyntaxError("not an integer");
+    } else if (/^[-\d]/.test(token) && !(/^(0|-?[1-9]\d*)$/.test(token) && Number.isSafeInteger(Number(token))))
+      throw new SyntaxError("not an exact integer");
+    if (stack.length > MAX_DEPTH) throw new SyntaxError("nested too deeply");
   });
   return value;
 }

@@ -64,17 +64,21 @@ export function openFrame(frame, key, epoch, purpose = MESSAGE) {
   if (number !== epoch.number || counter >= MAX_COUNTER) invalid("wrong epoch, or a counter over 32 bits");
   const aad = associatedData(purpose, epoch, frame.subarray(0, HEADER_SIZE));
   const ciphertext = frame.subarray(HEADER_SIZE, -64);
+  let wrongKey = false;
   try {
     verifySignature(frame, epoch, purpose);
+    wrongKey = true;
     const cipher = createDecipheriv(
       "aes-256-gcm",
       frameKey(purpose, key, epoch, session, device),
       bigEndian(counter, 12),
     );
     cipher.setAAD(aad).setAuthTag(ciphertext.subarray(-16));
-    return decodeContent(Buffer.concat([cipher.update(ciphertext.subarray(0, -16)), cipher.final()]), purpose);
+    const plaintext = Buffer.concat([cipher.update(ciphertext.subarray(0, -16)), cipher.final()]);
+    wrongKey = false;
+    return decodeContent(plaintext, purpose);
   } catch (error) {
-    return invalid(error.message);
+    throw Object.assign(new ProtocolError("frame-invalid", error.message), { wrongKey });
   }
 }
 

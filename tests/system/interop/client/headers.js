@@ -1,25 +1,22 @@
 /** Encode and decode a message that starts with headers. (docs/reference/protocol.md, "Message headers") */
 
 import { bigEndian, ProtocolError, strictJson } from "./encoding.js";
-import { bytes, integer, text } from "./schemas.js";
+import { blobName, bytes, integer, isObject, mapOf, openObject, text } from "./schemas.js";
 
 const MAX_HEADER_SIZE = 16_384;
-const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
 const isNumber = integer(0, Number.MAX_SAFE_INTEGER);
-const isFileName = (name) =>
-  text(/^(?: |[^/\\\p{Cc}\p{Cf}\p{Co}\p{Cs}\p{Z}])+$/u)(name) &&
-  ![".", ".."].includes(name) &&
-  name === name.normalize("NFC") &&
-  Buffer.byteLength(name) <= 255;
+const isName = text(/^[!-~]{1,64}$/);
 
 const FIELDS = {
   content_type: (value) => text(/^[!-~]+\/[ -~]+$/)(value) && value.length <= 255,
   reply_to: text(/^[0-9a-f]{40}-(0|[1-9][0-9]{0,5})$/),
   reply_hint: isNumber,
-  attachment: (value) => isObject(value) && bytes(32)(value.id) && isFileName(value.name) && isNumber(value.size),
-  headers: (value) =>
-    isObject(value) &&
-    Object.entries(value).every(([name, item]) => text(/^[!-~]{1,64}$/)(name) && text(/^\P{Cs}*$/u)(item)),
+  attachment: openObject({ id: bytes(32), name: blobName, size: isNumber }),
+  bot_depth: isNumber,
+  bot_chain: isName,
+  kind: isName,
+  queue: isName,
+  headers: mapOf(isName, text(/^/)),
 };
 
 /** Return a message for `sealFrame`, which flags it because of its `hasHeaders` property. */
@@ -37,7 +34,12 @@ export function splitHeaders(message) {
     const block = strictJson(message.subarray(2, 2 + size));
     const known = Object.entries(block).filter(([name, value]) => Object.hasOwn(FIELDS, name) && value !== null);
     if (!isObject(block) || !known.every(([name, value]) => FIELDS[name](value))) throw new Error("invalid headers");
-    return { fields: Object.fromEntries(known), payload: message.subarray(2 + size) };
+    const fields = Object.fromEntries(known);
+    if (fields.attachment) {
+      const { id, name, size } = fields.attachment;
+      fields.attachment = { id, name, size };
+    }
+    return { fields, payload: message.subarray(2 + size) };
   } catch (error) {
     throw new ProtocolError("frame-invalid", error.message);
   }

@@ -5,6 +5,7 @@
  */
 
 import { ProtocolError, unb64u } from "./encoding.js";
+import { Conflicts } from "./conflicts.js";
 import { openUserKeys } from "./devices.js";
 import { Directory } from "./directory.js";
 import { checkLevel, isSupported } from "./records.js";
@@ -17,6 +18,7 @@ export class Logs {
   /** `stateFile.heads` maps each log to its pinned `{seq, hash}`. */
   constructor(requests, stateFile) {
     Object.assign(this, { requests, stateFile, directory: new Directory(requests.bus), rooms: new Map() });
+    this.conflicts = new Conflicts((stateFile.conflicts ??= {}));
   }
 
   /** Fetch and verify what is new in the directory. */
@@ -66,14 +68,10 @@ export class Logs {
   async verifyHeads(room, { roomHead, directoryHead }) {
     if (roomHead.seq > room.head.seq) await this.refreshRoom(room.id);
     else if (directoryHead.seq > this.directory.head.seq) await this.refreshDirectory();
-    for (const [log, head] of [
-      [room, roomHead],
-      [this.directory, directoryHead],
-    ]) {
-      if (head.seq > log.head.seq)
-        throw new ProtocolError("log-rolled-back", "the server omits records that a member saw");
-      if (!log.hasHead(head)) throw new ProtocolError("log-forked", "a member saw a different log");
-    }
+    if (roomHead.seq > room.head.seq || directoryHead.seq > this.directory.head.seq)
+      throw new ProtocolError("log-rolled-back", "the server omits records that a member saw");
+    if (!room.hasHead(roomHead) || !this.directory.hasHead(directoryHead))
+      throw new ProtocolError("log-forked", "a member saw a different log");
   }
 
   async #refresh(name, path, log, append) {
@@ -90,8 +88,10 @@ export class Logs {
       if (records.length === 0) throw new ProtocolError("log-invalid", `${name} has fewer records than its head says`);
     }
     const pinned = this.stateFile.heads[name];
-    if (pinned && pinned.seq > log.head.seq)
+    if (pinned && pinned.seq > log.head.seq) {
+      checkLevel(log); // a newer client may have read on
       throw new ProtocolError("log-rolled-back", `${name} is shorter than it was`);
+    }
     if (pinned && !log.hasHead(pinned))
       throw new ProtocolError("log-forked", `${name} does not contain the pinned head`);
     this.stateFile.heads[name] = log.head;

@@ -131,7 +131,9 @@ class Member {
     const onOpen = (log) => log > room.head.seq && this.logs.refreshRoom(room.id);
     await this.withConnection([], async (connection) => {
       const frames = deliver(connection, this.identity, room.id, after, onLoss, onOpen);
+      let waitingSince = performance.now();
       for await (const { number, subject, data } of frames) {
+        validator.recordIdle((performance.now() - waitingSince) / 1000);
         const frame = await validator.accept(data, subject).catch((error) => {
           if (!(error instanceof ProtocolError)) throw error;
           result.rejected.push(error.code);
@@ -143,8 +145,10 @@ class Member {
           result.messages.push({ id, handle, text: payload.toString("utf-8"), number, ...fields });
         }
         if (result.messages.length + result.rejected.length >= count) return;
+        waitingSince = performance.now();
       }
     });
+    await this.logs.stateFile.save();
     return result;
   }
 
@@ -177,7 +181,9 @@ class Member {
   // Return the current key, rotating it first if a former member or a revoked device has it.
   async #writingKey(room) {
     const { directory } = this.logs;
-    if (room.needsRotation(room.head.seq, directory, directory.head.seq)) await rotate(this, room);
+    const conflict = this.logs.conflicts.blocking(room, directory);
+    if (conflict) throw new ProtocolError(conflict, "an owner has seen another log than the server's");
+    if (room.needsRotation(directory)) await rotate(this, room);
     const { keys, errors } = await this.logs.keys(this.identity, room);
     const number = room.epochs.length;
     if (!keys.has(number)) throw errors.get(number) ?? new ProtocolError("sealed-key-missing", "no key to write with");

@@ -5,14 +5,15 @@
  */
 
 import { readDeviceCard } from "./devices.js";
-import { b64u, ProtocolError, sha256 } from "./encoding.js";
+import { b64u, ProtocolError, sha256, unb64u } from "./encoding.js";
 import { readCard, readSealingKey } from "./identity.js";
 import { bytes, card, exactly, handle, head, integer, isObject, nullOr, object, oneOf, optional } from "./schemas.js";
-import { bytesUpTo, listOf, mapOf, nameText, text, user } from "./schemas.js";
+import { bytesBetween, listOf, mapOf, nameText, text, user } from "./schemas.js";
 import { readJws, signJws } from "./signing.js";
 
 const RECORD_TYPE = "unibus-record+jws";
 const MAX_RECORD_SIZE = 65_536;
+const MAX_COMMAS = 100;
 const MAX_LEVEL = 1;
 
 const role = oneOf("admin", "member", "backup");
@@ -22,11 +23,11 @@ const epoch = object({ commitment: bytes(32), number: integer(1, 2 ** 32 - 1), p
 const inviteRole = oneOf("admin", "member", "backup", "device");
 const devices = listOf(user, 1, 10);
 const sealedSeed = bytes(1175);
-const newKey = { sealing: bytes(1216), sealed: mapOf(user, sealedSeed), previous: bytesUpTo(1168) };
+const newKey = { sealing: bytes(1216), sealed: mapOf(user, sealedSeed), previous: bytesBetween(0, 1168) };
 const WITH_DEVICE_CARD = ["device.request", "device.add", "recovery.replace"];
 
 const COMMON = {
-  "log.note": object({ name: text(/^[a-z0-9][a-z0-9.-]{0,63}$/), data: bytesUpTo(6144) }),
+  "log.note": object({ name: text(/^[a-z0-9][a-z0-9.-]{0,63}$/), data: bytesBetween(0, 6144) }),
   "log.upgrade": object({ level: integer(2, 2 ** 16) }),
 };
 
@@ -68,7 +69,7 @@ const ROOM = {
     number: integer(1, 2 ** 53 - 1),
     offset: optional(integer(0, 999_999)),
   }),
-  "room.topic": object({ key_epoch: integer(1, 2 ** 32 - 1), ciphertext: text(/^[A-Za-z0-9_-]{38,1403}$/) }),
+  "room.topic": object({ key_epoch: integer(1, 2 ** 32 - 1), ciphertext: bytesBetween(28, 1052) }),
   "room.archive": object({}),
 };
 
@@ -92,6 +93,7 @@ export async function readRecord(text, log) {
   try {
     if (text.length > MAX_RECORD_SIZE) throw new Error("too large");
     const { signer, payload } = await readJws(text, RECORD_TYPE);
+    if (unb64u(text.split(".")[1]).toString().split(",").length - 1 > MAX_COMMAS) throw new Error("too many commas");
     if (!PAYLOAD(payload)) throw new Error("invalid fields");
     const bodies = payload.log === "directory" ? DIRECTORY : ROOM;
     if (!Object.hasOwn(bodies, payload.type)) throw new Error("unknown type");

@@ -52,11 +52,17 @@ export class Room {
     return generationAt(directorySeq) > generationAt(this.epochs[number - 1].dir);
   }
 
+  /** Return whether a writer must start a new epoch first. */
+  needsRotation(directory) {
+    const { seq } = directory.head;
+    const isVoid = ({ inviter }) => directory.isRevoked(inviter, seq);
+    return [...this.state.invited.values()].some(isVoid) || this.isExposed(this.head.seq, directory, seq);
+  }
+
   /** Return whether a holder of the current key had left, rekeyed or been revoked at these heads. */
-  needsRotation(seq, directory, directorySeq) {
+  isExposed(seq, directory, directorySeq) {
     const { holders, roles, invited, epoch } = this.states[seq - 1];
-    const isInvited = (user) => invited.has(user) && !directory.isRevoked(invited.get(user).inviter, directorySeq);
-    const isGone = (user) => !(roles.has(user) || isInvited(user)) || directory.isRevoked(user, directorySeq);
+    const isGone = (user) => !(roles.has(user) || invited.has(user)) || directory.isRevoked(user, directorySeq);
     return [...holders].some((user) => isGone(user) || this.hasRekeyed(user, epoch, directory, directorySeq));
   }
 

@@ -21,7 +21,7 @@ export const oneOf =
     expected.includes(value);
 export const integer = (min, max) => (value) => Number.isInteger(value) && value >= min && value <= max;
 export const bytes = (size) => parses((value) => unb64u(value, size));
-export const bytesUpTo = (size) => (value) => parses(unb64u)(value) && unb64u(value).length <= size;
+export const bytesBetween = (min, max) => (value) => parses(unb64u)(value) && integer(min, max)(unb64u(value).length);
 export const listOf = (schema, min, max) => (value) =>
   Array.isArray(value) && integer(min, max)(value.length) && value.every(schema);
 export const text = (pattern) => (value) => typeof value === "string" && pattern.test(value);
@@ -56,6 +56,12 @@ export const roomId = text(/^[a-z2-7]{26}$/);
 
 const INVISIBLE =
   /[\u{0}-\u{1F}\u{7F}-\u{9F}\u{AD}\u{34F}\u{61C}\u{115F}\u{1160}\u{17B4}\u{17B5}\u{180B}-\u{180F}\u{200B}-\u{200F}\u{2028}-\u{202E}\u{2060}-\u{206F}\u{3164}\u{D800}-\u{DFFF}\u{FE00}-\u{FE0F}\u{FEFF}\u{FFA0}\u{FFF0}-\u{FFFF}\u{E0000}-\u{E0FFF}]/u;
+
+const UNPRINTABLE =
+  /[\u{0}-\u{1F}\u{7F}-\u{A0}\u{AD}\u{600}-\u{605}\u{61C}\u{6DD}\u{70F}\u{890}\u{891}\u{8E2}\u{1680}\u{180E}\u{2000}-\u{200F}\u{2028}-\u{202F}\u{205F}-\u{206F}\u{3000}\u{D800}-\u{F8FF}\u{FEFF}\u{FFF9}-\u{FFFB}\u{110BD}\u{110CD}\u{13430}-\u{1343F}\u{1BCA0}-\u{1BCA3}\u{1D173}-\u{1D17A}\u{E0000}-\u{E007F}\u{F0000}-\u{10FFFF}]/u;
+
+export const blobName = (name) =>
+  text(/^[^/\\]+$/)(name) && !UNPRINTABLE.test(name) && ![".", ".."].includes(name) && Buffer.byteLength(name) <= 255;
 
 /** The syntactic check for a room name. The room's rules also apply `roomName`. */
 export const nameText = (value) => typeof value === "string" && [...value].length <= (value[0] === "@" ? 66 : 64);

@@ -8,8 +8,9 @@ import { b64u, ProtocolError } from "./encoding.js";
 import { MESSAGE, frameId, verifySignature, openFrame, readEnvelope } from "./frames.js";
 import { splitHeaders } from "./headers.js";
 
-const REPLAY_WINDOW = 256; // how far below a session's newest counter another may be
+const REPLAY_WINDOW = 64; // how far below a session's newest counter another may be
 const MAX_CLOCK_SKEW = 300; // seconds
+const IDLE_PERIOD = 300; // seconds
 
 export class FrameValidator {
   constructor(logs, identity, room) {
@@ -20,24 +21,40 @@ export class FrameValidator {
       newestHeads: { room: 1, directory: 1 },
       sessions: new Map(),
       keyring: null,
+      idle: null,
     });
     this.missing = [];
   }
 
   /** Validate a frame and return `{sender, sentAt, messages}`, or null if it expired or predates our access. */
   async accept(frame, subject) {
+    this.missing = [];
     const expectedSubject = `room.${this.room.id}.msg.${await this.#senderOf(frame)}`;
     if (subject !== expectedSubject) throw new ProtocolError("frame-invalid", "the publisher is not the signer");
-    this.missing = [];
     const content = await this.verify(frame, MESSAGE, (verified) => this.#trackOrder(frame, verified));
     if (content === null) return null;
     this.#checkReplay(frame);
-    this.newestHeads.room = Math.max(this.newestHeads.room, content.roomHead.seq);
-    this.newestHeads.directory = Math.max(this.newestHeads.directory, content.directoryHead.seq);
-    if (await this.#hasExpired(content.sentAt)) return null;
+    this.#enforceHeads(content.roomHead.seq, content.directoryHead.seq);
+    this.logs.conflicts.agree(this.room, readEnvelope(frame), content);
     const id = frameId(frame, { bus: this.room.bus, room: this.room.id });
     const messages = content.messages.map((message, index) => ({ id: `${id}-${index}`, ...splitHeaders(message) }));
-    return { ...content, messages: messages.filter((_, index) => !this.room.isDeleted(content.sender, id, index)) };
+    if (await this.#hasExpired(content.sentAt)) return null;
+    // This client knows no kind, so it skips every message that has one.
+    const isShown = ({ fields }, index) => !fields.kind && !this.room.isDeleted(content.sender, id, index);
+    return { ...content, messages: messages.filter(isShown) };
+  }
+
+  /** Record the seconds spent waiting for a frame, during which the logs did not change. */
+  recordIdle(seconds) {
+    this.idle ??= { seconds: 0, heads: [this.room.head.seq, this.logs.directory.head.seq] };
+    this.idle.seconds += seconds;
+    if (this.idle.seconds >= IDLE_PERIOD) this.#enforceHeads(...this.idle.heads);
+  }
+
+  #enforceHeads(room, directory) {
+    this.newestHeads.room = Math.max(this.newestHeads.room, room);
+    this.newestHeads.directory = Math.max(this.newestHeads.directory, directory);
+    this.idle = null;
   }
 
   /** Like `accept`, for any purpose and without the subject and replay checks. */
@@ -48,16 +65,33 @@ export class FrameValidator {
     if (number > this.room.epochs.length) await this.logs.refreshRoom(this.room.id);
     if (number > this.room.epochs.length || number === 0) {
       verifySignature(frame, epoch, purpose);
-      const canWrite = this.room.couldWrite(sender, this.room.head.seq) && this.logs.directory.isActiveDevice(device);
-      throw new ProtocolError(canWrite ? "epoch-hidden" : "frame-invalid", "unknown epoch");
+      throw this.#unknownKey(sender, { number, device });
     }
     const key = await this.#key(number);
     if (key === null) return null;
-    const content = openFrame(frame, key, epoch, purpose);
-    await this.logs.verifyHeads(this.room, content);
+    let content;
+    try {
+      content = openFrame(frame, key, epoch, purpose);
+    } catch (error) {
+      throw error.wrongKey ? this.#unknownKey(sender, { number, device }) : error;
+    }
     await onVerified(content);
+    const heads = { roomHead: content.roomHead, directoryHead: content.directoryHead };
+    await this.logs.verifyHeads(this.room, heads).catch((error) => {
+      if (["log-forked", "log-rolled-back"].includes(error.code))
+        this.logs.conflicts.add(this.room, this.logs.directory, { number, device }, error.code, heads);
+      throw error;
+    });
     this.#checkSender(sender, device, number, content);
     return { sender, ...content };
+  }
+
+  #unknownKey(sender, envelope) {
+    const { room, logs } = this;
+    if (!room.couldWrite(sender, room.head.seq) || !logs.directory.isActiveDevice(envelope.device))
+      return new ProtocolError("frame-invalid", "unknown room key");
+    logs.conflicts.add(room, logs.directory, envelope, "epoch-hidden");
+    return new ProtocolError("epoch-hidden", "unknown room key");
   }
 
   async #senderOf(frame) {
@@ -90,7 +124,7 @@ export class FrameValidator {
     const late = removalTimes.some((at) => at !== null && sentAt / 1000 > at + 2 * MAX_CLOCK_SKEW);
     if (late) throw new ProtocolError("frame-invalid", "sent after the sender was removed");
     const old =
-      room.epochAt(roomHead.seq) !== number || room.needsRotation(roomHead.seq, logs.directory, directoryHead.seq);
+      room.epochAt(roomHead.seq) !== number || room.isExposed(roomHead.seq, logs.directory, directoryHead.seq);
     if (old) throw new ProtocolError("old-epoch", "the sender used an outdated key");
   }
 

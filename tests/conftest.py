@@ -51,5 +51,5 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         version = ".".join(map(str, MIN_NODE_VERSION))
         terminalreporter.section("not run")
         terminalreporter.line(
-            f"tests/system/interop/test_javascript.py: needs npm and Node.js {version} or newer on the path"
+            f"tests/system/interop/test_{{javascript,fuzzing}}.py: need npm and Node.js {version} or newer on the path"
         )

@@ -13,7 +13,7 @@ from tests.support.processes import wait_nats_server_exit
 from tests.system.interop.js_client import HERE, JsClient, start
 from tests.system.interop.nodejs import has_nodejs
 
-collect_ignore = [] if has_nodejs() else ["test_javascript.py"]  # tests/conftest.py reports this in the summary
+collect_ignore = [] if has_nodejs() else ["test_javascript.py", "test_fuzzing.py"]  # see tests/conftest.py
 
 
 @pytest.fixture(scope="session")

@@ -155,9 +155,9 @@ class VerifiedRoom(RoomState):
         self.invitations.pop(user, None)
         if role is not None and user not in self.roles:
             self.added_at[user] = record.at
-        if role in WRITERS:
+        if role in WRITERS and not self.archived:
             self._write_ended_at.pop(user, None)
-        elif self.roles.get(user) in WRITERS:
+        elif self.roles.get(user) in WRITERS and not self.archived:
             self._write_ended_at[user] = record.at
         if role is None:
             self.roles.pop(user, None)

@@ -140,8 +140,7 @@ class RoomState:
 
     def write_access_ended_at(self, user: str) -> int | None:
         """Return the timestamp of the record that ended the write access of `user`, or None."""
-        timestamps = self._write_ended_at.get(user), self._archived_at
-        return min((at for at in timestamps if at is not None), default=None)
+        return self._write_ended_at.get(user, self._archived_at)
 
     def epoch_at(self, sequence: int) -> int:
         """Return the number of the epoch that was current after record `sequence`."""

@@ -23,6 +23,8 @@ _CONTEXT = multiprocessing.get_context("forkserver")
 _CONTEXT.set_forkserver_preload([__name__])
 _PROGRAMS = {"unibus": start.command, "unibus-membershipd": start.daemon}
 DEVNULL = Path(os.devnull)
+NEXT_RELEASE = "TEST_NEXT_RELEASE"
+"""The variable that makes a forked program the next release; see `next_release.programs`."""
 
 
 def launch(
@@ -130,4 +132,11 @@ def _run_child(
     os.environ.update(environment)
     time.tzset()
     sys.argv = [str(Path(sys.executable).with_name(program)), *arguments]
+    if NEXT_RELEASE in environment:
+        from tests.support.next_release import additions
+
+        if program == "unibus":
+            additions.install_client()
+        else:
+            additions.install_daemon(Path(environment[NEXT_RELEASE]))
     _PROGRAMS[program]()

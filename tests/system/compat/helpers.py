@@ -1,0 +1,120 @@
+"""A single node that runs today's or the next release, and today's programs around it."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from concurrent.futures import Executor
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+
+from tests.support.builders import identity
+from tests.support.cli import CliUser, CommandResult
+from tests.support.clients import TIMEOUT
+from tests.support.daemon import Daemon, fork
+from tests.support.gateway import AppBus, populate
+from tests.support.next_release.additions import with_next_settings
+from tests.support.next_release.programs import NextClient, next_environment
+from tests.support.users import add_users
+from unibus import Bot, Client, Message, Profile, Room, connect
+from unibus._util.tasks import cancel_tasks
+from unibus.deploy.ports import free_ports
+
+
+class Node:
+    """One data directory and address. Its bus has the admin ada, the members bob and carol, and `apps`."""
+
+    apps: AppBus
+
+    def __init__(self, base: Path, process: Executor) -> None:
+        self.data_dir, self.trace = base / "data", base / "trace"
+        http, nats = (f"127.0.0.1:{port}" for port in free_ports(2))
+        self.url = f"http://{http}"
+        self._env = {"UNIBUS_HTTP_BIND": http, "UNIBUS_NATS_BIND": nats, "UNIBUS_RATE_PER_USER": "0"}
+        self._process = process
+        self.daemon: Daemon | None = None
+
+    async def start(self, *, next_release: bool) -> None:
+        env = self._env | (next_environment(self.trace) if next_release else {})
+        self.daemon = Daemon(await fork(self.data_dir, **env), self.data_dir)
+        await self.daemon.wait_ready()
+
+    async def stop(self) -> None:
+        if self.daemon is not None and self.daemon.process.returncode is None:
+            assert await self.daemon.stop() == 0, self.daemon.stderr
+
+    def connect_as(self, name: str, state: Path | None = None) -> AbstractAsyncContextManager[Client]:
+        """Connect today's client."""
+        return connect(self.url, identity(name), state=state)
+
+    def next_client(self, name: str = "ada") -> NextClient:
+        return NextClient(self._process, self.url, name)
+
+
+@asynccontextmanager
+async def run_node(base: Path, process: Executor, *, next_release: bool) -> AsyncIterator[Node]:
+    node = Node(base, process)
+    try:
+        await node.start(next_release=next_release)
+        node.apps = await populate(node.url, node.data_dir, base)
+        async with node.connect_as("ada") as ada:
+            await add_users(ada, "bob", "carol")
+        yield node
+    finally:
+        await node.stop()
+
+
+async def create_room(owner: Client, name: str, *members: str) -> Room:
+    room = await owner.create_room(name)
+    for member in members:
+        await room.add(member)
+    return room
+
+
+async def read_texts(room: Room) -> list[str]:
+    """Return all of a room's messages, of which none may be rejected."""
+    rejected: list[object] = []
+    texts = [message.text async for message in room.messages("start", follow=False, on_rejected=rejected.append)]
+    assert rejected == []
+    return texts
+
+
+async def run(user: CliUser, *arguments: str, status: int = 0) -> CommandResult:
+    """Run a command without blocking the event loop, which reads the daemon's log."""
+    result = await asyncio.to_thread(user.run, *arguments)
+    assert result.status == status, result
+    return result
+
+
+@asynccontextmanager
+async def deploy_bot(node: Node, state: Path) -> AsyncIterator[asyncio.Queue[str]]:
+    """Run today's bot as the user `app`. The queue gets the argument of each `/deploy` that it runs."""
+    bot, deployed, ready = Bot(), asyncio.Queue[str](), asyncio.Event()
+
+    @bot.command("deploy")
+    async def deploy(_message: Message, text: str) -> None:
+        deployed.put_nowait(text)
+
+    profile = Profile("app", node.url, node.apps.app.identity, state=state)
+    task = asyncio.create_task(bot.serve(profile, on_ready=ready.set))
+    try:
+        await asyncio.wait_for(ready.wait(), TIMEOUT)
+        yield deployed
+    finally:
+        if task.done():
+            task.result()
+        await cancel_tasks(task)
+
+
+def assert_asks_for_upgrade(message: str) -> None:
+    """Assert that an error names the cause and the remedy, and gives no advice that loses data."""
+    assert "newer unibus" in message
+    assert "upgrade" in message.partition("newer unibus")[2]
+    assert not [word for word in ("damaged", "delete", "remove", "reset", "restore") if word in message], message
+
+
+def assert_next_stream_settings(data_dir: Path) -> None:
+    """Assert that nats-server stores the next release's settings for every stream of a node."""
+    streams = [json.loads(path.read_bytes()) for path in data_dir.glob("**/streams/*/meta.inf")]
+    assert "ROOMS" in {stream["name"] for stream in streams}
+    for stream in streams:
+        assert stream == with_next_settings(stream), stream

@@ -77,9 +77,10 @@ logger = logging.getLogger("unibus.client")
 
 
 class _Checkpoint(NamedTuple):
-    """A log's stored head and settled revocation, and the trust store's generation, at the start of a sync."""
+    """A log's stored head, level and settled revocation, and the trust store's generation, at the start of a sync."""
 
     head: Head
+    level: int
     settled_revocation: int
     generation: int
 
@@ -281,7 +282,8 @@ class LogReplica:
         """Call this before fetching: afterwards, another process may have stored a head newer than our response."""
         store = self._trust_store
         store.reload()
-        return _Checkpoint(store.heads.get(log, EMPTY_HEAD), store.get_settled_revocation(log), store.generation)
+        head, level = store.heads.get(log, EMPTY_HEAD), store.levels.get(log, 1)
+        return _Checkpoint(head, level, store.get_settled_revocation(log), store.generation)
 
     @contextmanager
     def _track_verification(self, log: str) -> Iterator[None]:
@@ -392,13 +394,14 @@ class LogReplica:
         """Verify `records` up to the one that raises the level too high, save its head and raise.
 
         A newer process may have saved a later head, which cannot be reached from here. So by rule 6, the state that
-        other tasks read stays as it is.
+        other tasks read stays as it is. A later head at a known level means a fork: otherwise anyone who was ever
+        entitled to raise the level could still do so, from that point of the log.
         """
         state = deepcopy(state)
         for record in records:
             if is_supported(state.level):
                 await self._apply(log, state, record, checkpoint)
-        if checkpoint.head.sequence <= state.head.sequence:
+        if is_supported(checkpoint.level) or checkpoint.head.sequence <= state.head.sequence:
             _require_head(log, state, checkpoint.head)
             # This is not where the log ends, so it settles nothing for rule 5.
             await self._save_checkpoint(log, state, checkpoint.settled_revocation, checkpoint)
@@ -455,10 +458,11 @@ class LogReplica:
         if isinstance(state, Directory):
             if known := self._trust_store.heads.get(log):
                 _warn_about_new_devices(state, self.device, known.sequence)
-            self._trust_store.record_head(log, state.head, {**state.changed_roles, **_list_devices(state, self.device)})
+            changed_roles = {**state.changed_roles, **_list_devices(state, self.device)}
+            self._trust_store.record_head(log, state.head, changed_roles, state.level)
             self._trust_store.record_revocation(state.last_revocation, time.time())
         else:
-            self._trust_store.record_head(log, state.head, dict(state.changed_roles))
+            self._trust_store.record_head(log, state.head, dict(state.changed_roles), state.level)
             is_member = self.user in state.roles
             if is_member:  # a former member sees only part of the log, so their sync does not show where it ends
                 self._trust_store.record_settled_revocation(log, settled_revocation)

@@ -69,6 +69,7 @@ class _State:
     peers: dict[str, tuple[float, list[str]]] = field(default_factory=dict)
     generation: int = 0
     changed_roles: dict[str, Mapping[str, str | None]] = field(default_factory=dict)
+    levels: dict[str, int] = field(default_factory=dict)
     unknown: dict[str, object] = field(default_factory=dict)
 
 
@@ -98,6 +99,8 @@ class TrustStore:
         self._peers = state.peers
         self._unknown = state.unknown
         self.generation = state.generation
+        self.levels = state.levels
+        """By log: its level as of its head. No entry means 1."""
         self.changed_roles = state.changed_roles
         """By log, as of its head: the users whose role has changed, with None for a revocation or removal.
 
@@ -131,11 +134,13 @@ class TrustStore:
         self._dirty = True
         return True
 
-    def record_head(self, log: str, head: Head, changed_roles: Mapping[str, str | None] | None = None) -> None:
-        """Record a verified head and its `changed_roles`, if it is newer than the stored one."""
+    def record_head(
+        self, log: str, head: Head, changed_roles: Mapping[str, str | None] | None = None, level: int = 1
+    ) -> None:
+        """Record a verified head with its `changed_roles` and `level`, if it is newer than the stored one."""
         stored_head = self.heads.get(log)
         if head.sequence > (stored_head.sequence if stored_head else 0):
-            self.heads[log], self.changed_roles[log] = head, changed_roles or {}
+            self.heads[log], self.changed_roles[log], self.levels[log] = head, changed_roles or {}, level
             self._dirty = True
 
     def accept_rollback(self, logs: Collection[str], server: "TrustStore") -> None:
@@ -159,8 +164,9 @@ class TrustStore:
         for log in logs:
             self.heads.pop(log, None)
             self.changed_roles.pop(log, None)
+            self.levels.pop(log, None)
             if log in server.heads:
-                self.record_head(log, server.heads[log], server.changed_roles[log])
+                self.record_head(log, server.heads[log], server.changed_roles[log], server.levels[log])
 
     def record_revocation(self, revocation: int, now: float) -> None:
         """Record the directory's latest revocation, first seen at `now` (Unix seconds)."""
@@ -267,6 +273,7 @@ class TrustStore:
             "generation": self.generation,
             "heads": {log: [head.sequence, head.hash] for log, head in self.heads.items()},
             "changed_roles": {log: roles for log, roles in self.changed_roles.items() if roles},
+            "levels": {log: level for log, level in self.levels.items() if level > 1},
             "replay_states": {room: replay_state.dump() for room, replay_state in self._replay_states.items()},
             "revocation": self.revocation,
             "settled_revocations": self._settled_revocations,
@@ -304,6 +311,7 @@ class TrustStore:
             # On equal sequences keep the other process's head, so that the next sync detects a fork.
             if log not in self.heads or head.sequence >= self.heads[log].sequence:
                 self.heads[log], self.changed_roles[log] = head, other.changed_roles.get(log, {})
+                self.levels[log] = other.levels.get(log, 1)
         self.revocation = max(self.revocation, other.revocation)
         for log, revocation in other.settled_revocations.items():
             self.record_settled_revocation(log, revocation)
@@ -313,7 +321,7 @@ class TrustStore:
 
     def _forget_logs(self) -> None:
         self.heads, self.changed_roles, self._settled_revocations, self._rooms = {}, {}, {}, {}
-        self.revocation, self.fork_evidence = NO_REVOCATION, ForkEvidence()
+        self.revocation, self.fork_evidence, self.levels = NO_REVOCATION, ForkEvidence(), {}
         for replay_state in self._replay_states.values():
             replay_state.clear_heads()
 
@@ -388,6 +396,7 @@ def _parse_members(members: dict[str, Any]) -> _State:
             log: {user: None if role is None else str(role) for user, role in _parse_object(roles).items()}
             for log, roles in pop_object("changed_roles").items()
         },
+        levels={log: int(str(level)) for log, level in pop_object("levels").items()},
         unknown=members,
     )
 

@@ -89,7 +89,7 @@ async def test_later_head_of_a_newer_process_is_no_fork(server: FakeControlPlane
     async with connect(server.url, BOB, state=state) as client:
         room = await client.room(room_id)
         before, log, newer = room.state.head, upgrade(server.world, room_id), TrustStore(state)
-        newer.record_head(room_log(room_id), head := Head(len(log), digest(log[-1])))
+        newer.record_head(room_log(room_id), head := Head(len(log), digest(log[-1])), level=2)
         await newer.save()
         with pytest.raises(UpgradeRequiredError, match=RAISED):
             await client.room(room_id)
@@ -143,3 +143,18 @@ async def test_unparsable_invitation_hides_no_other(server: FakeControlPlane) ->
     async with connect(server.url, BOB) as client:
         assert [item.room_id for item in await client.invitations()] == [room]
         assert user("bob") in world.rooms[room].invitations
+
+
+async def test_removed_owner_cannot_upgrade_from_the_past(server: FakeControlPlane, state: Path, room_id: str) -> None:
+    server.world.add_users("dee")
+    server.world.add(room_id, "dee", "owner")
+    past = server.world.fork()
+    server.world.rotate(room_id)
+    server.world.remove(room_id, "dee")
+    async with connect(server.url, BOB, state=state) as client:
+        await client.room(room_id)
+    upgrade(past, room_id, by="dee")
+    server.world = past
+    async with connect(server.url, BOB, state=state) as client:
+        with pytest.raises(LogForkedError):
+            await client.room(room_id)

@@ -18,7 +18,8 @@ from unibus.client.profiles import Profile, resolve_profile
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import NotFoundError, UnibusError, UpgradeRequiredError
 from unibus.model.directory import Directory
-from unibus.model.records import DIRECTORY, ROOM_PREFIX
+from unibus.model.levels import is_supported
+from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
 from unibus.model.room import VerifiedRoom
 
 _RANKS = {None: 0, "reader": 1, "backup": 1, "member": 2, "owner": 3, "admin": 3}
@@ -109,7 +110,9 @@ async def accept_rollback(
     def skip(room: str, error: UnibusError) -> None:
         if not isinstance(error, UpgradeRequiredError):
             raise error
-        unreadable.add(room)  # only a newer version can tell whether it has lost records
+        log = room_log(room)
+        if not is_supported(trusted.levels.get(log, 1)) and trusted.heads[log].sequence > current.heads[log].sequence:
+            unreadable.add(room)  # only a newer version can tell whether it has lost records
 
     async def fetch(log: str) -> None:
         with suppress(NotFoundError), report_invalid(log.removeprefix(ROOM_PREFIX), skip):
@@ -132,7 +135,8 @@ async def accept_rollback(
 
 def _find_rolled_back(trusted: TrustStore, replica: LogReplica) -> Iterator[tuple[str, RolledBackLog]]:
     for log, head in sorted(trusted.heads.items()):
-        state, room = replica.get_state(log), None if log == DIRECTORY else log.removeprefix(ROOM_PREFIX)
+        state = replica.get_state(log) or replica.upgraded.get(log)
+        room = None if log == DIRECTORY else log.removeprefix(ROOM_PREFIX)
         name = state.name if isinstance(state, VerifiedRoom) else room and trusted.get_room_name(room)
         previous_roles = trusted.changed_roles.get(log, {})
         missing = {user: role for user, role in previous_roles.items() if not _has_joined(user, state)}

@@ -97,6 +97,8 @@ class LogReplica:
         self.bus = bus
         self.directory = Directory()
         self.rooms: dict[str, VerifiedRoom] = {}
+        self.upgraded: dict[str, Directory | VerifiedRoom] = {}
+        """By log: its state at the record that raised its level too high. It says nothing about the present."""
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._syncs_started = self._last_successful_sync = 0
         """The number of directory syncs started, and the number of the last successful one."""
@@ -405,6 +407,7 @@ class LogReplica:
             _require_head(log, state, checkpoint.head)
             # This is not where the log ends, so it settles nothing for rule 5.
             await self._save_checkpoint(log, state, checkpoint.settled_revocation, checkpoint)
+        self.upgraded[log] = state
         state.check_supported()
 
     def _notify(self, state: Directory | VerifiedRoom, records: Sequence[Record]) -> None:

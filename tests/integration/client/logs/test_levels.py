@@ -9,8 +9,9 @@ from tests.support.builders import identity, user
 from tests.support.forging import alter_record
 from tests.support.internals import context_of
 from tests.support.world import World
-from unibus import connect
+from unibus import Profile, accept_rollback, connect
 from unibus.client._state.trust_store import TrustStore
+from unibus.client.identities.identity_file import save_identity
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.heads import Head, digest
 from unibus.errors import (
@@ -26,6 +27,16 @@ from unibus.model.records import DIRECTORY, room_log
 BOB = identity("bob")
 UPGRADE = LogUpgrade(level=2)
 RAISED = "ada has raised the room 'plans' to level 2 with a newer unibus: upgrade unibus"
+
+
+@pytest.fixture
+def profile(server: FakeControlPlane, state: Path, tmp_path: Path) -> Profile:
+    save_identity(BOB, tmp_path / "bob.nk")
+    return Profile("bob", server.url, tmp_path / "bob.nk", state=state)
+
+
+async def agree(_logs: object) -> bool:
+    return True
 
 
 def upgrade(world: World, room: str, by: str = "ada") -> list[bytes]:
@@ -158,3 +169,19 @@ async def test_removed_owner_cannot_upgrade_from_the_past(server: FakeControlPla
     async with connect(server.url, BOB, state=state) as client:
         with pytest.raises(LogForkedError):
             await client.room(room_id)
+
+
+async def test_rollback_of_an_upgraded_room_can_be_accepted(
+    server: FakeControlPlane, profile: Profile, room_id: str
+) -> None:
+    server.world.add(server.world.create_room("ops"), "bob")
+    restored = server.world.fork()
+    server.world.rotate(room_id)
+    async with connect(profile=profile) as client:
+        await client.rooms()
+    upgrade(restored, room_id)
+    server.world = restored
+    assert [log.room for log in await accept_rollback(agree, profile)] == [room_id]
+    async with connect(profile=profile) as client:
+        assert [room.name for room in await client.rooms()] == ["ops"]
+    assert await accept_rollback(agree, profile) == []

@@ -7,7 +7,14 @@ from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.invitations import Invitation, fetch_invitations
 from unibus.client._logs.lookalikes import skeletons
 from unibus.client._logs.naming import choose_direct_room, find_user, how_to_free_name
-from unibus.errors import ConstraintError, InvalidInputError, NotFoundError, UnibusError, UpgradeRequiredError
+from unibus.errors import (
+    ConstraintError,
+    InvalidInputError,
+    NotFoundError,
+    UnibusError,
+    UpgradeRequiredError,
+    VerificationError,
+)
 from unibus.model.bodies import RoomAccept, RoomLeave
 from unibus.model.names import DIRECT_PREFIX, ROOM_ID, direct_room_name
 from unibus.model.records import room_log
@@ -86,9 +93,11 @@ async def _fetch_names(context: ClientContext) -> dict[str, str]:
     names: dict[str, str] = {}
 
     def on_invalid(room_id: str, error: UnibusError) -> None:
-        if not isinstance(error, UpgradeRequiredError):
+        if isinstance(error, VerificationError):
             raise error
-        names[room_id] = str(error.extra["name"])
+        verified = error.extra["name"] if isinstance(error, UpgradeRequiredError) else None
+        if name := verified or context.trust_store.get_room_name(room_id):
+            names[room_id] = str(name)
 
     rooms = await context.resolver.fetch_all(on_invalid=on_invalid)
     return names | {room.id: room.name for room in rooms}

@@ -39,7 +39,7 @@ class ClientContext:
         self.bus_id = replica.bus
         self.user = replica.user
         self._allow_plaintext_nats = allow_plaintext_nats
-        self._trust_store = trust_store
+        self.trust_store = trust_store
         self._nats_node = api.nodes.current
         api.nodes.on_demote = self._on_node_demoted
         self.identity = identity
@@ -90,14 +90,14 @@ class ClientContext:
             view,
             self.api.tls,
             allow_plaintext=self._allow_plaintext_nats,
-            prefer_websocket=self._trust_store.prefers_websocket(time.time()),
+            prefer_websocket=self.trust_store.prefers_websocket(time.time()),
         )
         encrypted = all(address.tls is not None for address in addresses)
         self.follower.accepts_records = view.nats_private and (encrypted or node.scheme == "http")
         return addresses
 
     def _on_fallback(self, address: NatsAddress) -> None:
-        self._trust_store.record_fallback(time.time(), websocket=address.is_websocket)
+        self.trust_store.record_fallback(time.time(), websocket=address.is_websocket)
         self.flusher.mark_dirty()
 
     def _on_node_demoted(self, node: URL) -> None:

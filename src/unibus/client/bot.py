@@ -30,6 +30,7 @@ from unibus.errors import (
     ForbiddenError,
     InvalidInputError,
     JobError,
+    NodeOutdatedError,
     NoQuorumError,
     NotFoundError,
     UnibusError,
@@ -287,9 +288,10 @@ class Bot:
             try:
                 rooms.append(await self.client.room(name))
             except UnibusError as error:
-                if isinstance(error, _FATAL_ERRORS) or _is_temporary(error):
+                is_closed = isinstance(error, NodeOutdatedError) and "room" in error.extra  # not the whole bus
+                if isinstance(error, _FATAL_ERRORS) or (_is_temporary(error) and not is_closed):
                     raise
-                if isinstance(error, VerificationError | UpgradeRequiredError):
+                if is_closed or isinstance(error, VerificationError | UpgradeRequiredError):
                     errors[name] = error
                 else:
                     level = logging.WARNING if isinstance(error, NotFoundError) else logging.ERROR

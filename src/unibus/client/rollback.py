@@ -16,7 +16,7 @@ from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.client.identities.identity_file import load_identity
 from unibus.client.profiles import Profile, resolve_profile
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import NotFoundError, UnibusError, UpgradeRequiredError
+from unibus.errors import NodeOutdatedError, NotFoundError, UnibusError, VerificationError
 from unibus.model.directory import Directory
 from unibus.model.levels import is_supported
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
@@ -108,10 +108,12 @@ async def accept_rollback(
     unreadable: set[str] = set()
 
     def skip(room: str, error: UnibusError) -> None:
-        if not isinstance(error, UpgradeRequiredError):
+        if isinstance(error, VerificationError):
             raise error
         log = room_log(room)
-        if not is_supported(trusted.levels.get(log, 1)) and trusted.heads[log].sequence > current.heads[log].sequence:
+        if isinstance(error, NodeOutdatedError) or (
+            not is_supported(trusted.levels.get(log, 1)) and trusted.heads[log].sequence > current.heads[log].sequence
+        ):
             unreadable.add(room)  # only a newer version can tell whether it has lost records
 
     async def fetch(log: str) -> None:

@@ -1,15 +1,18 @@
 """Notes and raised levels, from a server that may use them to hide something."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
+from tests.integration.client.fake_data_plane import serve_data_plane
 from tests.support.builders import identity, user
 from tests.support.forging import alter_record
 from tests.support.internals import context_of
 from tests.support.world import World
-from unibus import Profile, accept_rollback, connect
+from unibus import Bot, Profile, accept_rollback, connect
+from unibus._util.tasks import cancel_tasks
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.identity_file import save_identity
 from unibus.crypto.encoding import dump_json
@@ -185,3 +188,28 @@ async def test_rollback_of_an_upgraded_room_can_be_accepted(
     async with connect(profile=profile) as client:
         assert [room.name for room in await client.rooms()] == ["ops"]
     assert await accept_rollback(agree, profile) == []
+
+
+async def test_room_that_the_node_has_closed_affects_no_other(
+    server: FakeControlPlane, profile: Profile, room_id: str
+) -> None:
+    server.world.add(server.world.create_room("ops"), "bob")
+    async with connect(profile=profile) as client:
+        await client.rooms()
+    problem = dump_json({"type": "urn:unibus:problem:node-outdated", "detail": "upgrade this node", "room": room_id})
+    server.handlers[f"/v1/rooms/{room_id}/records"] = respond_with(503, problem)
+    assert await accept_rollback(agree, profile) == []
+
+    ready = asyncio.Event()
+    async with asyncio.timeout(20), serve_data_plane() as broker:
+        server.nats_port = broker.port
+        bot = asyncio.create_task(Bot(rooms=["plans", "ops"]).serve(profile, on_ready=ready.set))
+        try:
+            await ready.wait()
+        finally:
+            await cancel_tasks(bot)
+
+    server.world.add(invited := server.world.create_room("new", by="mallory"), "bob", by="mallory")
+    server.rooms = sorted(server.world.rooms.keys() - {invited})
+    async with connect(profile=profile) as client:
+        assert (await client.accept(invited)).name == "new"

@@ -18,7 +18,7 @@ from unibus.client._http.api import ControlApi
 from unibus.client._http.bus_id import claimed_bus_id
 from unibus.client._http.health import fetch_public_health
 from unibus.client._http.proxy import proxy_for
-from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
+from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
 from unibus.client._logs.replica import LogReplica
 from unibus.client._nats.connection import BrokerConnection, open_connection
 from unibus.client._nats.dialer import Dialer, NatsAddress, nats_addresses
@@ -33,6 +33,7 @@ from unibus.errors import (
     TlsDowngradedError,
     UnibusError,
     UnknownUserError,
+    VerificationError,
     WrongBusError,
     describe_os_error,
 )
@@ -176,9 +177,15 @@ async def _check_state(api: ControlApi, path: Path, bus: str, device: DeviceId) 
     """Verify the node's logs against the state file as other commands do, but without saving it."""
 
     async def sync_room(room: str) -> None:
-        with contextlib.suppress(NotFoundError):  # no longer a member
+        with contextlib.suppress(NotFoundError), report_invalid(room, skip):  # not found: no longer a member
             await replica.sync_room(room)
 
+    def skip(_room: str, error: UnibusError) -> None:
+        if isinstance(error, VerificationError):
+            raise error
+        too_new.append(error.message)
+
+    too_new: list[str] = []
     try:
         trust_store = TrustStore(path)
         trust_store.detach()
@@ -189,6 +196,8 @@ async def _check_state(api: ControlApi, path: Path, bus: str, device: DeviceId) 
         await for_each(sync_room, trust_store.joined_rooms(), MAX_CONCURRENT_FETCHES)
     except UnibusError as error:
         return Check("state", "fail", error.message)
+    if too_new:
+        return Check("state", "warn", "; ".join(sorted(too_new)))
     return Check("state", "ok", f"{path} is writable and agrees with the node's logs")
 
 

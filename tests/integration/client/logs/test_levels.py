@@ -13,6 +13,7 @@ from tests.support.internals import context_of
 from tests.support.world import World
 from unibus import Bot, Profile, accept_rollback, connect
 from unibus._util.tasks import cancel_tasks
+from unibus.client._doctor import _check_state
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.identity_file import save_identity
 from unibus.crypto.encoding import dump_json
@@ -213,3 +214,16 @@ async def test_room_that_the_node_has_closed_affects_no_other(
     server.rooms = sorted(server.world.rooms.keys() - {invited})
     async with connect(profile=profile) as client:
         assert (await client.accept(invited)).name == "new"
+
+
+async def test_doctor_checks_the_other_rooms(server: FakeControlPlane, state: Path, room_id: str) -> None:
+    world = server.world
+    world.add(other := world.create_room("ops"), "bob")
+    world.rotate(other)
+    async with connect(server.url, BOB, state=state) as client:
+        await client.rooms()
+        upgrade(world, room_id)
+        check = await _check_state(context_of(client).api, state, world.bus, BOB.device)
+        assert (check.status, RAISED in check.detail) == ("warn", True)
+        world.logs[room_log(other)].pop()
+        assert (await _check_state(context_of(client).api, state, world.bus, BOB.device)).status == "fail"

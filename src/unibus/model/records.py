@@ -39,6 +39,7 @@ from unibus.model.bodies import (
     DeviceAdd,
     DeviceRequest,
     Digest,
+    LogNote,
     LogUpgrade,
     RecoveryReplace,
     StrictModel,
@@ -113,7 +114,10 @@ class Record(NamedTuple):
     @property
     def padded(self) -> bool:
         """Whether the record is longer than any compactly encoded one. Records with device keys always are."""
-        return len(self.raw) > (MAX_WITH_CARD_BYTES if isinstance(self.card, PublicKeyBundle) else MAX_PLAIN_BYTES)
+        data_bytes = len(self.body.data) * 4 // 3 if isinstance(self.body, LogNote) else 0
+        return len(self.raw) - data_bytes > (
+            MAX_WITH_CARD_BYTES if isinstance(self.card, PublicKeyBundle) else MAX_PLAIN_BYTES
+        )
 
     @property
     def new_user(self) -> PublicKeyBundle:

@@ -318,7 +318,7 @@ class MembershipService:
         owner from removing them. Padded records are rejected because every connected client would download them.
         """
         if not privileged and isinstance(record.body, RoomRotate | RoomDelete | LogNote):
-            if record.padded and not isinstance(record.body, LogNote):
+            if record.padded:
                 raise InvalidInputError("this record is padded: encode its JSON without whitespace")
             delay = self._rate_limit.acquire_or_delay(f"{record.log} {self._signer(record)}", self._monotonic())
             if delay:

@@ -1,14 +1,16 @@
 """A node that meets notes, and logs that a newer node has raised to a higher level."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
 from tests.integration.server.services.harness import ServiceHarness
-from tests.support.builders import DirectoryBuilder, RoomBuilder, user
-from tests.support.forging import alter_record
+from tests.support.builders import DirectoryBuilder, RoomBuilder, device, user
+from tests.support.forging import alter_record, header, payload_of, token
 from unibus._util.tasks import cancel_tasks
-from unibus.errors import ConstraintError, LimitReachedError, NodeOutdatedError, RateLimitedError
+from unibus.crypto.encoding import dump_json
+from unibus.errors import ConstraintError, InvalidInputError, LimitReachedError, NodeOutdatedError, RateLimitedError
 from unibus.model.bodies import MAX_NOTE_LENGTH, LogNote, LogUpgrade, RoomRetention
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services.follower import RecordFollower, RevocationTracker
@@ -90,3 +92,10 @@ async def test_bus_at_a_higher_level_is_closed(node: ServiceHarness, dir_builder
     assert set(node.effects.calls) == {("truncated", user) for user in dir_builder.directory.users}
     with pytest.raises(NodeOutdatedError, match="the bus to level 2: upgrade this node"):
         node.authorizer.require_user(user("ada"))
+
+
+async def test_padded_note_is_refused(node: ServiceHarness, room: RoomBuilder) -> None:
+    change = room.sign("bob", NOTE)
+    padded = token(header(kid=device("bob").nkey), dump_json(payload_of(change.raw)) + b" " * 30_000, by="bob")
+    with pytest.raises(InvalidInputError, match="padded"):
+        await node.submit("bob", room, replace(change, raw=padded))

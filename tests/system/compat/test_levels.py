@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
+from tests.support.cli import UNIBUS
 from tests.support.clients import TIMEOUT, tail
 from tests.support.daemon import run_until_exit
 from tests.support.directories import read_tree
@@ -89,6 +90,19 @@ async def test_upgraded_room_affects_no_other(own_node: Node, tmp_path: Path) ->
         await (await bob.room("present")).send("/deploy restarted")
         while (text := await asyncio.wait_for(deployed.get(), TIMEOUT)) != "restarted":
             assert text == "after"  # the bot may have stopped before it saved its cursor
+
+
+async def test_agent_keeps_its_other_rooms(own_node: Node) -> None:
+    from mcp import Client, StdioServerParameters  # it loads slowly
+
+    async with own_node.connect_as("ada") as ada:
+        await create_room(ada, "future", "app", "carol")
+    await upgrade_room(own_node, "future")
+    arguments, environment = ["mcp", "--room", "future", "--room", "ops"], own_node.apps.app.environment
+    async with Client(StdioServerParameters(command=str(UNIBUS), args=arguments, env=environment)) as agent:
+        listing = (await agent.call_tool("list_rooms", {})).structured_content
+    assert listing is not None
+    assert [room["name"] for room in listing["rooms"]] == ["ops"]
 
 
 async def test_upgraded_directory_stops_client(own_node: Node) -> None:

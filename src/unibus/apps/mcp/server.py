@@ -1,6 +1,7 @@
 """Assembles the server, which runs even while the bus is unreachable."""
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
@@ -14,10 +15,10 @@ from mcp.server.mcpserver.exceptions import ToolError
 from mcp.types import CallToolResult, InputRequiredResult, ToolAnnotations
 from pydantic import BaseModel
 
-from unibus import Client, Message, __version__, retry_outages
+from unibus import Client, Message, Room, __version__, retry_outages
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.mcp.tools import Session, Tools
-from unibus.errors import UnibusError, UnreachableError
+from unibus.errors import NodeOutdatedError, UnibusError, UnreachableError, UpgradeRequiredError
 
 CONNECT_WAIT = 5.0  # seconds that the start, and each tool call, waits for the first connection
 PROGRESS_INTERVAL = 5.0  # seconds; many clients give up after a minute without a notification
@@ -31,6 +32,8 @@ INSTRUCTIONS = (
 P = ParamSpec("P")
 T = TypeVar("T")
 Connect = Callable[[], AbstractAsyncContextManager[Client]]
+
+_log = logging.getLogger(__name__)
 
 
 class _Connection:
@@ -47,7 +50,7 @@ class _Connection:
     async def _hold(self) -> None:
         try:
             async with self._connect() as client:
-                rooms = {name: await client.room(name) for name in self._room_names}
+                rooms = await self._open_rooms(client)
                 cursors: dict[str, Message | datetime]
                 if self._last_error is None:
                     cursors = {room.id: message for room in rooms.values() for message in await room.history(1)}
@@ -58,6 +61,18 @@ class _Connection:
         except UnibusError as error:
             self._last_error = error
             raise
+
+    async def _open_rooms(self, client: Client) -> dict[str, Room]:
+        """Open the rooms, without those at a higher level, unless none would be left."""
+        rooms = {}
+        for name in self._room_names:
+            try:
+                rooms[name] = await client.room(name)
+            except (UpgradeRequiredError, NodeOutdatedError) as error:
+                if "room" not in error.extra or (not rooms and name == self._room_names[-1]):
+                    raise
+                _log.warning("not serving %s: %s", name, error.message)
+        return rooms
 
     async def wait(self) -> None:
         """Wait briefly for the session, and raise if it can never be opened."""

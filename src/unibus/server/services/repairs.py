@@ -1,0 +1,47 @@
+"""Identifies repairs: the records that take access away, which neither a quota nor a lack of space may refuse.
+
+Repairs cannot be repeated at will. Each one ends something that an earlier, refusable record granted. The exception is
+a recovery, which grants a device that the next one revokes, so only a few of those a day are repairs.
+"""
+
+from typing import get_args
+
+from unibus.model.bodies import (
+    DeviceAdd,
+    InviteWithdraw,
+    RecoveryReplace,
+    RoomLeave,
+    RoomRemove,
+    RoomRole,
+    RoomRotate,
+    RoomSetRole,
+    UserLock,
+    UserRekey,
+    UserRevoke,
+    UserRole,
+)
+from unibus.model.directory import Directory
+from unibus.model.records import Record
+from unibus.model.room import VerifiedRoom
+
+DAY = 86_400  # seconds
+RECOVERIES_PER_DAY = 5
+_ROOM_ROLES = get_args(RoomRole)  # highest first
+
+
+def is_repair(record: Record, directory: Directory, room: VerifiedRoom | None) -> bool:
+    """Return whether a valid record that is not applied yet is a repair. `room` is None for a directory record."""
+    match record.body:
+        case DeviceAdd() | RecoveryReplace():
+            signer = directory.devices[record.device]
+            recent = (device for device in directory.devices_of(signer.user)[1:] if device.added_at > record.at - DAY)
+            recoveries = sum(directory.devices[device.added_by].is_recovery for device in recent)
+            return signer.is_recovery and recoveries < RECOVERIES_PER_DAY
+        case RoomSetRole(user=user, role=role) if room:
+            return _ROOM_ROLES.index(role) > _ROOM_ROLES.index(room.roles[user])
+        case RoomRotate() if room:
+            return room.rotation_due(directory)
+        case UserRole(role=role):
+            return role == "member"
+        case body:  # `UserRekey` includes `DeviceRevoke`
+            return isinstance(body, UserRevoke | UserLock | UserRekey | InviteWithdraw | RoomRemove | RoomLeave)

@@ -65,6 +65,17 @@ def alter_record(raw: bytes, path: str, value: object) -> bytes:
     return token(header(kid=device("ada").nkey) if by_second else header(), payload)
 
 
+def pad_record(raw: bytes, size: int) -> bytes:
+    """Pad a record with whitespace to exactly `size` bytes, and sign it again with ada's first device."""
+    payload = dump_json(payload_of(raw))
+    # Base64url cannot have every length, so the header's is varied too.
+    for head in (dump_json(header()), dump_json(header()) + b" "):
+        length = (size - len(token(head, b""))) * 3 // 4
+        if len(padded := token(head, payload.ljust(length))) == size:
+            return padded
+    raise AssertionError(f"the record has more than {size} bytes")
+
+
 def card(by: str = "ada", typ: str = CARD_TYP, **changes: object) -> str:
     """Return ada's card with `changes` applied, signed by `by`."""
     ada = first_identity("ada")

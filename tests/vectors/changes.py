@@ -77,7 +77,9 @@ def change_vectors() -> Json:
     live.apply(_sign(live, "cyd", RoomLeave()))
     live.apply(_sign(live, "ada", RoomLeave(successor=user("bob"))))
     archived.add("zoe")
+    archived.add("bob", "cyd", role="reader")
     archived.apply(_sign(archived, "ada", RoomArchive()))
+    archived.apply(archived.sign_remove("bob"))
     archived.apply(_sign(archived, "zoe", RoomLeave()))
     archived.apply(_sign(archived, "ada", _deletion("ada")))
     _later_changes(dir_builder)
@@ -377,6 +379,7 @@ def _live_rejections(room: RoomBuilder) -> list[Rejection]:
 def _archived_rejections(room: RoomBuilder) -> list[Rejection]:
     return [
         ("a rotation in an archived room", room.sign_rotate().raw, ConstraintError),
+        ("a deletion by a reader who could never write", _sign(room, "cyd", _deletion("cyd")).raw, ForbiddenError),
         ("an addition to an archived room", room.sign_add("bob").raw, ConstraintError),
         ("a directory record", room.builder.sign_revoke("bob"), MalformedRecordError),
     ]

@@ -12,7 +12,7 @@ from tests.support.builders import (
     salt,
     user,
 )
-from tests.support.forging import REMOVED, alter_record, header, payload_of, token
+from tests.support.forging import REMOVED, alter_record, header, pad_record, payload_of, token
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import (
@@ -27,7 +27,7 @@ from unibus.errors import (
     WrongBusError,
 )
 from unibus.model.bodies import RoomAdd, RoomRotate, StrictModel, UserRevoke, UserRole
-from unibus.model.records import DIRECTORY, read_record, room_log, write_record
+from unibus.model.records import DEFAULT_MAX_BYTES, DIRECTORY, MAX_BYTES, read_record, room_log, write_record
 from unibus.model.room import VerifiedRoom
 
 Json = dict[str, object]
@@ -112,6 +112,7 @@ def _malformed_variants(raw: bytes) -> list[Rejection]:
         ("a payload with a byte order mark", token(header(), b"\xef\xbb\xbf" + json)),
         ("padded base64url", b".".join((head, body, signature + b"=="))),
         ("a changed payload", b".".join((head, body[:-4] + b"AAAA", signature))),
+        ("one byte more than its type allows", pad_record(raw, MAX_BYTES.get(payload["type"], DEFAULT_MAX_BYTES) + 1)),
         ("two parts", b".".join((head, body))),
         ("a future version", alter_record(raw, "v", 2)),
         ("a version of 1.0", alter_record(raw, "v", 1.0)),

@@ -68,7 +68,7 @@ class Devices:
         Raises:
             InvalidInputError: The name is invalid.
             ConstraintError: The name or the identity was used before, or the user has too many devices.
-            LimitReachedError: The user has added too many devices today.
+            LimitReachedError: The user's daily quota is spent.
         """
         return await self._add(
             create_device_card(identity, self._context.bus_id, self._context.user), check_device_name(name)

@@ -562,7 +562,7 @@ class Room:
         await self._log.append(lambda: limits)
 
     async def archive(self) -> None:
-        """Make the room permanently read-only. Requires the owner role.
+        """Make the room permanently read-only. Owners can still remove members. Requires the owner role.
 
         Raises:
             ForbiddenError: This identity is not an owner.

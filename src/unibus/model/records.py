@@ -39,7 +39,6 @@ from unibus.model.bodies import (
     DeviceAdd,
     DeviceRequest,
     Digest,
-    LogNote,
     LogUpgrade,
     RecoveryReplace,
     StrictModel,
@@ -51,8 +50,14 @@ from unibus.model.levels import is_supported
 TYP = "unibus-record+jws"
 DIRECTORY = "directory"
 ROOM_PREFIX = "room/"
-MAX_PLAIN_BYTES, MAX_WITH_CARD_BYTES = 1536, 5120
-"""Upper bounds on the size of an unpadded record, without and with a user's card."""
+DEFAULT_MAX_BYTES = 2048
+MAX_BYTES = {
+    **dict.fromkeys(("room.create", "room.topic"), 4096),
+    **dict.fromkeys(("bus.create", "user.admit", "user.join", "device.request"), 8192),
+    **dict.fromkeys(("device.add", "log.note"), 16_384),
+    **dict.fromkeys(("device.revoke", "user.rekey", "recovery.replace"), 40_960),
+}
+"""The maximum size of a signed record, for the types that need more than the default. All allow some whitespace."""
 RECORD_TYPES = DIRECTORY_TYPES | ROOM_TYPES
 NAME_FIELDS = frozenset({("handle",), ("name",)})
 """Body fields whose validation errors are reported as `NameInvalidError`."""
@@ -110,14 +115,6 @@ class Record(NamedTuple):
     def sequence(self) -> int:
         """The record's position in its log, from 1."""
         return self.head.sequence
-
-    @property
-    def padded(self) -> bool:
-        """Whether the record is longer than any compactly encoded one. Records with device keys always are."""
-        data_bytes = len(self.body.data) * 4 // 3 if isinstance(self.body, LogNote) else 0
-        return len(self.raw) - data_bytes > (
-            MAX_WITH_CARD_BYTES if isinstance(self.card, PublicKeyBundle) else MAX_PLAIN_BYTES
-        )
 
     @property
     def new_user(self) -> PublicKeyBundle:
@@ -200,6 +197,8 @@ def read_record(raw: bytes) -> Record:
             raise MalformedRecordError(
                 f"unknown record type {payload.type[:40]!r} for a {payload.log.partition('/')[0]} log"
             )
+        if len(raw) > (limit := MAX_BYTES.get(payload.type, DEFAULT_MAX_BYTES)):
+            raise MalformedRecordError(f"a {payload.type} record can have at most {limit:,} bytes, not {len(raw):,}")
         body = model.model_validate(payload.body)
         device = DeviceId(token.signer)
         return Record(

@@ -158,7 +158,7 @@ def test_too_many_fields_are_rejected_early() -> None:
 
 def test_field_name_is_sanitized_in_error() -> None:
     with pytest.raises(MalformedRecordError) as caught:
-        read_record(alter_record(ADMISSION, "body.\x1b[2J" + "x" * 30_000, 1))
+        read_record(alter_record(ADMISSION, "body.\x1b[2J" + "x" * 2000, 1))
     assert len(caught.value.message) < 200
     assert "\x1b" not in caught.value.message
 

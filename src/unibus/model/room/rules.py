@@ -212,6 +212,8 @@ def check_may_delete(state: RoomState, user: str, sender: str) -> None:
     """Raise `ForbiddenError` unless `user` may delete a message of `sender`."""
     if state.roles.get(user) != "owner" and (user != sender or user not in state.roles):
         raise ForbiddenError("only its sender or a room owner can delete a message")
+    if not state.has_had_write_access(user):
+        raise ForbiddenError("you have never had write access to this room, so you have no message to delete")
 
 
 def _check_delete(context: RuleContext, body: RoomDelete) -> None:
@@ -268,7 +270,8 @@ def check_room_record(state: RoomState, record: Record, directory: Directory, di
         raise ConstraintError("a room log must start with room.create and cannot contain it twice")
     if state.is_direct and isinstance(body, RoomRemove | RoomSetRole | RoomArchive):
         raise ConstraintError("a direct room cannot be archived, and its members and roles are fixed: leave it instead")
-    # Leaving must stay possible, because it is the only way to free the room's name.
-    if state.archived and not isinstance(body, RoomAccept | RoomLeave | RoomDelete):
+    # Leaving must stay possible, because it is the only way to free the room's name. Removing must too,
+    # because members can still read the history and append deletions.
+    if state.archived and not isinstance(body, RoomAccept | RoomLeave | RoomRemove | RoomDelete):
         raise ConstraintError("this room is archived and cannot be changed")
     RULES[type(body)](RuleContext(state, record, directory, directory_head), body)

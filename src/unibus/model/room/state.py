@@ -138,6 +138,10 @@ class RoomState:
         was_open = not self.archived or sequence < self.archived
         return was_open and self.role_at(user, sequence) in WRITERS
 
+    def has_had_write_access(self, user: str) -> bool:
+        """Return whether `user` is a writer, or was one while the room was open."""
+        return self.roles.get(user) in WRITERS or user in self._write_ended_at
+
     def write_access_ended_at(self, user: str) -> int | None:
         """Return the timestamp of the record that ended the write access of `user`, or None."""
         return self._write_ended_at.get(user, self._archived_at)

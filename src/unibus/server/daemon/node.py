@@ -154,6 +154,7 @@ def _create_services(
         audit=state.audit,
         bootstrap=state.bootstrap_token,
         on_created=state.data_dir.delete_token,
+        limits=options.records,
     )
     backups = BackupService(
         damage=state.damage,

@@ -53,10 +53,11 @@ from unibus.model.records import DIRECTORY, Record, is_unsupported_upgrade, read
 from unibus.model.room import VerifiedRoom, check_recipients
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import check_invite_after_restore
-from unibus.server.services.device_limits import RecoveryPriority, check_daily_limit
 from unibus.server.services.effects import Action, directory_actions, perform, revoked_access, room_actions
 from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
+from unibus.server.services.record_quota import RecordLimits, RecordQuota
+from unibus.server.services.recovery_priority import RecoveryPriority
 from unibus.server.services.room_index import index_changes, invitation_index_key
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
@@ -66,8 +67,6 @@ UNPRIVILEGED_RATE, UNPRIVILEGED_BURST = 1, 10
 """Records per second, and burst, that a user may append to one log without being an owner."""
 MAX_INVITATIONS = 32
 """Unanswered invitations from one inviter to one user."""
-NOTES_PER_DAY = 20
-"""Notes that a user may add to the directory, which every client downloads."""
 _MAX_RATE_LIMIT_KEYS = 10_000
 CLOCK_TOLERANCE = 300  # seconds between a record's `at` and this node's clock
 
@@ -89,6 +88,7 @@ class MembershipService:
         audit: AuditLog,
         bootstrap: Callable[[], str | None],
         on_created: Callable[[], None],
+        limits: RecordLimits,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self._cache = cache
@@ -100,7 +100,7 @@ class MembershipService:
         self._on_created = on_created
         self._monotonic = monotonic
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
-        self._note_limit = TokenBuckets(NOTES_PER_DAY / 86_400, NOTES_PER_DAY, _MAX_RATE_LIMIT_KEYS)
+        self._quota = RecordQuota(limits)
         self._recovery_priority = RecoveryPriority()
         self._tasks: set[asyncio.Task[Head]] = set()
 
@@ -236,7 +236,8 @@ class MembershipService:
             else:
                 try:
                     self._check_directory_record(record)
-                    with self._audit_entry(record) as entry:
+                    quota = self._quota.spend(record, NO_KEYS, cache.directory, None, self._monotonic())
+                    with quota, self._audit_entry(record) as entry:
                         await cache.append(record, None, extra_appends=(entry,))
                 except HeadConflictError:  # from the store too, if another node was first
                     self._recovery_priority.on_conflict(cache.directory, record, self._monotonic())
@@ -254,11 +255,6 @@ class MembershipService:
         directory.check(record)
         _refuse_unknown_level(record)
         self._recovery_priority.check(directory, record, self._monotonic())
-        check_daily_limit(directory, record, self._clock())
-        if isinstance(record.body, LogNote) and self._note_limit.acquire_or_delay(
-            self._signer(record), self._monotonic()
-        ):
-            raise LimitReachedError(f"a user can add at most {NOTES_PER_DAY} notes a day to the directory")
 
     async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Head:
         cache = self._cache
@@ -292,7 +288,8 @@ class MembershipService:
         check_sealed_keys(state, record, sealed, cache.directory)
         self._limit_unprivileged(record, privileged=state.roles.get(self._signer(record)) == "owner")
         index_entries = index_changes(record, state, cache.directory)
-        with self._audit_entry(record) as entry:
+        quota = self._quota.spend(record, sealed, cache.directory, state, self._monotonic())
+        with quota, self._audit_entry(record) as entry:
             await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
         return room_actions(record, state, cache.directory, sealed)
 
@@ -312,23 +309,19 @@ class MembershipService:
         return bool(entries) and entries[0].value == record.raw
 
     def _limit_unprivileged(self, record: Record, *, privileged: bool) -> None:
-        """Limit the rate and size of records that need no special role.
+        """Limit the rate of records that need no special role.
 
         Every append forces concurrent writers to sign again, so a member who rotated the key constantly could keep an
-        owner from removing them. Padded records are rejected because every connected client would download them.
+        owner from removing them.
         """
         if not privileged and isinstance(record.body, RoomRotate | RoomDelete | LogNote):
-            if record.padded:
-                raise InvalidInputError("this record is padded: encode its JSON without whitespace")
             delay = self._rate_limit.acquire_or_delay(f"{record.log} {self._signer(record)}", self._monotonic())
             if delay:
                 raise RateLimitedError("too many changes: retry in a second", retry_after=round(delay, 3))
 
     async def _limit_invitations(self, record: Record, state: VerifiedRoom) -> None:
-        """Bound the number and size of the records that invitees download without having agreed to anything."""
+        """Bound the number of records that invitees download without having agreed to anything."""
         body, directory = record.body, self._cache.directory
-        if isinstance(body, RoomCreate | RoomAdd) and record.padded and not directory.is_admin(self._signer(record)):
-            raise InvalidInputError("this record is padded: encode its JSON without whitespace")
         if isinstance(body, RoomAdd) and state.needs_consent(record, directory):
             prefix = invitation_index_key(body.user, self._signer(record))
             if len(await self._store.index_entries(prefix, prefix, MAX_INVITATIONS)) == MAX_INVITATIONS:

@@ -1,6 +1,7 @@
 """Whatever a thief or someone with a link token does first, the owner ends up with only their own devices."""
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -28,10 +29,9 @@ from unibus.errors import (
     RecoveryCodeRequiredError,
     UnknownUserError,
 )
-from unibus.model.bodies import MAX_DEVICES, UserRevoke
+from unibus.model.bodies import MAX_DEVICES, LogNote, UserRevoke
 from unibus.server.daemon.node import open_node
 from unibus.server.http.limits import HttpLimits
-from unibus.server.services.device_limits import MAX_PER_DAY
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -102,13 +102,14 @@ async def test_spares_from_before_and_during_a_revocation_do_not_survive(
 async def test_recovery_after_the_thief_has_used_up_every_limit(bus: SharedBus, theft: Theft) -> None:
     thief, key = theft.thief, await create_recovery_key(theft.owner)
     await thief.devices.revoke(["second"])
-    for number in range(MAX_PER_DAY - 2):
-        if len(device_names(thief)) == MAX_DEVICES:
-            with pytest.raises(ConstraintError, match="at most 10 devices"):
-                await thief.devices.add("one-more", random_identity())
-            await thief.devices.revoke(device_names(thief)[1:])
+    for number in range(MAX_DEVICES - 1):
         await thief.devices.add(f"spare-{number}", random_identity())
+    with pytest.raises(ConstraintError, match="at most 10 devices"):
+        await thief.devices.add("one-more", random_identity())
     await thief.devices.revoke([device_names(thief)[-1]])  # the largest record: nine devices and the recovery key
+    with suppress(LimitReachedError):
+        for _ in range(30):
+            await context_of(thief).writer.append_directory(lambda: LogNote(name="filler", data="A" * 8192))
     with pytest.raises(LimitReachedError):
         await thief.devices.add("one-more", random_identity())
     writer = context_of(thief).writer  # skips the client's own check

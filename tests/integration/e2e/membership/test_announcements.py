@@ -3,15 +3,10 @@
 import asyncio
 import json
 
-import pytest
-
 from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.internals import context_of
-from unibus import Client
-from unibus.crypto import jws
-from unibus.errors import InvalidInputError
-from unibus.model.records import TYP
+from unibus.model.bodies import LogNote
 from unibus.model.subjects import events
 
 
@@ -37,28 +32,14 @@ async def test_client_follows_changes_without_http(endpoint: BusEndpoint) -> Non
         ).keyring.get_current_key(room.state)
 
 
-async def rotate_padded(client: Client, room_id: str) -> None:
-    """Append a rotation padded with 1,000 spaces."""
-    context = context_of(client)
-    state = (await client.room(room_id)).state
-    change = context.writer.signer().rotate(state, client.directory, await context.keyring.get_current_key(state))
-    payload = jws.verify_compact(change.record, TYP).payload + b" " * 1000
-    await context.api.append(change.log, jws.sign(client.identity.signing, TYP, payload), change.sealed)
-
-
-async def test_padded_record_is_owner_only_and_not_inlined(endpoint: BusEndpoint) -> None:
+async def test_large_record_is_not_inlined(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
-        room = await ada.create_room("ops")
-        await room.add("bob")
-        bob_room = await bob.room("ops")
-        with pytest.raises(InvalidInputError, match="record is padded"):
-            await rotate_padded(bob, room.id)
         connection = await context_of(bob).connections.acquire()
         subscription = await connection.nats.subscribe(events(bob.user))
         await connection.flush_subscriptions()
-        await rotate_padded(ada, room.id)
+        await context_of(ada).writer.append_directory(lambda: LogNote(name="large", data="A" * 8192))
         assert not json.loads((await subscription.next_msg(TIMEOUT)).data).get("record")
         await connection.flush_subscriptions()
         await asyncio.gather(*context_of(bob).follower.tasks.values())
-        assert bob_room.state.epoch.number == 2
+        assert bob.directory.head == ada.directory.head

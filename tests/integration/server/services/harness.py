@@ -15,6 +15,7 @@ from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.interfaces import RevokedAccess
 from unibus.server.services.membership import MembershipService
 from unibus.server.services.queries import QueryService
+from unibus.server.services.record_quota import RecordLimits
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.sqlite.engine import SqliteStore
 
@@ -115,6 +116,7 @@ async def open_services(
             audit=audit,
             bootstrap=lambda: None if cache.directory.bus else bootstrap,
             on_created=lambda: effects.calls.append(("created",)),
+            limits=RecordLimits(),
         )
         yield ServiceHarness(
             store, cache, authorizer, membership, QueryService(cache, store, authorizer), effects, audit

@@ -1,20 +1,18 @@
 """A node that meets notes, and logs that a newer node has raised to a higher level."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 
 from tests.integration.server.services.harness import ServiceHarness
-from tests.support.builders import DirectoryBuilder, RoomBuilder, device, user
-from tests.support.forging import alter_record, header, payload_of, token
+from tests.support.builders import DirectoryBuilder, RoomBuilder, user
+from tests.support.forging import alter_record
 from unibus._util.tasks import cancel_tasks
-from unibus.crypto.encoding import dump_json
-from unibus.errors import ConstraintError, InvalidInputError, LimitReachedError, NodeOutdatedError, RateLimitedError
+from unibus.errors import ConstraintError, LimitReachedError, NodeOutdatedError, RateLimitedError
 from unibus.model.bodies import MAX_NOTE_LENGTH, LogNote, LogUpgrade, RoomRetention
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services.follower import RecordFollower, RevocationTracker
-from unibus.server.services.membership import NOTES_PER_DAY, UNPRIVILEGED_BURST
+from unibus.server.services.membership import UNPRIVILEGED_BURST
 from unibus.server.store.interface import Append
 
 UPGRADE = LogUpgrade(level=2)
@@ -48,18 +46,21 @@ async def test_unknown_level_is_refused(node: ServiceHarness, room: RoomBuilder,
 
 
 async def test_notes_are_limited(node: ServiceHarness, room: RoomBuilder, dir_builder: DirectoryBuilder) -> None:
-    for _ in range(NOTES_PER_DAY):
-        await node.membership.append_directory(user("bob"), raw := dir_builder.sign("bob", NOTE))
-        dir_builder.apply(raw)
-    with pytest.raises(LimitReachedError):
-        await node.membership.append_directory(user("bob"), dir_builder.sign("bob", NOTE))
-
     async def flood() -> None:
         for _ in range(100 * UNPRIVILEGED_BURST):
             await node.commit("bob", room, room.sign("bob", NOTE))
 
     with pytest.raises(RateLimitedError):
         await flood()
+
+    async def flood_as_owner() -> None:
+        for _ in range(30):
+            await node.commit("ada", room, room.sign("ada", NOTE))
+
+    with pytest.raises(LimitReachedError):
+        await flood_as_owner()
+    with pytest.raises(LimitReachedError):
+        await node.membership.append_directory(user("ada"), dir_builder.sign("ada", NOTE))
 
 
 async def test_room_at_a_higher_level_is_closed(
@@ -92,10 +93,3 @@ async def test_bus_at_a_higher_level_is_closed(node: ServiceHarness, dir_builder
     assert set(node.effects.calls) == {("truncated", user) for user in dir_builder.directory.users}
     with pytest.raises(NodeOutdatedError, match="the bus to level 2: upgrade this node"):
         node.authorizer.require_user(user("ada"))
-
-
-async def test_padded_note_is_refused(node: ServiceHarness, room: RoomBuilder) -> None:
-    change = room.sign("bob", NOTE)
-    padded = token(header(kid=device("bob").nkey), dump_json(payload_of(change.raw)) + b" " * 30_000, by="bob")
-    with pytest.raises(InvalidInputError, match="padded"):
-        await node.submit("bob", room, replace(change, raw=padded))

@@ -13,6 +13,13 @@ import { readJws, signJws } from "./signing.js";
 
 const RECORD_TYPE = "unibus-record+jws";
 const MAX_RECORD_SIZE = 65_536;
+const MAX_SIZES = [
+  [4096, ["room.create", "room.topic"]],
+  [8192, ["bus.create", "user.admit", "user.join", "device.request"]],
+  [16_384, ["device.add", "log.note"]],
+  [40_960, ["device.revoke", "user.rekey", "recovery.replace"]],
+];
+const maxSize = (type) => MAX_SIZES.find(([, types]) => types.includes(type))?.[0] ?? 2048;
 const MAX_COMMAS = 100;
 const MAX_LEVEL = 1;
 
@@ -97,6 +104,7 @@ export async function readRecord(text, log) {
     if (!PAYLOAD(payload)) throw new Error("invalid fields");
     const bodies = payload.log === "directory" ? DIRECTORY : ROOM;
     if (!Object.hasOwn(bodies, payload.type)) throw new Error("unknown type");
+    if (text.length > maxSize(payload.type)) throw new Error("too large for its type");
     const schema = bodies[payload.type];
     for (const name of ["handle", "name"])
       check(schema.fields[name]?.(payload.body[name] ?? null) ?? true, `invalid ${name}`, "name-invalid");

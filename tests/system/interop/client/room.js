@@ -133,13 +133,15 @@ export class Room {
     const { archived } = this.state;
     const pair = directHandles(this.name);
     check(!pair || !["room.remove", "room.role", "room.archive"].includes(type), "not allowed in a direct room");
-    check(!archived || ["room.accept", "room.leave", "room.delete"].includes(type), "the room is archived");
+    check(!archived || ["room.accept", "room.leave", "room.remove", "room.delete"].includes(type), "the room is archived");
     const roles = new Map(this.state.roles);
     const invited = new Map([...this.state.invited].filter(([, { inviter }]) => onBus(inviter))); // user → {role, inviter}
     const result = (holders = []) => ({ roles, invited, archived: archived || type === "room.archive", holders });
     if (type === "room.delete") {
       const role = roles.get(signer);
       check(role === "owner" || (role && signer === body.sender), "not the sender or an owner", "forbidden");
+      const wasWriter = this.states.some((state) => ["owner", "member"].includes(state.roles.get(signer)));
+      check(wasWriter, "the signer never had write access", "forbidden");
       return result();
     }
     if (type === "room.accept") {

@@ -130,7 +130,7 @@ const Member = ({ room, member, manage, invited }) => html`
       <strong>${member.handle}</strong>
       <small>${capitalize(member.role)}${member.me && " · you"}${member.verified && " · verified"}${invited && " · invited"}</small>
     </div>
-    ${manage && !member.me && html`<${IconButton} icon="x" label="Remove ${member.handle}" onClick=${() => remove(room, member)} />`}
+    ${room.role === "owner" && !room.direct && !member.me && html`<${IconButton} icon="x" label="Remove ${member.handle}" onClick=${() => remove(room, member)} />`}
     ${manage && !invited && html`<${IconButton} icon="pencil" label="Change the role of ${member.handle}" onClick=${() => setRole(room, member)} />`}
     <${IconButton} icon="shield-check" label="Fingerprint of ${member.handle}" onClick=${() => compareFingerprint(member)} />
   </div>`;

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.model.records import Record
 
+MAX_INLINE_BYTES = 5120  # with a sealed key, this fits in the 8 KiB that clients accept
+
 
 def build_announcements(
     users: Iterable[str], record: Record, sealed: Mapping[str, bytes], *, private: bool
@@ -17,7 +19,7 @@ def build_announcements(
     On a `private` bus it includes the record and the user's sealed key, so that users do not all fetch them at once.
     """
     event: dict[str, object] = {"log": record.log, "sequence": record.sequence, "hash": record.head.hash}
-    if private and not record.padded:  # a record padded with whitespace could send 64 KB to thousands of users
+    if private and len(record.raw) <= MAX_INLINE_BYTES:
         event["record"] = record.raw.decode("ascii")
     body = dump_json(event)
     for user in users:

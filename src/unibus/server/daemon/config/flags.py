@@ -117,6 +117,9 @@ class NodeFlags(_Section):
     blob_max: Annotated[str, Flag("Maximum blob size. K, M, G and T are powers of 1024.", metavar="SIZE")] = "10G"
     blob_quota_user: Annotated[str, Flag("Blob storage per user.", metavar="SIZE")] = "10G"
     blob_quota_total: Annotated[str, Flag("Blob storage for all users together.", metavar="SIZE")] = "100G"
+    record_quota: Annotated[int, Flag("Records per user and day.", click.IntRange(min=1))] = 10_000
+    record_quota_bytes: Annotated[str, Flag("Records and sealed keys per user and day.", metavar="SIZE")] = "512M"
+    directory_quota_bytes: Annotated[str, Flag("Device records and notes per user and day.", metavar="SIZE")] = "256K"
     abandoned_days: Annotated[
         int, Flag("Days to keep a room's messages and blobs once none of its members is a user.", _NON_NEGATIVE)
     ] = int(GRACE_PERIOD // SECONDS_PER_DAY)

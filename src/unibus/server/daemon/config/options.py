@@ -25,6 +25,7 @@ from unibus.server.http.forwarding import TrustedProxies
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
 from unibus.server.services.blob_quota import BlobLimits
+from unibus.server.services.record_quota import RecordLimits
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +41,7 @@ class Options:
     nats_server: Path | None
     node_name: str
     blobs: BlobLimits = field(default_factory=BlobLimits)
+    records: RecordLimits = field(default_factory=RecordLimits)
     limits: HttpLimits = field(default_factory=HttpLimits)
     tls: TlsFiles | None = None
     tls_auto: bool = False
@@ -136,6 +138,11 @@ def resolve(flags: Flags) -> Options:
             max_blob_bytes=_parse_size_flag(flags.blob_max, "--blob-max"),
             max_user_bytes=_parse_size_flag(flags.blob_quota_user, "--blob-quota-user"),
             max_total_bytes=_parse_size_flag(flags.blob_quota_total, "--blob-quota-total"),
+        ),
+        records=RecordLimits(
+            records=flags.record_quota,
+            total_bytes=_parse_size_flag(flags.record_quota_bytes, "--record-quota-bytes"),
+            directory_bytes=_parse_size_flag(flags.directory_quota_bytes, "--directory-quota-bytes"),
         ),
         limits=_limits(flags),
         tls=_tls(flags),

@@ -1,33 +1,11 @@
-"""The daemon's limits on device records, which need no role and are permanent. Revocations are never limited."""
+"""Lets a recovery key win the race for the directory's head against a thief."""
 
-from unibus.errors import LimitReachedError, RateLimitedError
-from unibus.model.bodies import DeviceAdd, DeviceRevoke, InviteCreate, RecoveryReplace
+from unibus.errors import RateLimitedError
+from unibus.model.bodies import DeviceRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import Record
 
-MAX_PER_DAY = 20
-"""Device invites, and new devices, that a user may sign in a day. The recovery key has its own allowance."""
-_DAY = 86_400  # seconds
 PRIORITY_SECONDS = 5.0
-
-
-def check_daily_limit(directory: Directory, record: Record, now: float) -> None:
-    """Raise `LimitReachedError` if a valid record exceeds `MAX_PER_DAY`, according to the log. `now` is a Unix time."""
-    body = record.body
-    if isinstance(body, InviteCreate) and body.role == "device":
-        invites = directory.invites.values()
-        earlier = [(invite.device, invite.created_at) for invite in invites if invite.role == "device"]
-    elif isinstance(body, DeviceAdd | RecoveryReplace):
-        devices = directory.devices_of(directory.user_of(record.device))[1:]
-        earlier = [(device.added_by, device.added_at) for device in devices]
-    else:
-        return
-    signer = directory.devices[record.device]
-    recent = [directory.devices[device] for device, at in earlier if at > now - _DAY]
-    if sum((device.user, device.is_recovery) == (signer.user, signer.is_recovery) for device in recent) >= MAX_PER_DAY:
-        raise LimitReachedError(
-            f"a user can invite or add at most {MAX_PER_DAY} devices a day: try again tomorrow, or run unibus recover"
-        )
 
 
 class RecoveryPriority:

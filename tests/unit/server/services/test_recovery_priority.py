@@ -1,4 +1,4 @@
-"""The daily limit on new devices, and the priority of a recovery key."""
+"""The priority of a recovery key."""
 
 import pytest
 
@@ -6,12 +6,10 @@ from tests.support.builders import SIGNED_AT
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
 from unibus.crypto.invites import InviteToken
-from unibus.errors import LimitReachedError, RateLimitedError
+from unibus.errors import RateLimitedError
 from unibus.model.bodies import InviteCreate, StrictModel
 from unibus.model.records import Record, read_record
-from unibus.server.services.device_limits import MAX_PER_DAY, PRIORITY_SECONDS, RecoveryPriority, check_daily_limit
-
-DAY = 86_400
+from unibus.server.services.recovery_priority import PRIORITY_SECONDS, RecoveryPriority
 
 
 def signed(machine: Machine, body: StrictModel) -> Record:
@@ -20,31 +18,6 @@ def signed(machine: Machine, body: StrictModel) -> Record:
 
 def invitation(machine: Machine) -> Record:
     return signed(machine, InviteCreate(invite=random_identity().device.nkey, role="device", expires=SIGNED_AT + 1))
-
-
-def addition(machine: Machine) -> Record:
-    card = Machine(machine.world).card_for(machine.user)
-    return signed(machine, machine.keys.add_device(machine.world.directory, card, "new"))
-
-
-def test_daily_limit_counts_all_devices_of_a_user_but_not_the_recovery_key() -> None:
-    world = World()
-    first, other = Machine.new_user(world, "owner"), Machine.new_user(world, "other")
-    recovery, second = first.add(None), first.add("second")
-    for number in range(MAX_PER_DAY - 2):
-        check_daily_limit(world.directory, addition(first), SIGNED_AT)
-        first.revoke(second.add(f"spare-{number}"))
-    for _ in range(MAX_PER_DAY):
-        check_daily_limit(world.directory, record := invitation(second), SIGNED_AT)
-        second.append(record.body)
-
-    for build in (addition, invitation):
-        with pytest.raises(LimitReachedError, match="20 devices a day"):
-            check_daily_limit(world.directory, build(first), SIGNED_AT + DAY - 1)
-        check_daily_limit(world.directory, build(first), SIGNED_AT + DAY)
-        check_daily_limit(world.directory, build(recovery), SIGNED_AT)
-        check_daily_limit(world.directory, build(other), SIGNED_AT)
-    check_daily_limit(world.directory, signed(first, first.revocation(second)), SIGNED_AT)
 
 
 @pytest.mark.parametrize("is_admin", [False, True])

@@ -17,10 +17,10 @@ from tests.integration.server.services.harness import open_services
 from tests.support.node_options import node_options
 from tests.support.paths import ROOT
 from unibus.client._signals import rules
-from unibus.crypto import frames, httpsig, jws
+from unibus.crypto import frames, httpsig
 from unibus.crypto.encoding import transcript
 from unibus.errors import BY_CODE, UnibusError
-from unibus.model import bodies, subjects
+from unibus.model import bodies, records, subjects
 from unibus.model.api import schemas
 from unibus.model.api.problem import from_problem, to_problem
 from unibus.model.bodies import MAX_ROOM_MEMBERS
@@ -248,7 +248,7 @@ def numbers(text: str) -> list[int]:
 @pytest.mark.parametrize(
     ("item", "expected"),
     [
-        ("record", [jws.MAX_BYTES]),
+        ("record", [records.DEFAULT_MAX_BYTES, max(records.MAX_BYTES.values())]),
         ("body with a record", [LIMITS.record_body]),
         ("body with a record and sealed keys", [schemas.MAX_REQUEST_BYTES, MAX_ROOM_MEMBERS]),
         ("members of a room", [MAX_ROOM_MEMBERS]),

@@ -38,7 +38,10 @@ LARGEST_FIELDS: dict[str, object] = {
     "data": "A" * MAX_NOTE_LENGTH,
     "level": 2**16,
 }
-DEVICE_FIELDS = {"card": create_device_card(ADA, ANY_DIGEST, KEYS[0]).text, "sealed": dict.fromkeys(KEYS, SEED)}
+DEVICE_FIELDS: dict[str, object] = {
+    "card": create_device_card(ADA, ANY_DIGEST, KEYS[0]).text,
+    "sealed": dict.fromkeys(KEYS, SEED),
+}
 OVERRIDES: dict[str, dict[str, object]] = {
     **dict.fromkeys(("device.request", "device.add", "device.revoke", "user.rekey", "recovery.replace"), DEVICE_FIELDS),
     "room.create": {"name": "\N{GRINNING FACE}" * 64},

@@ -188,7 +188,7 @@ class RoomBuilder:
     ) -> None:
         self.builder = builder
         self.records: list[bytes] = []
-        self.state = VerifiedRoom(builder.bus, room_id(builder.bus, user(owner), salt(name)))
+        self.state = VerifiedRoom(builder.bus, room_id(builder.bus, user(owner), salt(name), name))
         self.created = self.sign(
             owner,
             RoomCreate(name=name, salt=salt(name), history=history, epoch=self.epoch(history), sealed=ANY_DIGEST),

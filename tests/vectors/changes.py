@@ -103,6 +103,7 @@ def change_vectors() -> Json:
             room_case(ownerless, [("a void invitation", ownerless.sign("cyd", RoomAccept()).raw, ForbiddenError)]),
             _invitation_case(dir_builder),
             _direct_case(dir_builder),
+            *_direct_id_cases(dir_builder),
             _invalid_names(dir_builder),
             _topic_cases(dir_builder),
             *_backup_room_cases(dir_builder),
@@ -128,7 +129,10 @@ def _backup_room_cases(dir_builder: DirectoryBuilder) -> list[Json]:
         ("a backup user creates a room", "cron", "own"),
         ("a direct room with a backup user", "ada", "@ada,cron"),
     ):
-        room.records, room.state = [], VerifiedRoom(dir_builder.bus, room_id(dir_builder.bus, user(by), salt(name)))
+        room.records, room.state = (
+            [],
+            VerifiedRoom(dir_builder.bus, room_id(dir_builder.bus, user(by), salt(name), name)),
+        )
         body = RoomCreate(name=name, salt=salt(name), history="shared", epoch=room.epoch("shared"), sealed=ANY_DIGEST)
         cases.append(room_case(room, [(comment, _sign(room, by, body).raw, ConstraintError)]))
     return cases
@@ -176,15 +180,26 @@ def _invitation_case(dir_builder: DirectoryBuilder) -> Json:
 
 def _direct_case(dir_builder: DirectoryBuilder) -> Json:
     room = RoomBuilder(dir_builder, "cyd", name="@cyd,zoe")
-    room.apply(room.sign_add("zoe", by="cyd", role="owner"))
     room.accept("zoe")
     room.apply(room.sign("cyd", RoomLeave()))
     rows = [
         ("a third user in a direct room", room.sign_add("bob", by="zoe", role="owner")),
-        ("a direct room's user who is not an owner", room.sign_add("cyd", by="zoe")),
+        ("a user who left a direct room is added again", room.sign_add("cyd", by="zoe", role="owner")),
         ("a direct room is archived", room.sign("zoe", RoomArchive())),
     ]
     return room_case(room, [(comment, change.raw, ConstraintError) for comment, change in rows])
+
+
+def _direct_id_cases(dir_builder: DirectoryBuilder) -> list[Json]:
+    """Describe an admin's direct room, whose other user is a member at once, and one with an ordinary room's id."""
+    room = RoomBuilder(dir_builder, name="@ada,zoe")
+    cases = [room_case(room, [("accepting as a member", room.sign("zoe", RoomAccept()).raw, ForbiddenError)])]
+    body = read_record(room.records[0]).body
+    room.records, room.state = (
+        [],
+        VerifiedRoom(dir_builder.bus, room_id(dir_builder.bus, user("ada"), salt("@ada,zoe"))),
+    )
+    return [*cases, room_case(room, [("an id from the creator", _sign(room, "ada", body).raw, ConstraintError)])]
 
 
 def _later_changes(dir_builder: DirectoryBuilder) -> None:
@@ -210,6 +225,8 @@ def _later_changes(dir_builder: DirectoryBuilder) -> None:
     dir_builder.admit("hal")
     for name, handle in (("lapsed", "ivy"), ("stale", "jon")):
         dir_builder.apply(dir_builder.sign("ada", _invitation(name, handle, seconds=1)))
+    dir_builder.apply(dir_builder.sign("ada", _invitation("after a later record", seconds=1)))
+    dir_builder.apply(_join_record(dir_builder, "after a later record", "kim"))  # earlier records expire no invite
     dir_builder.at = SIGNED_AT + 2  # another admin may take over an expired reservation
     dir_builder.apply(dir_builder.sign("bob", _invitation("renewed", "ivy")))
     dir_builder.at = SIGNED_AT

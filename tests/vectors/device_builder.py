@@ -150,7 +150,7 @@ class DeviceRoom:
     def __init__(self, bus: DeviceBus, creator: str, name: str) -> None:
         self.bus = bus
         self.records: list[bytes] = []
-        self.state = VerifiedRoom(bus.id, room_id(bus.id, bus.user(creator), salt(name)))
+        self.state = VerifiedRoom(bus.id, room_id(bus.id, bus.user(creator), salt(name), name))
         body = RoomCreate(name=name, salt=salt(name), history="shared", epoch=self.epoch(), sealed=ANY_DIGEST)
         self.append(creator, body)
 

@@ -1,12 +1,15 @@
 """Answers invitations and opens direct rooms."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from itertools import count
 
 from unibus.client._context import ClientContext
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.invitations import Invitation, fetch_invitations
 from unibus.client._logs.lookalikes import skeletons
 from unibus.client._logs.naming import choose_direct_room, find_user, how_to_free_name
+from unibus.crypto.encoding import b64u
 from unibus.errors import (
     ConstraintError,
     InvalidInputError,
@@ -17,7 +20,7 @@ from unibus.errors import (
 )
 from unibus.model.bodies import RoomAccept, RoomLeave
 from unibus.model.names import DIRECT_PREFIX, ROOM_ID, direct_room_name
-from unibus.model.records import room_log
+from unibus.model.records import room_id, room_log
 from unibus.model.room import VerifiedRoom
 
 
@@ -37,26 +40,36 @@ async def decline_invitation(context: ClientContext, invitation: Invitation | st
 
 
 async def open_direct_room(context: ClientContext, handle: str) -> str:
-    """Return the id of a direct room in which the other user is a member or invited. It is safe to interrupt."""
+    """Return the id of the direct room that neither user has left, after creating or accepting it if necessary.
+
+    Both users try the same ids in the same order, so if they create the room at the same moment, only one succeeds.
+    """
     directory = await context.replica.sync_directory()
     other = find_user(directory, handle)
     if other.user == context.user:
         raise InvalidInputError(f"{other.handle} is your own handle: a direct room needs another user")
     name = direct_room_name(directory.handle_of(context.user), other.handle)
+    pair = {context.user, other.user}
     room = choose_direct_room(await context.resolver.find(name))
-    if room is None or other.user not in room.roles:
-        invitations = await fetch_invitations(context.api, context.replica)
-        if invitation := next((item for item in invitations if item.name == DIRECT_PREFIX + other.handle), None):
-            await accept_invitation(context, invitation)
-            room = choose_direct_room(await context.resolver.find(name))
-    log = context.room_log(room.id if room else await context.writer.create_room(name, "shared"))
-    if other.user not in log.state.participants(context.directory):
-        try:
-            await log.add(lambda: other.user, "owner")
-        except ConstraintError:
-            if other.user not in log.state.participants(context.directory):  # else another process was faster
-                raise
-    return log.id
+    if room is not None and room.participants(context.directory) == pair:
+        return room.id
+    candidate = ""
+
+    async def create_if_missing() -> SignedChange | None:
+        nonlocal candidate
+        for number in count():
+            salt = b64u(number.to_bytes(16))
+            candidate = room_id(context.bus_id, context.user, salt, name)
+            with suppress(NotFoundError):  # it does not exist, or this user has left it
+                await context.replica.sync_room(candidate, as_invitee=True)
+            if (state := context.replica.rooms.get(candidate)) is None:
+                return context.writer.signer().create_room(context.directory, name, "shared", salt)[1]
+            if state.participants(context.directory) == pair:
+                break
+        return None
+
+    await context.writer.append(create_if_missing, None)
+    return await accept_invitation(context, candidate)
 
 
 async def _open_invitation(context: ClientContext, invitation: Invitation | str) -> VerifiedRoom:
@@ -107,11 +120,11 @@ def _check_distinct(name: str, rooms: Mapping[str, str]) -> None:
     keys = skeletons(name)
     if any(key.startswith(DIRECT_PREFIX) for key in keys):
         raise InvalidInputError(f"cannot accept {name!r}, which looks like a direct room but is not one: decline it")
-    for room_id, other in rooms.items():
+    for other_id, other in rooms.items():
         if keys & skeletons(other):
             raise InvalidInputError(
                 f"cannot accept {name!r}, which could be mistaken for your room {other!r}: "
-                f"decline it, or {how_to_free_name(room_id)}"
+                f"decline it, or {how_to_free_name(other_id)}"
             )
 
 

@@ -16,7 +16,6 @@ from unibus.errors import NotFoundError, RoomMissingError, UnibusError
 from unibus.model.api.schemas import MAX_PAGE_SIZE
 from unibus.model.bodies import (
     RoomAccept,
-    RoomAdd,
     RoomArchive,
     RoomCreate,
     RoomDelete,
@@ -28,6 +27,7 @@ from unibus.model.bodies import (
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, Record
 from unibus.model.room import VerifiedRoom
+from unibus.model.room.state import added_member
 
 EventKind = Literal[
     "invited", "uninvited", "added", "removed", "role_changed", "archived", "deleted", "device_added", "device_revoked"
@@ -65,12 +65,11 @@ class Event:
     device: str | None = None
 
 
-def _changes(record: Record, signer: str) -> Iterator[tuple[EventKind, str | None]]:
+def _changes(record: Record, directory: Directory) -> Iterator[tuple[EventKind, str | None]]:
+    signer = directory.user_of(record.device)
     match record.body:
         case RoomCreate() | RoomAccept():
             yield "added", signer
-        case RoomAdd(user=user):
-            yield "added", user
         case RoomRemove(user=user) | UserRevoke(user=user):
             yield "removed", user
         case RoomLeave(successor=successor):
@@ -83,6 +82,8 @@ def _changes(record: Record, signer: str) -> Iterator[tuple[EventKind, str | Non
             yield "deleted", sender
         case RoomArchive():
             yield "archived", None
+    if added := added_member(record, directory):
+        yield "added", added[0]
 
 
 class EventStream:
@@ -205,7 +206,7 @@ class EventStream:
     def _emit(self, room: VerifiedRoom, record: Record) -> None:
         handle_of, signer = self._context.directory.handle_of, self._context.directory.user_of(record.device)
         message_id = record.body.message_id if isinstance(record.body, RoomDelete) else None
-        for kind, user in _changes(record, signer):
+        for kind, user in _changes(record, self._context.directory):
             sequences = record.sequence - 1, record.sequence
             if user and record.log != DIRECTORY and not any(room.role_at(user, number) for number in sequences):
                 continue  # only an invitation has changed

@@ -149,7 +149,8 @@ class Client:
 
         Args:
             handle: The user to revoke.
-            recovery_code: This user's recovery code, if they have one and revoke an admin or themselves.
+            recovery_code: This user's recovery code, if they have one and revoke an admin, themselves, or more than
+                three users in a day.
 
         Returns:
             What was done in each room, and what remains. A failure in a room is reported here, and not raised.
@@ -311,8 +312,8 @@ class Client:
     async def direct(self, handle: str) -> Room:
         """Open the direct room with a user, which nobody else can ever be in.
 
-        If necessary, this accepts the user's invitation, creates the room, or invites the user again. Until they
-        accept, they are in `Room.invited` and read nothing.
+        If necessary, this accepts the user's invitation, or creates the room and invites them. Until they accept, they
+        are in `Room.invited` and read nothing. After either user has left or declined, this opens a new room.
 
         Args:
             handle: The other user.
@@ -448,17 +449,24 @@ class Client:
         """
         return await verify_node(self._context, progress)
 
-    async def purge_room(self, room_id: str) -> None:
+    async def purge_room(self, room_id: str, *, recovery_code: str | None = None) -> None:
         """Delete the messages and blobs of a room that has no active members. Requires the admin role.
 
         Args:
             room_id: The room's id, as shown in the audit log.
+            recovery_code: This user's recovery code, if they have one.
 
         Raises:
             ForbiddenError: This identity is not an admin.
             NotFoundError: There is no abandoned room with this id.
         """
-        await self._context.api.delete(URL(f"/v1/rooms/{check_room_id(room_id)}/content"))
+        api, target = self._context.api, URL(f"/v1/rooms/{check_room_id(room_id)}/content")
+        async with contextlib.AsyncExitStack() as stack:
+            if recovery_code is not None:
+                await self._context.replica.sync_directory()
+                key = self._context.writer.recovery_identity(recovery_code).signing
+                api = await stack.enter_async_context(api.signing_with(key))
+            await api.delete(target)
 
     async def health(self, *, timeout: float = 3.0) -> list[NodeHealth]:
         """Fetch the health, posture and storage use of every configured or advertised node, concurrently.

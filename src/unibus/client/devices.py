@@ -276,7 +276,9 @@ class Devices:
 
         await context.writer.append_directory(body, current)
 
-    async def lock(self, handle: str, *, keep: Iterable[str] = ()) -> Sequence[Device]:
+    async def lock(
+        self, handle: str, *, keep: Iterable[str] = (), recovery_code: str | None = None
+    ) -> Sequence[Device]:
         """Revoke another user's devices permanently. Requires the admin role.
 
         The user returns with their recovery code or a kept device. Until then only the server keeps a thief out,
@@ -285,6 +287,7 @@ class Devices:
         Args:
             handle: The user.
             keep: The names of devices that the user still has.
+            recovery_code: This user's recovery code, if they have one and lock or revoke over three users in a day.
 
         Returns:
             The devices that this call revoked.
@@ -303,7 +306,7 @@ class Devices:
             locked[:] = [device for device in context.directory.active_devices(user) if device not in kept]
             return UserLock(user=user, devices=[device.id.nkey for device in locked]) if locked else None
 
-        await context.writer.append_directory(body)
+        await context.writer.append_directory(body, recovery_code)
         return [context.directory.devices[device.id] for device in locked]
 
 

@@ -183,7 +183,7 @@ class Epoch(StrictModel):
 
 
 class RoomCreate(StrictModel):
-    """The room's first record. Its signer becomes the owner. `salt` and signer give the room its id."""
+    """The room's first record. Its signer becomes the owner. In a direct room, it also adds the other user."""
 
     name: Annotated[str, Field(pattern=r"(?s)^(.{0,64}|@.{0,65})$")]  # a direct room's name holds two handles
     salt: Salt

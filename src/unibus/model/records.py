@@ -46,6 +46,7 @@ from unibus.model.bodies import (
     UserJoin,
 )
 from unibus.model.levels import is_supported
+from unibus.model.names import direct_handles
 
 TYP = "unibus-record+jws"
 DIRECTORY = "directory"
@@ -144,9 +145,9 @@ def room_log(room: str) -> str:
     return ROOM_PREFIX + room
 
 
-def room_id(bus: str, creator: str, salt: str) -> str:
-    """Derive a room's ID. It is bound to the creator, so no other user can claim it."""
-    digest = sha256(transcript("unibus room id v1", bus, creator, salt)).digest()
+def room_id(bus: str, creator: str, salt: str, name: str = "") -> str:
+    """Derive a room's ID. No other user can claim it: it is bound to the creator, or a direct room's to both users."""
+    digest = sha256(transcript("unibus room id v1", bus, name if direct_handles(name) else creator, salt)).digest()
     return base64.b32encode(digest).decode("ascii").lower()[:26]
 
 

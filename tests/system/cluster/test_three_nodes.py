@@ -19,6 +19,7 @@ from tests.support.cli import UNIBUS
 from tests.support.clients import tail
 from tests.support.cluster import Cluster, ClusterNode
 from tests.support.daemon import run_until_exit
+from tests.support.direct_rooms import write_at_once
 from tests.support.load import assert_delivered_once_in_order, send_numbered
 from tests.support.processes import nats_server_pids
 from tests.system.cluster.workload import add_users_until
@@ -58,6 +59,15 @@ async def test_history_is_complete_on_every_node(shared_cluster: Cluster) -> Non
                 sent += [await room.send(bytes(size)) for size in (1, 2, 999_000)]
                 assert [message.position for message in await view.history(2)] == sent[-2:]
                 assert [message.position async for message in view.messages("start", follow=False)] == sent
+
+
+async def test_simultaneous_first_direct_messages(shared_cluster: Cluster) -> None:
+    async with (
+        shared_cluster.connect_as("carol", "n1", only=True) as carol,
+        shared_cluster.connect_as("dave", "n2", only=True) as dave,
+        shared_cluster.connect_as("dave", "n3", only=True) as elsewhere,
+    ):
+        await write_at_once([dave, elsewhere, carol], rounds=5)
 
 
 @pytest.mark.smoke

@@ -1,6 +1,7 @@
 """`unibus room leave|role|topic|rotate|retain|archive|purge`."""
 
 from collections.abc import Callable, Coroutine
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -9,6 +10,7 @@ from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_duration
 from unibus.cli.text_arguments import TextCommand
 from unibus.cli.users.invite import parse_duration
+from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.formats import check_room_id, format_size, parse_size
 
 if TYPE_CHECKING:
@@ -122,12 +124,13 @@ def archive(cli: CliContext, room: str) -> None:
 
 @click.command("purge")
 @click.argument("room", metavar="ROOM-ID")
+@recovery_file_option
 @pass_cli
-def purge(cli: CliContext, room: str) -> None:
+def purge(cli: CliContext, room: str, recovery_file: Path | None) -> None:
     """Delete an abandoned room's data (admins only).
 
     Deletes the messages and blobs of a room that has no active members. Find its id with `unibus audit`.
     """
     check_room_id(room)
-    cli.run_with_client(lambda client: client.purge_room(room))
+    run_with_code(cli, recovery_file, lambda client, code: client.purge_room(room, recovery_code=code))
     cli.print_result({"purged": room}, "deleted the room's messages and blobs; its records are kept")

@@ -105,14 +105,18 @@ def revoke(cli: CliContext, handle: str, recovery_file: Path | None) -> None:
 @command.command("lock", epilog=examples("unibus user lock bob", "unibus user lock bob --keep desktop"))
 @click.argument("handle")
 @click.option("--keep", multiple=True, metavar="NAME", help="Keep this device of theirs. Repeatable.")
+@recovery_file_option
 @pass_cli
-def lock(cli: CliContext, handle: str, keep: tuple[str, ...]) -> None:
+def lock(cli: CliContext, handle: str, keep: tuple[str, ...], recovery_file: Path | None) -> None:
     """Permanently revoke another user's devices (admins only).
 
     The user keeps their handle and rooms, and returns with their recovery code or a kept device. Only they can replace
     their key, so until then only the server keeps a thief out.
     """
-    names = [device.name for device in cli.run_with_client(lambda client: client.devices.lock(handle, keep=keep))]
+    locked = run_with_code(
+        cli, recovery_file, lambda client, code: client.devices.lock(handle, keep=keep, recovery_code=code)
+    )
+    names = [device.name for device in locked]
     step = f"connects from {' or '.join(keep)}" if keep else "runs `unibus recover`"
     outcome = f"revoked {', '.join(names)}; their key is exposed until {handle} {step}"
     cli.print_result(

@@ -10,7 +10,7 @@ import asyncio
 import logging
 import ssl
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
@@ -112,6 +112,17 @@ class ControlApi:
     async def close(self) -> None:
         """Close the HTTP session. Idempotent."""
         await self._session.close()
+
+    @asynccontextmanager
+    async def signing_with(self, key: SigningKey) -> AsyncIterator["ControlApi"]:
+        """Open another session with the same nodes, whose requests `key` signs."""
+        api = ControlApi(str(self.url), key, time.time, self._timeout, self.tls)
+        api.nodes, api.bus = self.nodes, self.bus
+        await api.open()
+        try:
+            yield api
+        finally:
+            await api.close()
 
     async def get_bus(self) -> BusView:
         """Fetch the bus's public description."""

@@ -52,7 +52,7 @@ from unibus.model.bodies import (
 from unibus.model.directory import Directory
 from unibus.model.directory.device_rules import check_signer_rank
 from unibus.model.directory.state import DirectoryState
-from unibus.model.names import check_handle
+from unibus.model.names import check_handle, direct_handles
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record, room_id, room_log, write_record
 from unibus.model.room import VerifiedRoom
 from unibus.model.room.rules import check_not_full
@@ -118,13 +118,16 @@ class RecordSigner:
         raw = write_record(signing, room.bus, log, room.head, body, at=self.timestamp, directory=head)
         return SignedChange(log, raw, sealed or {}, epoch)
 
-    def create_room(self, directory: DirectoryState, name: str, history: History) -> tuple[str, SignedChange]:
-        """Return the id and first record of a new room."""
+    def create_room(
+        self, directory: DirectoryState, name: str, history: History, salt: str | None = None
+    ) -> tuple[str, SignedChange]:
+        """Return the id and first record of a new room. The salt is random by default."""
         if directory.bus is None:
             raise ConstraintError("this bus has no users yet; its operator must run `unibus init`")
-        salt, user = b64u(self.random(16)), directory.user_of(self.identity.device)
-        room = VerifiedRoom(directory.bus, room_id(directory.bus, user, salt))
-        epoch, key, sealed = self._next_epoch(room, None, {user}, directory)
+        salt, user = salt or b64u(self.random(16)), directory.user_of(self.identity.device)
+        room = VerifiedRoom(directory.bus, room_id(directory.bus, user, salt, name))
+        pair = {entry.user for entry in map(directory.owner_of, direct_handles(name)) if entry}
+        epoch, key, sealed = self._next_epoch(room, None, {user, *pair}, directory)
         body = RoomCreate(name=name, salt=salt, history=history, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return room.id, self.sign_room_record(room, directory, body, sealed, key)
 

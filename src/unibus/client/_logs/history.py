@@ -65,7 +65,7 @@ def _to_change(record: Record, room: VerifiedRoom, directory: Directory) -> Room
     user = body.get("user") or body.get("successor")
     return RoomChange(
         record.sequence,
-        "invite" if room.needs_consent(record, directory) else record.type.partition(".")[2],
+        "invite" if record.sequence > 1 and room.needs_consent(record, directory) else record.type.partition(".")[2],
         from_unix_ms(record.at * 1000),
         directory.handle_of(directory.user_of(record.device)),
         directory.handle_of(user) if user else None,

@@ -9,10 +9,11 @@ from unibus.client._logs.replica import LogReplica
 from unibus.client.messages import from_unix_ms
 from unibus.errors import LogInvalidError, UnibusError
 from unibus.model.api.schemas import InvitationView
-from unibus.model.bodies import RoomAdd, RoomCreate, RoomRole
+from unibus.model.bodies import RoomCreate, RoomRole
 from unibus.model.directory import Directory
 from unibus.model.names import direct_handles, display_name, is_valid_room_name
 from unibus.model.records import read_record, room_id, room_log
+from unibus.model.room.state import added_member
 
 log = logging.getLogger("unibus.client")
 
@@ -56,14 +57,14 @@ def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> 
         return None
     if add.directory is None or directory.active_user_of(add.device, add.directory.sequence) is None:
         raise LogInvalidError("the server returned an invitation that was signed by a revoked device")
-    if isinstance(create.body, RoomCreate) and isinstance(add.body, RoomAdd):
-        room, name = room_id(bus, creator.user, create.body.salt), create.body.name
+    if isinstance(create.body, RoomCreate) and (added := added_member(add, directory)):
+        room, name = room_id(bus, creator.user, create.body.salt, create.body.name), create.body.name
         handle, inviter = directory.handle_of(user), directory.handle_of(adder.user)
         if (
             create.log == add.log == room_log(room)
-            and add.body.user == user
+            and added[0] == user
             and is_valid_room_name(name)
             and set(direct_handles(name)) in (set(), {handle, inviter})
         ):
-            return Invitation(room, display_name(name, handle), inviter, add.body.role, from_unix_ms(add.at * 1000))
+            return Invitation(room, display_name(name, handle), inviter, added[1], from_unix_ms(add.at * 1000))
     raise LogInvalidError("the server returned an invitation that is not for you, or not for the room that it names")

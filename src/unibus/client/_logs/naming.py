@@ -116,8 +116,8 @@ class RoomResolver:
 
 
 def choose_direct_room(rooms: Iterable[VerifiedRoom]) -> VerifiedRoom | None:
-    """Pick one of two users' direct rooms, preferably one that both have accepted. Both make the same choice."""
-    return min(rooms, key=lambda room: (-len(room.roles), room.id), default=None)
+    """Pick the direct room that neither of two users has left, or else their latest."""
+    return max(rooms, key=lambda room: (len(room.roles) + len(room.invitations), room.created, room.id), default=None)
 
 
 def how_to_free_name(room_id: str) -> str:

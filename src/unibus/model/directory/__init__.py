@@ -93,7 +93,12 @@ class Directory(DirectoryState):
                 self._apply_device_record(record)
         self._heads.append(record.head)
         if (signer := self.active_user_of(record.device)) and self.is_admin(signer):
-            self.latest_admin_time = max(self.latest_admin_time, record.at)
+            self._add_admin_time(record)
+
+    def _add_admin_time(self, record: Record) -> None:
+        while self._admin_times and self._admin_times[-1][1] <= record.at:
+            self._admin_times.pop()
+        self._admin_times.append((record.sequence, record.at))
 
     def _apply_device_record(self, record: Record) -> None:
         match record.body:
@@ -121,7 +126,7 @@ class Directory(DirectoryState):
             self._reservations[body.handle] = body.invite
         inviter = self.user_of(record.device)
         self.invites[body.invite] = Invite(
-            body.invite, body.role, body.expires, body.handle, inviter, record.device, created_at=record.at
+            body.invite, body.role, body.expires, body.handle, inviter, record.device, record.at, record.sequence
         )
 
     def _withdraw_invites_by(self, devices: set[DeviceId]) -> None:

@@ -65,9 +65,14 @@ def check_invite_open(state: DirectoryState, invite: Invite, at: int) -> None:
     """Raise `InviteRevokedError` if an invite was withdrawn, or `InviteExpiredError` if it has expired at `at`."""
     if invite.withdrawn:
         raise InviteRevokedError("this invite was withdrawn: ask for a new one")
-    # The invitee chooses `at` and could backdate it. But if an admin's record is dated after the expiry, it has passed.
-    if max(at, state.latest_admin_time - CLOCK_TOLERANCE) > invite.expires:
+    if _has_expired(state, invite, at):
         raise InviteExpiredError("this invite has expired: ask for a new one")
+
+
+def _has_expired(state: DirectoryState, invite: Invite, at: int) -> bool:
+    # The invitee chooses `at` and could backdate it. But if an admin's record is dated after the expiry, it has passed.
+    # Records before the invite prove nothing, except that a clock was wrong.
+    return max(at, state.latest_admin_time(invite.sequence) - CLOCK_TOLERANCE) > invite.expires
 
 
 def _require_admin(state: DirectoryState, record: Record, action: str) -> None:
@@ -89,7 +94,7 @@ def _require_free_handle(state: DirectoryState, handle: str) -> None:
 def _require_assignable_handle(state: DirectoryState, record: Record, handle: str) -> None:
     _require_free_handle(state, handle)
     invite = state.reservation(handle)
-    if invite is not None and invite.inviter != state.user_of(record.device) and record.at <= invite.expires:
+    if invite and invite.inviter != state.user_of(record.device) and not _has_expired(state, invite, record.at):
         raise ConstraintError(
             f"the handle {handle} is reserved by an invite from {state.handle_of(invite.inviter)}: "
             f"choose another, or run `unibus user withdraw {invite.invite}`"

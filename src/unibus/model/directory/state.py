@@ -2,7 +2,7 @@
 
 from bisect import bisect_right
 from dataclasses import dataclass, field
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 
 from unibus.crypto.devices import DeviceCard
 from unibus.crypto.fingerprint import fingerprint
@@ -105,7 +105,7 @@ class Invite:
 
     It is withdrawn automatically when its inviter's role changes, when `device`, which signed it, is revoked (for a
     recovery key: any device of its user), or when its handle is assigned again. `request` is the card of the device
-    that redeemed a device invite.
+    that redeemed a device invite. `sequence` is the number of the record that created it.
     """
 
     invite: str
@@ -115,6 +115,7 @@ class Invite:
     inviter: str
     device: DeviceId
     created_at: int
+    sequence: int
     used_by: str | None = None
     withdrawn: bool = False
     request: DeviceCard | None = field(default=None, repr=False)
@@ -145,8 +146,7 @@ class DirectoryState:
         self.last_revocation = 0
         """Sequence number of the last record that revoked a user or a device, or replaced a user key."""
         self.last_demotion = 0
-        self.latest_admin_time = 0
-        """The latest timestamp in an admin's record, in Unix seconds. Other users' clocks are not trusted."""
+        self._admin_times: list[tuple[int, int]] = []  # sequence and time of admins' records that no later one exceeds
         self._heads = LogHeads()
         self._admin_intervals: dict[str, list[int]] = {}  # sequences at which a user gained and lost the role, in turn
         self._user_devices: dict[str, list[DeviceId]] = {}
@@ -223,6 +223,11 @@ class DirectoryState:
     def admin_at(self, user: str, sequence: int) -> bool:
         """Return whether `user` was an active admin after record `sequence`."""
         return self.active_at(user, sequence) and bisect_right(self._admin_intervals.get(user, ()), sequence) % 2 == 1
+
+    def latest_admin_time(self, after: int) -> int:
+        """Return the latest Unix time that an admin signed after record `after`, or 0. Only admins are trusted."""
+        index = bisect_right(self._admin_times, after, key=itemgetter(0))
+        return self._admin_times[index][1] if index < len(self._admin_times) else 0
 
     def has_other_admin(self, user: str) -> bool:
         """Return whether there is an active admin besides `user`."""

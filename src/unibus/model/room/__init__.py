@@ -23,7 +23,6 @@ from unibus.model.bodies import (
     Epoch,
     LogUpgrade,
     RoomAccept,
-    RoomAdd,
     RoomArchive,
     RoomCreate,
     RoomDelete,
@@ -37,7 +36,7 @@ from unibus.model.bodies import (
 from unibus.model.directory import Directory
 from unibus.model.records import Record, check_chain, room_log
 from unibus.model.room.rules import check_room_record
-from unibus.model.room.state import WRITERS, EpochState, PendingMember, RoomState
+from unibus.model.room.state import WRITERS, EpochState, PendingMember, RoomState, added_member
 
 __all__ = ["WRITERS", "EpochState", "VerifiedRoom", "check_recipients"]
 
@@ -83,12 +82,9 @@ class VerifiedRoom(RoomState):
             case RoomCreate():
                 self.name, self.history, self.created = body.name, body.history, record.at
                 self._set_role(signer, "owner", record)
-            case RoomAdd(user=user, role=role) if self.needs_consent(record, directory):
-                self._set_role(user, None, record)
-                self.invitations[user] = PendingMember(role, signer, sequence)
             case RoomAccept():
                 self._set_role(signer, self.invitations[signer].role, record)
-            case RoomAdd(user=user, role=role) | RoomSetRole(user=user, role=role):
+            case RoomSetRole(user=user, role=role):
                 self._set_role(user, role, record)
             case RoomRemove(user=user):
                 self._set_role(user, None, record)
@@ -98,9 +94,18 @@ class VerifiedRoom(RoomState):
                 self.level, self._level_raised_by = level, directory.handle_of(signer)
             case _:
                 self._apply_setting(record)
+        if added := added_member(record, directory):
+            self._add(record, *added, directory)
         self.directory_sequence = record.directory.sequence if record.directory else self.directory_sequence
         self._update_key_holders(getattr(body, "epoch", None), recipients, sequence, signer)
         self._heads.append(record.head)
+
+    def _add(self, record: Record, user: str, role: RoomRole, directory: Directory) -> None:
+        if self.needs_consent(record, directory):
+            self._set_role(user, None, record)
+            self.invitations[user] = PendingMember(role, directory.user_of(record.device), record.sequence)
+        else:
+            self._set_role(user, role, record)
 
     def _leave(self, record: Record, signer: str, successor: str | None) -> None:
         self._set_role(signer, None, record)

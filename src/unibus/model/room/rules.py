@@ -99,7 +99,7 @@ def _check_name(name: str) -> None:
 
 
 def _check_create(context: RuleContext, body: RoomCreate) -> None:
-    if context.state.id != room_id(context.state.bus, context.signer, body.salt):
+    if context.state.id != room_id(context.state.bus, context.signer, body.salt, body.name):
         raise ConstraintError("the room id does not match its creator and salt")
     context.reject_backup_user(context.signer)
     _check_name(body.name)
@@ -131,9 +131,6 @@ def _check_add(context: RuleContext, body: RoomAdd) -> None:
         raise ConstraintError(f"{context.directory.handle_of(body.user)} is already in the room")
     if context.is_invited(body.user):
         raise ConstraintError(f"{context.directory.handle_of(body.user)} is already invited and has not answered yet")
-    handles = direct_handles(context.state.name)
-    if handles and (context.directory.handle_of(body.user) not in handles or body.role != "owner"):
-        raise ConstraintError(f"a direct room is only for {' and '.join(handles)}, both as owners: create a room")
     if not context.is_active(body.user):
         raise ConstraintError(f"{context.directory.handle_of(body.user)} is not on the bus")
     context.reject_backup_user(body.user)
@@ -268,7 +265,7 @@ def check_room_record(state: RoomState, record: Record, directory: Directory, di
     body = record.body
     if isinstance(body, RoomCreate) != (record.sequence == 1):
         raise ConstraintError("a room log must start with room.create and cannot contain it twice")
-    if state.is_direct and isinstance(body, RoomRemove | RoomSetRole | RoomArchive):
+    if state.is_direct and isinstance(body, RoomAdd | RoomRemove | RoomSetRole | RoomArchive):
         raise ConstraintError("a direct room cannot be archived, and its members and roles are fixed: leave it instead")
     # Leaving must stay possible, because it is the only way to free the room's name. Removing must too,
     # because members can still read the history and append deletions.

@@ -36,11 +36,23 @@ class EpochState:
 
 @dataclass(frozen=True, slots=True)
 class PendingMember:
-    """An unanswered invitation: the role on offer, who signed the `room.add` record, and its sequence."""
+    """An unanswered invitation: the role on offer, who signed the record, and its sequence."""
 
     role: RoomRole
     inviter: str
     sequence: int
+
+
+def added_member(record: Record, directory: DirectoryState) -> tuple[str, RoomRole] | None:
+    """Return the user and role that a `room.add` record, or the creation of a direct room, adds or invites."""
+    body = record.body
+    if isinstance(body, RoomAdd):
+        return body.user, body.role
+    if isinstance(body, RoomCreate):
+        for user in map(directory.owner_of, direct_handles(body.name)):
+            if user is not None and user.user != directory.user_of(record.device):
+                return user.user, "owner"
+    return None
 
 
 class RoomState:
@@ -252,14 +264,15 @@ class RoomState:
 
     def needs_consent(self, record: Record, directory: DirectoryState) -> bool:
         """Return whether `record` only invites a user, because its signer was not an admin."""
-        sequence = record.directory.sequence if record.directory else 0
-        return isinstance(record.body, RoomAdd) and not directory.admin_at(directory.user_of(record.device), sequence)
+        signer, sequence = directory.user_of(record.device), record.directory.sequence if record.directory else 0
+        return added_member(record, directory) is not None and not directory.admin_at(signer, sequence)
 
     def recipients(self, record: Record, directory: DirectoryState) -> frozenset[str]:
         """Return exactly the users who must get a sealed key with `record`, which has passed `check`."""
         body = record.body
         if isinstance(body, RoomCreate):
-            return frozenset({directory.user_of(record.device)})
+            signer, added = directory.user_of(record.device), added_member(record, directory)
+            return frozenset({signer, added[0]} if added else {signer})
         if isinstance(body, RoomAdd) and body.epoch is None:
             return frozenset({body.user})
         if getattr(body, "epoch", None) is None:

@@ -145,6 +145,7 @@ def _create_services(
         state.audit,
         time.time,
         grace=options.abandoned_seconds,
+        require_recovery_code=options.require_recovery_code,
     )
     membership = MembershipService(
         state.cache,
@@ -155,6 +156,7 @@ def _create_services(
         bootstrap=state.bootstrap_token,
         on_created=state.data_dir.delete_token,
         limits=options.records,
+        require_recovery_code=options.require_recovery_code,
     )
     backups = BackupService(
         damage=state.damage,

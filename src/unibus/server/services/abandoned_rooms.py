@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import structlog
 
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import NodeOutdatedError, NotFoundError, StorageUnavailableError
 from unibus.model.names import check_room_id
 from unibus.model.records import DIRECTORY, read_record, room_log
@@ -15,6 +16,7 @@ from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.interfaces import MessagePurger
+from unibus.server.services.recovery_limits import require_recovery_key
 from unibus.server.services.room_index import member_index_key, scan_index, vacant_index_key
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Store
@@ -37,6 +39,8 @@ class AbandonedRoomPurger:
         audit: AuditLog,
         clock: Callable[[], float],
         grace: float = GRACE_PERIOD,
+        *,
+        require_recovery_code: bool = True,
     ) -> None:
         self._cache = cache
         self._authorizer = authorizer
@@ -46,22 +50,27 @@ class AbandonedRoomPurger:
         self._audit = audit
         self._clock = clock
         self._grace = grace
+        self._require_recovery_code = require_recovery_code
         self._purged: set[str] = set()
 
-    async def purge(self, actor: str, room: str) -> None:
+    async def purge(self, device: DeviceId, room: str) -> None:
         """Purge an abandoned room immediately.
 
         Raises:
-            ForbiddenError: `actor` is not an admin.
+            ForbiddenError: The user of `device` is not an admin.
+            RecoveryCodeRequiredError: They have a recovery key, and `device` is another one.
             InvalidInputError: The room ID is malformed.
             NotFoundError: The room does not exist or is not abandoned.
             StorageUnavailableError: The store is unavailable.
         """
+        actor = self._cache.directory.user_of(device)
         self._authorizer.require_admin(actor)
         await self._catch_up()
         self._authorizer.require_admin(actor)
         if await self._find_abandonment_time(check_room_id(room)) is None:
             raise NotFoundError("the room does not exist or still has active members")
+        if self._require_recovery_code:
+            require_recovery_key(self._cache.directory, device, "purging a room")
         await self._purge_rooms({room}, actor)
 
     async def sweep(self) -> int:

@@ -11,7 +11,6 @@ from unibus.model.bodies import (
     DeviceRevoke,
     LogUpgrade,
     RecoveryReplace,
-    RoomAdd,
     RoomArchive,
     RoomDelete,
     RoomLeave,
@@ -25,6 +24,7 @@ from unibus.model.directory import Directory
 from unibus.model.levels import is_supported
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
+from unibus.model.room.state import added_member
 from unibus.server.services.interfaces import BrokerEffects, RevokedAccess
 
 _RevokingInRoom = RoomRemove | RoomLeave | RoomSetRole | RoomArchive
@@ -90,7 +90,7 @@ def room_actions(
     restricted = _users_losing_access(record, directory, members)
     # Notify removed users too, so that their clients close the room.
     # Invitees get only the records that add or remove them, and no keys.
-    added = {record.body.user} if isinstance(record.body, RoomAdd) else set()
+    added = {entry[0]} if (entry := added_member(record, directory)) else set()
     announce = Announce(members | restricted | added, record, {user: sealed[user] for user in members & sealed.keys()})
     return (*(RevokeRoom(user, room.id) for user in sorted(restricted)), announce, *_storage_actions(record, room))
 

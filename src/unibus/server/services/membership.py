@@ -25,6 +25,7 @@ from unibus.errors import (
     ForbiddenError,
     HeadConflictError,
     InvalidInputError,
+    InviteExpiredError,
     LimitReachedError,
     LogForkedError,
     MalformedRecordError,
@@ -39,7 +40,6 @@ from unibus.model.bodies import (
     DeviceRevoke,
     LogNote,
     RecoveryReplace,
-    RoomAdd,
     RoomCreate,
     RoomDelete,
     RoomRotate,
@@ -51,13 +51,14 @@ from unibus.model.directory.rules import get_usable_invite
 from unibus.model.directory.state import RECOVERY_NAME
 from unibus.model.records import DIRECTORY, Record, is_unsupported_upgrade, read_record, room_log
 from unibus.model.room import VerifiedRoom, check_recipients
+from unibus.model.room.state import added_member
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import check_invite_after_restore
 from unibus.server.services.effects import Action, directory_actions, perform, revoked_access, room_actions
 from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.services.record_quota import RecordLimits, RecordQuota
-from unibus.server.services.recovery_priority import RecoveryPriority
+from unibus.server.services.recovery_limits import RecoveryPriority, check_revocation_limit
 from unibus.server.services.room_index import index_changes, invitation_index_key
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
@@ -90,6 +91,7 @@ class MembershipService:
         on_created: Callable[[], None],
         limits: RecordLimits,
         monotonic: Callable[[], float] = time.monotonic,
+        require_recovery_code: bool = True,
     ) -> None:
         self._cache = cache
         self._store = store
@@ -99,6 +101,7 @@ class MembershipService:
         self._bootstrap = bootstrap
         self._on_created = on_created
         self._monotonic = monotonic
+        self._require_recovery_code = require_recovery_code
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
         self._quota = RecordQuota(limits)
         self._recovery_priority = RecoveryPriority()
@@ -251,16 +254,22 @@ class MembershipService:
         self._check_time(record)
         if isinstance(record.body, UserJoin | DeviceRequest):
             # Use this node's clock: the invitee could backdate the record by five minutes.
-            get_usable_invite(directory, record.body.invite, int(self._clock()))
+            invite = get_usable_invite(directory, record.body.invite, int(self._clock()))
+            if invite.created_at > self._clock() + 2 * CLOCK_TOLERANCE:  # it would outlive its lifetime, and restores
+                raise InviteExpiredError("this invite is dated in the future, so a clock was wrong: ask for a new one")
         directory.check(record)
         _refuse_unknown_level(record)
         self._recovery_priority.check(directory, record, self._monotonic())
+        if self._require_recovery_code:
+            check_revocation_limit(directory, record, self._clock())
 
     async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Head:
         cache = self._cache
         # Additions to different rooms count towards the same limit on invitations.
         inviting = (
-            cache.lock(f"invitations/{self._signer(record)}") if isinstance(record.body, RoomAdd) else nullcontext()
+            cache.lock(f"invitations/{self._signer(record)}")
+            if added_member(record, cache.directory)
+            else nullcontext()
         )
         async with inviting, cache.lock(record.log):
             state = await self._load_room_for(record, room)
@@ -297,9 +306,12 @@ class MembershipService:
         bus = self._cache.directory.bus
         if bus is None:
             raise ConstraintError("this bus has no users yet: its operator must run `unibus init`")
-        if isinstance(record.body, RoomCreate) and not self._cache.is_cached(room):
-            return VerifiedRoom(bus, room)  # saves a read: the append conflicts if the room exists
-        return await self._cache.room(room)
+        if not isinstance(record.body, RoomCreate):
+            return await self._cache.room(room)
+        # Anyone can compute a direct room's id, so a stranger's error must not depend on whether the room exists.
+        if self._cache.is_cached(room) and (state := await self._cache.room(room)).has_key(self._signer(record), 1):
+            return state
+        return VerifiedRoom(bus, room)  # saves a read: the append conflicts if the room exists
 
     async def _is_duplicate(self, record: Record, head: Head) -> bool:
         # Duplicates get no second audit entry, which would let anyone fill the disk.
@@ -321,12 +333,12 @@ class MembershipService:
 
     async def _limit_invitations(self, record: Record, state: VerifiedRoom) -> None:
         """Bound the number of records that invitees download without having agreed to anything."""
-        body, directory = record.body, self._cache.directory
-        if isinstance(body, RoomAdd) and state.needs_consent(record, directory):
-            prefix = invitation_index_key(body.user, self._signer(record))
+        directory = self._cache.directory
+        if (added := added_member(record, directory)) and state.needs_consent(record, directory):
+            prefix = invitation_index_key(added[0], self._signer(record))
             if len(await self._store.index_entries(prefix, prefix, MAX_INVITATIONS)) == MAX_INVITATIONS:
                 raise LimitReachedError(
-                    f"{directory.handle_of(body.user)} has {MAX_INVITATIONS} unanswered invitations from you: "
+                    f"{directory.handle_of(added[0])} has {MAX_INVITATIONS} unanswered invitations from you: "
                     "wait for an answer, or withdraw one with unibus room remove"
                 )
 

@@ -57,7 +57,7 @@ class QueryService:
         return await self._store.attachments(room_log(room), actor, after, limit)
 
     async def get_invitations(self, actor: str) -> list[tuple[bytes, bytes]]:
-        """Return the `room.create` and `room.add` records of the actor's invitations. Requires an active user."""
+        """Return the first record and the inviting record of the actor's invitations. Requires an active user."""
         self._authorizer.require_user(actor)
         invitations: list[tuple[bytes, bytes]] = []
         async for key, sequence in scan_index(self._store, invitation_index_key(actor)):

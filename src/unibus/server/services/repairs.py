@@ -21,6 +21,7 @@ from unibus.model.bodies import (
     UserRole,
 )
 from unibus.model.directory import Directory
+from unibus.model.directory.rules import CLOCK_TOLERANCE
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
 
@@ -29,12 +30,19 @@ RECOVERIES_PER_DAY = 5
 _ROOM_ROLES = get_args(RoomRole)  # highest first
 
 
+def is_recent(at: int, now: float) -> bool:
+    """Return whether a record dated `at` is from the day before `now`. Both are Unix times."""
+    return now - DAY < at <= now + 2 * CLOCK_TOLERANCE  # a later record was accepted while a clock was wrong
+
+
 def is_repair(record: Record, directory: Directory, room: VerifiedRoom | None) -> bool:
     """Return whether a valid record that is not applied yet is a repair. `room` is None for a directory record."""
     match record.body:
         case DeviceAdd() | RecoveryReplace():
             signer = directory.devices[record.device]
-            recent = (device for device in directory.devices_of(signer.user)[1:] if device.added_at > record.at - DAY)
+            recent = (
+                device for device in directory.devices_of(signer.user)[1:] if is_recent(device.added_at, record.at)
+            )
             recoveries = sum(directory.devices[device.added_by].is_recovery for device in recent)
             return signer.is_recovery and recoveries < RECOVERIES_PER_DAY
         case RoomSetRole(user=user, role=role) if room:

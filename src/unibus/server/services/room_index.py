@@ -6,7 +6,6 @@ from hashlib import sha256
 from unibus.crypto.encoding import b64u
 from unibus.model.bodies import (
     RoomAccept,
-    RoomAdd,
     RoomCreate,
     RoomDelete,
     RoomLeave,
@@ -18,6 +17,7 @@ from unibus.model.bodies import (
 from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
+from unibus.model.room.state import added_member
 from unibus.server.services.erasure import erasure_index_key
 from unibus.server.store.interface import Store
 
@@ -41,7 +41,7 @@ def name_index_key(user: str, name: str, room: str = "") -> str:
 
 
 def invitation_index_key(user: str, inviter: str = "", room: str = "") -> str:
-    """Return the index key for an invitation, or a prefix of it. The value is the sequence of the `room.add` record.
+    """Return the index key for an invitation, or a prefix of it. The value is the sequence of the inviting record.
 
     The entries of a revoked inviter may remain, so readers must skip them.
     """
@@ -69,17 +69,15 @@ async def scan_index(store: Store, prefix: str) -> AsyncIterator[tuple[str, byte
 
 def index_changes(record: Record, state: VerifiedRoom, directory: Directory) -> IndexChanges:
     """Return the index entries that a room record changes, given the state before it. None deletes an entry."""
-    changes: IndexChanges = {}
+    changes = _addition_entries(record, state, directory)
     signer = directory.user_of(record.device)
     match record.body:
         case RoomCreate(name=name):
-            changes = _role_entries(state, signer, "owner", name)
-        case RoomAdd(user=user) if state.needs_consent(record, directory):
-            changes[invitation_index_key(user, signer, state.id)] = b"%d" % record.sequence
+            changes |= _role_entries(state, signer, "owner", name)
         case RoomAccept():
             changes = _role_entries(state, signer, state.invitations[signer].role)
             changes[vacant_index_key(state.id)] = None
-        case RoomAdd(user=user, role=role) | RoomSetRole(user=user, role=role):
+        case RoomSetRole(user=user, role=role):
             changes = _role_entries(state, user, role)
         case RoomRemove(user=user):
             changes = _role_entries(state, user, None)
@@ -94,6 +92,14 @@ def index_changes(record: Record, state: VerifiedRoom, directory: Directory) -> 
             if state.roles.keys() == {signer}:
                 changes[vacant_index_key(state.id)] = b""
     return changes
+
+
+def _addition_entries(record: Record, state: VerifiedRoom, directory: Directory) -> IndexChanges:
+    if (added := added_member(record, directory)) is None:
+        return {}
+    if state.needs_consent(record, directory):
+        return {invitation_index_key(added[0], directory.user_of(record.device), state.id): b"%d" % record.sequence}
+    return _role_entries(state, *added, record.body.name if isinstance(record.body, RoomCreate) else None)
 
 
 def _role_entries(state: VerifiedRoom, user: str, role: RoomRole | None, name: str | None = None) -> IndexChanges:

@@ -75,7 +75,7 @@ async def test_direct_room_has_only_its_two_members(endpoint: BusEndpoint) -> No
     async with endpoint.connect_as("cyd") as cyd, endpoint.connect_as("bob") as bob:
         room = await cyd.direct("bob")
         assert (room.name, room.invited) == ("@bob", {"bob": "owner"})
-        with pytest.raises(ConstraintError, match="only for bob and cyd"):
+        with pytest.raises(ConstraintError, match="members and roles are fixed"):
             await room.add("ada", "owner")
         assert (await bob.direct("cyd")).id == (await bob.room("@cyd")).id == room.id
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.server.services.harness import ServiceHarness
-from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, user
+from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
 from unibus.crypto.encoding import b64u
 from unibus.errors import BrokerUnavailableError, ForbiddenError, NotFoundError, StorageUnavailableError
 from unibus.model.bodies import RoomAccept
@@ -120,7 +120,7 @@ async def test_active_member_prevents_purge(scenario: Scenario) -> None:
     await scenario.revoke("eve")
     for actor in ("ada", "bob"):
         with pytest.raises(NotFoundError if actor == "ada" else ForbiddenError):
-            await purger.purge(user(actor), scenario.shared.id)
+            await purger.purge(identity(actor).device, scenario.shared.id)
     scenario.now = SIGNED_AT + 100 * GRACE_PERIOD
     await purger.sweep()
     assert scenario.messages.counts == {scenario.shared.id: 7}
@@ -147,20 +147,20 @@ async def test_grace_period_starts_at_last_revocation(scenario: Scenario) -> Non
 async def test_only_admin_can_purge_immediately(scenario: Scenario) -> None:
     purger = scenario.purger()
     with pytest.raises(NotFoundError) as alive:
-        await purger.purge(user("ada"), scenario.solo.id)
+        await purger.purge(identity("ada").device, scenario.solo.id)
     with pytest.raises(NotFoundError) as unknown:
-        await purger.purge(user("ada"), "a" * 26)
+        await purger.purge(identity("ada").device, "a" * 26)
     assert alive.value.message == unknown.value.message  # or an admin would learn which rooms others have
     await scenario.revoke("eve")
     for actor in ("bob", "eve"):
         with pytest.raises(ForbiddenError):
-            await purger.purge(user(actor), scenario.solo.id)
+            await purger.purge(identity(actor).device, scenario.solo.id)
     assert scenario.messages.counts[scenario.solo.id] == 5
-    await purger.purge(user("ada"), scenario.solo.id)
+    await purger.purge(identity("ada").device, scenario.solo.id)
     assert scenario.messages.counts == {scenario.shared.id: 7}
     entry = (await scenario.node.audit.read(0, 1000))[-1]
     assert (entry.actor, entry.action, entry.target) == (user("ada"), "room.purge", scenario.solo.id)
-    await purger.purge(user("ada"), scenario.solo.id)  # idempotent
+    await purger.purge(identity("ada").device, scenario.solo.id)  # idempotent
 
 
 async def test_purge_is_retried_after_broker_outage(scenario: Scenario) -> None:
@@ -170,7 +170,7 @@ async def test_purge_is_retried_after_broker_outage(scenario: Scenario) -> None:
     with pytest.raises(BrokerUnavailableError):
         await purger.sweep()
     with pytest.raises(BrokerUnavailableError):
-        await purger.purge(user("ada"), scenario.solo.id)
+        await purger.purge(identity("ada").device, scenario.solo.id)
     scenario.messages.down = False
     assert await purger.sweep() == 1
     assert scenario.messages.counts == {scenario.shared.id: 7}

@@ -13,6 +13,8 @@ const MAX_DEVICE_INVITE_AGE = 600; // seconds
 
 const covers = (entry, seq) => entry !== undefined && entry.since <= seq && (entry.until === null || entry.until > seq);
 
+const hasExpired = (invite, at) => Math.max(at, invite.adminTime - MAX_CLOCK_SKEW) > invite.expires;
+
 export class Directory {
   constructor(bus) {
     this.bus = bus;
@@ -20,8 +22,7 @@ export class Directory {
     this.hashes = []; // of the records, in order
     this.users = new Map(); // user → {user, handle, role, roles, keys, since, until}
     this.devices = new Map(); // device → {device, user, name, sealingKey, since, until, revokedAt}
-    this.invites = new Map(); // invite → {creator, device, role, handle, expires, used, withdrawn}
-    this.latestAdminTime = 0; // the latest timestamp that an admin has signed
+    this.invites = new Map(); // invite → {creator, device, role, handle, expires, used, withdrawn, adminTime}
   }
 
   get head() {
@@ -97,10 +98,11 @@ export class Directory {
     checkLevel(this);
     const record = await readRecord(text, "directory");
     const change = this.validate(record);
+    const earlierInvites = [...this.invites.values()];
     change();
     this.hashes.push(record.hash);
-    if (this.isActiveDevice(record.device) && this.isAdmin(this.userOf(record.device)))
-      this.latestAdminTime = Math.max(this.latestAdminTime, record.at);
+    if (!this.isActiveDevice(record.device) || !this.isAdmin(this.userOf(record.device))) return;
+    for (const invite of earlierInvites) invite.adminTime = Math.max(invite.adminTime, record.at);
   }
 
   /** Validate a record and return a function that applies it. */
@@ -146,7 +148,8 @@ export class Directory {
         const release = this.#validateAssignment(record);
         return () => {
           release();
-          this.invites.set(body.invite, { ...body, creator: signer, device, used: false, withdrawn: false });
+          const state = { used: false, withdrawn: false, adminTime: 0 };
+          this.invites.set(body.invite, { ...body, creator: signer, device, ...state });
         };
       }
       case "invite.withdraw":
@@ -224,11 +227,7 @@ export class Directory {
     check(entry, "no such invite", "invite-unknown");
     check(!entry.used, "the invite was used", "invite-used");
     check(!entry.withdrawn, "withdrawn", "invite-revoked");
-    check(
-      Math.max(at, this.latestAdminTime - MAX_CLOCK_SKEW) <= entry.expires,
-      "the invite has expired",
-      "invite-expired",
-    );
+    check(!hasExpired(entry, at), "the invite has expired", "invite-expired");
   }
 
   #checkHandleFree(handle) {
@@ -244,7 +243,7 @@ export class Directory {
     if (handle == null) return () => {};
     this.#checkHandleFree(handle);
     const earlier = this.#reservation(handle);
-    check(!earlier || earlier.creator === this.userOf(device) || earlier.expires < at, "the handle is reserved");
+    check(!earlier || earlier.creator === this.userOf(device) || hasExpired(earlier, at), "the handle is reserved");
     return () => earlier && (earlier.withdrawn = true);
   }
 

@@ -8,7 +8,7 @@ import { base32 } from "./nkeys.js";
 import { check, checkFollows, checkLevel, readRecord } from "./records.js";
 import { directHandles, roomName } from "./schemas.js";
 
-/** Derive a room's ID from its creator and salt. */
+/** Derive a room's ID from its salt and its creator, or for a direct room its name. */
 export function roomIdOf(bus, creator, salt) {
   return base32(sha256(transcript("unibus room id v1", bus, creator, salt)))
     .toLowerCase()
@@ -118,7 +118,7 @@ export class Room {
     const signer = directory.userOf(device);
     check((record.seq === 1) === (type === "room.create"), "a room's log begins with room.create");
     if (type === "room.create") {
-      check(this.id === roomIdOf(this.bus, signer, body.salt), "the room ID does not match creator and salt");
+      check(this.id === roomIdOf(this.bus, directHandles(body.name) ? body.name : signer, body.salt), "the room ID does not match creator and salt");
       check(!directory.isBackupUser(signer), "a backup user cannot be in a room");
       check(roomName(body.name), "invalid room name");
       const pair = directHandles(body.name);
@@ -128,11 +128,16 @@ export class Room {
         );
       check(!pair || (pair.includes(directory.users.get(signer).handle) && pair.every(isUser)), "invalid direct room");
       this.#checkNewEpoch(body.epoch, body.history);
-      return { roles: new Map([[signer, "owner"]]), invited: new Map(), archived: false, holders: [signer] };
+      const [roles, invited] = [new Map([[signer, "owner"]]), new Map()];
+      const other = [...directory.users.values()].find(({ user, handle }) => user !== signer && pair?.includes(handle));
+      if (other && directory.isAdmin(signer, record.dir.seq)) roles.set(other.user, "owner");
+      else if (other) invited.set(other.user, { role: "owner", inviter: signer });
+      return { roles, invited, archived: false, holders: [...roles.keys(), ...invited.keys()] };
     }
     const { archived } = this.state;
     const pair = directHandles(this.name);
-    check(!pair || !["room.remove", "room.role", "room.archive"].includes(type), "not allowed in a direct room");
+    const fixed = ["room.add", "room.remove", "room.role", "room.archive"];
+    check(!pair || !fixed.includes(type), "not allowed in a direct room");
     check(!archived || ["room.accept", "room.leave", "room.remove", "room.delete"].includes(type), "the room is archived");
     const roles = new Map(this.state.roles);
     const invited = new Map([...this.state.invited].filter(([, { inviter }]) => onBus(inviter))); // user → {role, inviter}
@@ -174,10 +179,6 @@ export class Room {
       case "room.add":
         check(onBus(body.user) && !roles.has(body.user), "the user is not on the bus, or in the room already");
         check(!invited.has(body.user), "the user is invited already");
-        check(
-          !pair || (pair.includes(directory.users.get(body.user).handle) && body.role === "owner"),
-          "a direct room is only for its two owners",
-        );
         check(!directory.isBackupUser(body.user), "a backup user cannot be in a room");
         check(roles.size + invited.size < 500, "the room is full");
         check(body.epoch != null || this.history === "shared", "an addition must begin an epoch in this room");

@@ -23,13 +23,12 @@ const INPUTS = {
     await directory.append(record);
     return {
       level: directory.level,
-      admin_time: directory.latestAdminTime,
       users: mapValues(directory.users, ({ handle, role, since, until, keys }) => {
         const exposed = until === null && Boolean(keys.at(-1).exposed);
         return [handle, role, since, until, keys.length, exposed];
       }),
       devices: mapValues(directory.devices, (item) => [item.user, item.name, item.since, item.until, item.revokedAt]),
-      invites: mapValues(directory.invites, ({ used, withdrawn }) => [used, withdrawn]),
+      invites: mapValues(directory.invites, ({ used, withdrawn, adminTime }) => [used, withdrawn, adminTime]),
     };
   },
 

@@ -137,7 +137,7 @@ class World:
         creator = self._bodies.pick(filter(directory.is_active, directory.users), directory.users)
         history = self._rng.choice(("shared", "shared", "since-join"))
         body: Json = {"name": self._bodies.room_name(creator), "salt": salt(str(len(self._steps))), "history": history}
-        room = VerifiedRoom(bus, room_id(bus, creator, body["salt"]))
+        room = VerifiedRoom(bus, room_id(bus, creator, body["salt"], self._bodies.pick([body["name"]], [""])))
         body |= {"epoch": self._bodies.epoch(room, history), "sealed": ANY_DIGEST}
         self._room_record(room, "room.create", self._bodies.device([creator]), body)
         if room.epochs:
@@ -196,7 +196,6 @@ class World:
 def _directory_state(state: Directory) -> Json:
     return {
         "level": state.level,
-        "admin_time": state.latest_admin_time,
         "users": {
             key: [user.handle, user.role, user.admitted, user.revoked, len(state.user_keys[key]), key in state.exposed]
             for key, user in state.users.items()
@@ -205,7 +204,10 @@ def _directory_state(state: Directory) -> Json:
             key.nkey: [item.user, None if item.is_recovery else item.name, item.added, item.revoked, item.revoked_at]
             for key, item in state.devices.items()
         },
-        "invites": {key: [item.used_by is not None, item.withdrawn] for key, item in state.invites.items()},
+        "invites": {
+            key: [item.used_by is not None, item.withdrawn, state.latest_admin_time(item.sequence)]
+            for key, item in state.invites.items()
+        },
     }
 
 

@@ -108,13 +108,15 @@ async def _revoke(call: Call, params: _Revocation) -> DeviceRevocationView:
 
 
 class _Lock(Params):
+    recovery_code: str | None = None
     handle: str
     keep: tuple[str, ...] = ()
 
 
 @routes.post("/api/devices/lock")
 async def _lock(call: Call, params: _Lock) -> list[str]:
-    return [device.name for device in await call.client.devices.lock(params.handle, keep=params.keep)]
+    locked = await call.client.devices.lock(params.handle, keep=params.keep, recovery_code=params.recovery_code)
+    return [device.name for device in locked]
 
 
 class _CurrentCode(Params):

@@ -21,6 +21,7 @@ from unibus.model.sizes import parse_size
 from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
+from unibus.server.services.recovery_limits import MAX_REVOKED_PER_DAY
 
 DEFAULT_NODE_NAME = "unibus"
 DEFAULT_NATS_CONNECTIONS = 10_000
@@ -123,6 +124,14 @@ class NodeFlags(_Section):
     abandoned_days: Annotated[
         int, Flag("Days to keep a room's messages and blobs once none of its members is a user.", _NON_NEGATIVE)
     ] = int(GRACE_PERIOD // SECONDS_PER_DAY)
+    require_recovery_code: Annotated[
+        str,
+        Flag(
+            "on: an admin who has a recovery code needs it to purge a room, and to revoke or lock more than "
+            f"{MAX_REVOKED_PER_DAY} users a day.",
+            click.Choice(["off", "on"]),
+        ),
+    ] = "on"
     scrub_interval: Annotated[
         int, Flag("Seconds between checks of the data that nats-server stores.", click.IntRange(min=1))
     ] = SCRUB_INTERVAL

@@ -55,6 +55,7 @@ class Options:
     nats_relay: bool = True
     trusted_proxies: TrustedProxies = field(default_factory=TrustedProxies)
     abandoned_seconds: float = GRACE_PERIOD
+    require_recovery_code: bool = True
     scrub_interval: float = SCRUB_INTERVAL
     nats_operators: tuple[str, ...] = ()
     import_file: Path | None = None
@@ -157,6 +158,7 @@ def resolve(flags: Flags) -> Options:
         nats_relay=proxy.resolve_relay(flags.nats_relay, flags.bus_auth, nats_host),
         trusted_proxies=proxy.parse_trusted_proxies(flags.trusted_proxy),
         abandoned_seconds=flags.abandoned_days * SECONDS_PER_DAY,
+        require_recovery_code=flags.require_recovery_code == "on",
         scrub_interval=flags.scrub_interval,
         nats_operators=broker.parse_operators(flags.nats_operator),
         import_file=flags.import_,

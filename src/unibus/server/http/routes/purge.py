@@ -2,7 +2,13 @@
 
 from aiohttp import web
 
-from unibus.errors import BrokerUnavailableError, ForbiddenError, NotFoundError, StorageUnavailableError
+from unibus.errors import (
+    BrokerUnavailableError,
+    ForbiddenError,
+    NotFoundError,
+    RecoveryCodeRequiredError,
+    StorageUnavailableError,
+)
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.parameters import ROOM
@@ -26,12 +32,18 @@ class PurgeApi:
                 Auth.USER,
                 [ResponseSpec(204, "Deleted")],
                 parameters=(ROOM,),
-                errors=(ForbiddenError, NotFoundError, StorageUnavailableError, BrokerUnavailableError),
+                errors=(
+                    ForbiddenError,
+                    RecoveryCodeRequiredError,
+                    NotFoundError,
+                    StorageUnavailableError,
+                    BrokerUnavailableError,
+                ),
             )
         ]
 
     async def purge_room(self, request: web.Request) -> web.Response:
         """Delete the messages and blobs of a room with no active members. Requires an admin. Records are kept."""
         caller = await self._authenticator.authenticate(request)
-        await self._abandoned.purge(caller.user, request.match_info["room"])
+        await self._abandoned.purge(caller.device, request.match_info["room"])
         return web.Response(status=204)

@@ -3,6 +3,7 @@ import { post, useResource } from "../api.js";
 import { html, Loaded, openDialog } from "../components.js";
 import { formatDateTime } from "../format.js";
 import { DeviceReview } from "../review.js";
+import { postWithRecoveryCode } from "./recovery-code.js";
 
 /** The form's values map a device's name to "keep" if it is ticked, and otherwise to the hidden "revoke". */
 const KeepChoice = ({ name, added_at, added_by }) => html`
@@ -90,6 +91,6 @@ export const lockUser = ({ handle }) =>
       question="Ask ${handle}, in person or on a call, which devices they still have." />`,
     async action(values) {
       const { keep } = readChoices(values);
-      showLock(handle, await post("devices/lock", { handle, keep }), keep);
+      showLock(handle, await postWithRecoveryCode("devices/lock", { handle, keep }), keep);
     },
   });

@@ -6,10 +6,12 @@ from tests.support.builders import SIGNED_AT
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
 from unibus.crypto.invites import InviteToken
-from unibus.errors import RateLimitedError
-from unibus.model.bodies import InviteCreate, StrictModel
+from unibus.errors import RateLimitedError, RecoveryCodeRequiredError
+from unibus.model.bodies import InviteCreate, StrictModel, UserRevoke
 from unibus.model.records import Record, read_record
-from unibus.server.services.recovery_priority import PRIORITY_SECONDS, RecoveryPriority
+from unibus.server.services.recovery_limits import PRIORITY_SECONDS, RecoveryPriority, check_revocation_limit
+
+DAY = 86_400
 
 
 def signed(machine: Machine, body: StrictModel) -> Record:
@@ -18,6 +20,26 @@ def signed(machine: Machine, body: StrictModel) -> Record:
 
 def invitation(machine: Machine) -> Record:
     return signed(machine, InviteCreate(invite=random_identity().device.nkey, role="device", expires=SIGNED_AT + 1))
+
+
+def test_revocation_limit_counts_all_devices_of_an_admin_for_a_day() -> None:
+    world = World()
+    laptop, other = Machine.new_user(world, "owner", "admin"), Machine.new_user(world, "other", "admin")
+    linked, recovery = laptop.add("linked"), laptop.add(None)
+    laptop.revoke(laptop.add("spare"))  # the admin's own devices do not count
+
+    def revoke(by: Machine, handle: str, now: int = SIGNED_AT) -> None:
+        record = signed(by, UserRevoke(user=Machine.new_user(world, handle).user))
+        check_revocation_limit(world.directory, record, now)
+        by.append(record.body)
+
+    for number, by in enumerate((recovery, *[other] * 4, laptop, linked, laptop, recovery)):
+        revoke(by, f"user-{number}")
+    for number, now in enumerate((SIGNED_AT - 300, SIGNED_AT + DAY - 1)):
+        with pytest.raises(RecoveryCodeRequiredError):
+            revoke(linked, f"spared-{number}", now)
+    revoke(laptop, "tomorrow", SIGNED_AT + DAY)
+    revoke(laptop, "a-year-earlier", SIGNED_AT - 365 * DAY)
 
 
 @pytest.mark.parametrize("is_admin", [False, True])

@@ -1,11 +1,40 @@
-"""Lets a recovery key win the race for the directory's head against a thief."""
+"""What a recovery key can do that a stolen device cannot: destroy at scale, and win the race for the directory."""
 
-from unibus.errors import RateLimitedError
-from unibus.model.bodies import DeviceRevoke
+from unibus.crypto.nkeys import DeviceId
+from unibus.errors import RateLimitedError, RecoveryCodeRequiredError
+from unibus.model.bodies import DeviceRevoke, UserLock, UserRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import Record
+from unibus.server.services.repairs import is_recent
 
+MAX_REVOKED_PER_DAY = 3
+"""Users whom an admin may revoke or lock in a day without their recovery code."""
 PRIORITY_SECONDS = 5.0
+
+
+def check_revocation_limit(directory: Directory, record: Record, now: float) -> None:
+    """Apply `require_recovery_key` to a valid record that exceeds `MAX_REVOKED_PER_DAY`. `now` is a Unix time."""
+    if not isinstance(record.body, UserRevoke | UserLock):
+        return
+    admin = directory.user_of(record.device)
+    signers = {device.id for device in directory.devices_of(admin) if not device.is_recovery}
+    recent = {
+        device.user
+        for device in directory.devices.values()
+        if device.revoked_by in signers and is_recent(device.revoked_at or 0, now)
+    }
+    if len({*recent, record.body.user} - {admin}) > MAX_REVOKED_PER_DAY:
+        action = f"revoking or locking more than {MAX_REVOKED_PER_DAY} users a day"
+        require_recovery_key(directory, record.device, action)
+
+
+def require_recovery_key(directory: Directory, device: DeviceId, action: str) -> None:
+    """Raise `RecoveryCodeRequiredError` if the device's user has a recovery key, and `device` is not that key."""
+    key = directory.recovery_key(directory.user_of(device))
+    if key is not None and key.id != device:
+        raise RecoveryCodeRequiredError(
+            f"{action} needs your recovery code, unless the operator starts the daemon with --require-recovery-code off"
+        )
 
 
 class RecoveryPriority:

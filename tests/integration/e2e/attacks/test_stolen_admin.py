@@ -1,0 +1,62 @@
+"""An admin's stolen device cannot empty the bus without the recovery code."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.support.builders import identity
+from tests.support.cli import CliUser
+from tests.support.clients import BusEndpoint
+from tests.support.node_options import StartDaemon
+from unibus import new_recovery_code
+from unibus.client.identities.identity_file import save_identity
+from unibus.errors import RecoveryCodeRequiredError
+
+USERS = ("bob", "cyd", "dan", "eve", "fay")
+
+
+async def lose_three_users(endpoint: BusEndpoint, code: str) -> str:
+    """Give ada a recovery code, let her lock bob and revoke cyd and dan, and return the id of an abandoned room."""
+    await endpoint.bootstrap(*USERS)
+    for name in ("bob", "eve"):
+        async with endpoint.connect_as(name) as client:
+            await client.devices.set_recovery_code(new_recovery_code())
+    async with endpoint.connect_as("cyd") as cyd, endpoint.connect_as("ada") as ada:
+        room = await cyd.create_room("alone")
+        await ada.devices.set_recovery_code(code)
+        await ada.devices.lock("bob")
+        await ada.revoke_user("cyd")
+        await ada.revoke_user("dan")
+    return room.id
+
+
+async def test_fourth_user_and_purge_need_the_code(endpoint: BusEndpoint) -> None:
+    room = await lose_three_users(endpoint, code := new_recovery_code())
+    async with endpoint.connect_as("ada") as ada:
+        for attempt in (ada.revoke_user("fay"), ada.devices.lock("eve"), ada.purge_room(room)):
+            with pytest.raises(RecoveryCodeRequiredError, match="--require-recovery-code off"):
+                await attempt
+        await ada.revoke_user("bob")  # he was counted when he was locked
+        await ada.revoke_user("fay", recovery_code=code)
+        await ada.devices.lock("eve", recovery_code=code)
+        await ada.purge_room(room, recovery_code=code)
+        assert (await ada.audit_log())[-1].action == "room.purge"
+
+
+@pytest.mark.system
+async def test_commands_ask_and_operator_lifts(start_daemon: StartDaemon, data_dir: Path, tmp_path: Path) -> None:
+    daemon, cli = await start_daemon(), CliUser(tmp_path / "ada")
+    room = await lose_three_users(BusEndpoint(daemon.url, data_dir), code := new_recovery_code())
+    save_identity(identity("ada"), cli.identity)
+    await daemon.stop()
+    cli.environment["UNIBUS_URL"] = (daemon := await start_daemon()).url
+    for command in (("user", "lock", "eve"), ("room", "purge", room)):
+        assert "pass --recovery-file" in await asyncio.to_thread(cli.run_error, *command)
+        result = await asyncio.to_thread(cli.run, *command, "--recovery-file", "-", stdin=code.encode())
+        assert result.status == 0, result.err
+    await daemon.stop()
+    daemon = await start_daemon("--require-recovery-code", "off")
+    async with BusEndpoint(daemon.url, data_dir).connect_as("ada") as ada:
+        await ada.revoke_user("fay")
+        await ada.purge_room(room)

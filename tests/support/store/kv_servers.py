@@ -156,6 +156,7 @@ async def open_kv_store(
     clock: Callable[[], float] = time.time,
     wait_current: bool = True,
     dial: Callable[[], Awaitable[Client]] | None = None,
+    is_damaged: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[KvStore]:
     """Open a store on `server` and, if `wait_current` is set, wait until it can serve."""
     store = await KvStore.open(
@@ -167,6 +168,7 @@ async def open_kv_store(
         clock=clock,
         heartbeat=lambda: b"heartbeat of " + server.name.encode(),
         durable=server.durable,
+        is_damaged=is_damaged,
         lease=lease,
         bucket=bucket,
         monotonic=monotonic,

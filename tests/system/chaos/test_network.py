@@ -1,11 +1,17 @@
 """Partitions, slow links and packet loss under load. Clients can still reach every node."""
 
+import asyncio
+import json
 from collections.abc import Callable
 
 import pytest
+from nats.errors import Error as NatsError
 
+from tests.support.builders import user
 from tests.system.chaos.conftest import RECOVERY_TIMEOUT, ChaosHarness
 from tests.system.chaos.network import Network
+from unibus.model import subjects
+from unibus.server.store.kv.engine import LEASE_SECONDS
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
 
@@ -91,6 +97,44 @@ async def test_broken_link_between_followers_degrades_every_node(
     await chaos.cluster.wait_for(lambda health: f"{receiver} receives nothing from {sender}" in str(health["reasons"]))
     chaos.network.heal()
     await chaos.cluster.wait_healthy(RECOVERY_TIMEOUT)
+
+
+async def test_node_cut_off_from_the_leader_stops_a_revoked_user(
+    chaos: ChaosHarness, caplog: pytest.LogCaptureFixture
+) -> None:
+    cluster = chaos.cluster
+    await cluster.start()
+    await cluster.bootstrap("bob")
+    leader = (await cluster.leader()).name
+    # The node must still reach the messages' leader, or it could store nothing anyway.
+    while (messages_leader := await cluster.leader("messages")).name == leader:
+        await messages_leader.stop()
+        await messages_leader.start()
+        await cluster.wait_healthy(RECOVERY_TIMEOUT)
+        leader = (await cluster.leader()).name
+    cut_off = cluster.others(leader, messages_leader.name)[0].name
+    async with cluster.connect_as("ada", leader, only=True) as ada:
+        room = await ada.create_room("ops")
+        await room.add("bob")
+        async with cluster.stock_client(cut_off, "bob") as bob:
+            inbox = f"{subjects.inbox_prefix(user('bob'))}.replies"
+            replies = await bob.subscribe(inbox)
+
+            async def publish(frame: bytes) -> str:
+                await bob.publish(subjects.room_messages(room.id, user("bob")), frame, reply=inbox)
+                reply = json.loads((await replies.next_msg(5)).data)
+                return str(reply["error"]["code"]) if "error" in reply else "stored"
+
+            assert await publish(b"before") == "stored"
+            chaos.network.partition(leader, cut_off)
+            await ada.revoke_user("bob")
+            assert f"but node {cut_off} did not confirm it" in caplog.text
+            await asyncio.sleep(LEASE_SECONDS)
+            if bob.is_connected:  # otherwise an election has let the node catch up
+                assert await publish(b"after") == "503"
+        with pytest.raises(NatsError, match="Authorization"):
+            async with cluster.stock_client(cut_off, "bob"):
+                pass
 
 
 async def test_slow_link(chaos: ChaosHarness) -> None:

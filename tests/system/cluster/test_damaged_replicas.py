@@ -10,6 +10,7 @@ from subprocess import PIPE
 
 import aiohttp
 import pytest
+from nats.errors import Error as NatsError
 
 from tests.support.builders import identity
 from tests.support.cli import UNIBUS
@@ -51,6 +52,11 @@ def states(health: Health) -> dict[tuple[str, str], str]:
 
 def logged(node: ClusterNode, event: str) -> set[object]:
     return {entry["content"] for entry in node.running.log if entry["event"] == event}
+
+
+async def readiness(nodes: Cluster, node: ClusterNode) -> str:
+    async with aiohttp.ClientSession() as session, session.get(f"{node.url}/readyz", ssl=nodes.tls) as response:
+        return (await response.text()).strip()
 
 
 async def wait_intact(nodes: Cluster) -> None:
@@ -120,6 +126,8 @@ async def test_damage_is_reported_and_kept_while_a_peer_is_down(nodes: Cluster) 
     async with aiohttp.ClientSession() as session, session.get(f"{victim.url}/metrics", ssl=nodes.tls) as response:
         assert 'unibus_replica_damaged{content="blobs",node="n2"} 1.0' in await response.text()
     await assert_complete_reads(nodes)
+    assert "replica of the records is damaged" in await readiness(nodes, victim)
+    assert await readiness(nodes, nodes["n1"]) == "ready"
     async with nodes.connect_as("ada") as ada:
         with pytest.raises(ConstraintError, match="replica on n2 is damaged"):
             await ada.remove_node("n3")
@@ -177,6 +185,39 @@ async def test_verify_tells_intact_from_unchecked(nodes: Cluster) -> None:
     process = await asyncio.create_subprocess_exec(UNIBUS, *options, "verify", stdout=PIPE)
     report = json.loads((await process.communicate())[0])
     assert (process.returncode, report["ok"], report["damage"], len(report["unchecked"])) == (3, False, [], 9)
+
+
+@pytest.mark.slow
+async def test_node_that_is_ahead_of_two_restored_snapshots_serves_nobody(nodes: Cluster, tmp_path: Path) -> None:
+    restored, ahead = nodes.others("n3"), nodes["n3"]
+    async with nodes.connect_as("ada") as ada:
+        await ada.add_user("bob", identity("bob").card())
+    await asyncio.gather(*(node.stop() for node in nodes.nodes))
+    for node in restored:
+        shutil.copytree(node.data_dir, tmp_path / node.name)
+    await nodes.start()
+    async with nodes.connect_as("ada", "n3") as ada:
+        await ada.revoke_user("bob")
+    await asyncio.gather(*(node.stop() for node in nodes.nodes))
+    for node in restored:
+        node.wipe()
+        (tmp_path / node.name).rename(node.data_dir)
+    await asyncio.gather(*(node.start() for node in restored))
+    await wait_compared_without_n3(nodes)
+
+    await ahead.start()
+    await nodes.wait_for(
+        lambda health: "has lost records that this node has applied" in str(health["reasons"]), [ahead]
+    )
+    assert await readiness(nodes, ahead) != "ready"
+    with pytest.raises(NatsError, match="Authorization"):
+        async with nodes.stock_client("n3", "bob"):
+            pass
+
+    await ahead.stop()  # accept the loss, as health advises
+    ahead.wipe()
+    await ahead.start()
+    await wait_intact(nodes)
 
 
 @pytest.mark.slow

@@ -41,7 +41,7 @@ async def create_shared_room(stack: AsyncExitStack, ada: Client, bob: Client, na
     return room, reader
 
 
-async def test_removal_is_effective_on_return(shared_cluster: Cluster) -> None:
+async def test_removal_is_effective_on_return(shared_cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     async with shared_cluster.connect_as("ada", "n1") as ada, shared_cluster.connect_as("bob", "n2", only=True) as bob:
         for number in range(20):
             async with AsyncExitStack() as stack:
@@ -52,6 +52,7 @@ async def test_removal_is_effective_on_return(shared_cluster: Cluster) -> None:
                 await room.send("without bob")
                 assert isinstance(await reader.wait_error(), NotFoundError)
                 assert reader.texts == ["with bob"]
+    assert "did not confirm" not in caplog.text
 
 
 async def test_removal_waits_for_a_slow_node(shared_cluster: Cluster) -> None:
@@ -90,7 +91,9 @@ async def open_delivery(client: NatsClient, room: str) -> list[str]:
     return received
 
 
-async def test_removal_deletes_consumers_of_a_paused_node(shared_cluster: Cluster) -> None:
+async def test_removal_deletes_consumers_of_a_paused_node(
+    shared_cluster: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
     """The paused daemon's nats-server keeps running and would otherwise keep delivering."""
     async with AsyncExitStack() as stack:
         ada = await stack.enter_async_context(shared_cluster.connect_as("ada", "n1", only=True))
@@ -107,6 +110,7 @@ async def test_removal_deletes_consumers_of_a_paused_node(shared_cluster: Cluste
             started_at = time.monotonic()
             await room.remove("bob")
             assert time.monotonic() - started_at > CONFIRM_TIMEOUT - 1.0
+            assert "but node n2 did not confirm it" in caplog.text
             for _ in range(20):
                 await room.send("without bob")
             await client.flush()

@@ -37,9 +37,11 @@ from unibus.errors import (
     WrongBusError,
 )
 from unibus.model.api.health import Health
+from unibus.model.api.problem import printable
 from unibus.model.api.response import Response
 from unibus.model.api.schemas import (
     AppendRequest,
+    AppendView,
     AuditPage,
     BusView,
     CreateBusRequest,
@@ -185,11 +187,18 @@ class ControlApi:
         )
 
     async def append(self, log_name: str, record: bytes, sealed: Mapping[str, bytes]) -> HeadView:
-        """Append a record with the sealed keys that it commits to."""
+        """Append a record with the sealed keys that it commits to, and warn if a node may not enforce it yet."""
         request = AppendRequest(record=record.decode("ascii"), sealed={user: b64u(key) for user, key in sealed.items()})
-        return await self.call(
-            HeadView, "POST", URL(_log_path(log_name, "records")), request.model_dump_json().encode()
-        )
+        path = URL(_log_path(log_name, "records"))
+        view = await self.call(AppendView, "POST", path, request.model_dump_json().encode())
+        if view.unconfirmed:
+            log.warning(
+                "the change is stored, but node %s did not confirm it. If that node is running, whoever lost access "
+                "can send through it for 5 s and stay connected for about 20 s, or for as long as it hangs: "
+                "run `unibus posture`",
+                printable(" and node ".join(view.unconfirmed)),
+            )
+        return view
 
     async def get_keys(self, log_name: str, after: int) -> KeysPage:
         """Fetch the room keys that were sealed to this identity after record `after`."""

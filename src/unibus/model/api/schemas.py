@@ -33,6 +33,12 @@ class HeadView(Response):
     hash: Digest
 
 
+class AppendView(HeadView):
+    """A log's new head. If the record revokes access, `unconfirmed` names the nodes that may not enforce it yet."""
+
+    unconfirmed: list[str] = Field(default_factory=list)
+
+
 class BusView(Response):
     """Public information about a bus. `bus` is null until it is created.
 

@@ -189,6 +189,12 @@ class Broker:
         session = self.supervisor.session
         return session is not None and session.limits is not None and session.limits.blobs_full
 
+    @property
+    def records_damaged(self) -> bool:
+        """Whether this server's replica of the records was found damaged and is not repaired yet."""
+        session = self.supervisor.session
+        return session is not None and session.scrubber.records_damaged
+
     async def connect_core(self) -> Client:
         """Open a connection to the JetStream account of this node's server.
 
@@ -227,10 +233,9 @@ class Broker:
         if (session := self.supervisor.session) is not None:
             await session.members.disconnect(user, room)
 
-    async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> None:
-        """Wait until the other nodes, if there are any, have applied a record."""
-        if self._peers is not None:
-            await self._peers.wait_confirmed(log, position, revoked)
+    async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> list[str]:
+        """Wait until the other nodes, if there are any, have applied a record. Return those that did not confirm it."""
+        return [] if self._peers is None else await self._peers.wait_confirmed(log, position, revoked)
 
     async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
         """Apply a room's retention limits, and return whether work remains. A failure is only logged."""

@@ -37,6 +37,10 @@ class DeferredBroker:
         """Return whether the broker is known to sync writes before it acknowledges them."""
         return self._broker.done() and self._broker.result().status().durable
 
+    def has_damaged_records(self) -> bool:
+        """Return whether the broker's replica of the records is known to be damaged."""
+        return self._broker.done() and self._broker.result().records_damaged
+
     def is_full(self) -> bool:
         """Return whether blobs have used their share of the store."""
         return self._broker.done() and self._broker.result().blobs_full

@@ -112,8 +112,9 @@ def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Me
     options = state.options
     auditor = BrokerAuditor(state.audit, metrics, state.cache, options.bus_auth)
     peers = None
-    if state.stores.kv is not None:
-        peers = PeerConfirmations(options.node_name, state.peers.live_nodes, state.follower_progress.wait_enforced, log)
+    if (kv := state.stores.kv) is not None:
+        wait_enforced = state.follower_progress.wait_enforced
+        peers = PeerConfirmations(options.node_name, state.peers.live_nodes, wait_enforced, log, kv.nodes)
     hooks = BrokerHooks(
         on_login=auditor.on_login,
         on_delivery_rejected=auditor.on_delivery_rejected,
@@ -127,7 +128,7 @@ def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Me
         state.authorizer,
         log,
         hooks=hooks,
-        stale_reason=state.store.stale_reason,
+        stale_reason=lambda: state.store.stale_reason() or state.cache.directory_damage,
         peers=peers,
     )
 

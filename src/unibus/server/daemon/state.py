@@ -38,8 +38,8 @@ class NodeState:
         self.cache = StateCache(self.store, damage)
         self.claims = ClaimService(self.store, self.cache, peers.check_clock, standalone=not clustered)
         self.audit = AuditLog(self.store, options.node_name, time.time, damage)
-        self.authorizer = Authorizer(self.cache, self.store)
         self.follower_progress = RevocationTracker(self.store)
+        self.authorizer = Authorizer(self.cache, self.store, self.follower_progress.pending)
         self.blobs = BlobService(
             self.cache, self.authorizer, stores.blobs, self.audit, time.time, options.blobs, shared=clustered
         )
@@ -102,6 +102,7 @@ async def open_state(
         heartbeat=peers.heartbeat,
         is_durable=broker.is_durable,
         is_full=broker.is_full,
+        is_damaged=broker.has_damaged_records,
         damage=damage,
     )
     peers.kv = stores.kv

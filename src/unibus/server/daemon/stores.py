@@ -56,11 +56,12 @@ async def open_stores(
     heartbeat: Callable[[], bytes],
     is_durable: Callable[[], Awaitable[bool]],
     is_full: Callable[[], bool],
+    is_damaged: Callable[[], bool],
     damage: DamageTracker,
 ) -> Stores:
     """Open the configured stores until `stack` closes.
 
-    `dial`, `heartbeat` and `is_durable` are passed to the KV store, and `is_full` to the object store.
+    `dial`, `heartbeat`, `is_durable` and `is_damaged` are passed to the KV store, and `is_full` to the object store.
 
     Raises:
         StartupError: The data directory does not match the options, or a store cannot be opened.
@@ -80,6 +81,7 @@ async def open_stores(
             clock=time.time,
             heartbeat=heartbeat,
             durable=is_durable,
+            is_damaged=is_damaged,
         )
     except StorageUnavailableError as error:
         raise StartupError(error.message) from error

@@ -4,7 +4,7 @@ Log writes are authorized by the record rules in `model` instead, because client
 room and a room that the caller is not in give the same error, so room IDs cannot be probed.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from unibus.crypto.heads import Head
@@ -16,10 +16,12 @@ from unibus.errors import (
     LimitReachedError,
     NodeOutdatedError,
     NotFoundError,
+    StorageUnavailableError,
     UnknownUserError,
 )
 from unibus.model.levels import is_supported
 from unibus.model.names import check_room_id
+from unibus.model.records import DIRECTORY
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.interfaces import Grants
 from unibus.server.services.room_index import member_index_key, name_index_key
@@ -41,9 +43,13 @@ def check_invite_after_restore(cache: StateCache, invite: str) -> None:
 
 
 class Authorizer:
-    """Checks permissions against the current state. Implements `AccessPolicy`."""
+    """Checks permissions against the current state. Implements `AccessPolicy`.
 
-    def __init__(self, cache: StateCache, store: Store) -> None:
+    `pending` is a live view of the revoking records, by log and position, whose users may still be connected.
+    """
+
+    def __init__(self, cache: StateCache, store: Store, pending: Collection[tuple[str, int]] = ()) -> None:
+        self._pending = pending
         self._cache = cache
         self._store = store
 
@@ -139,6 +145,7 @@ class Authorizer:
 
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
         self.require_user(user)
+        await self._cache.refresh()
         if self._cache.directory.is_backup_user(user):
             raise ForbiddenError("a backup user cannot log in to NATS")
         if rooms is None:
@@ -171,8 +178,20 @@ class Authorizer:
             return None
 
     async def may_write(self, user: str, room: str) -> bool:
+        await self._cache.refresh()
         state = await self._find_room(room)
+        self._check_connections(user)
         return state is not None and state.may_write(user, self._cache.directory)
 
     async def require_read(self, user: str, room: str) -> int:
-        return (await self.require_member(user, room)).head.sequence
+        await self._cache.refresh()
+        state = await self.require_member(user, room)
+        self._check_connections(user)
+        return state.head.sequence
+
+    def _check_connections(self, user: str) -> None:
+        """Check that none of the user's connections can be a revoked device's: their messages name only the user."""
+        self._cache.check_current()
+        devices = self._cache.directory.devices.values() if self._pending else ()
+        if any(device.user == user and (DIRECTORY, device.revoked) in self._pending for device in devices):
+            raise StorageUnavailableError("this node is disconnecting a revoked device of this user: try again")

@@ -51,17 +51,17 @@ class RevocationTracker:
         self._store = store
         self._report_timeout = report_timeout
         self._max_records = max_records
-        self._pending: set[tuple[str, int]] = set()
+        self.pending: set[tuple[str, int]] = set()
         self._events: OrderedDict[tuple[str, int], asyncio.Event] = OrderedDict()
 
     def mark_pending(self, log: str, position: int) -> None:
         """Mark a record as reported by the store but not yet enforced."""
-        self._pending.add((log, position))
+        self.pending.add((log, position))
 
     def mark_enforced(self, log: str, position: int) -> None:
         """Mark a pending record as enforced. Call this only after all affected users are disconnected."""
-        if (log, position) in self._pending:
-            self._pending.discard((log, position))
+        if (log, position) in self.pending:
+            self.pending.discard((log, position))
             self._event(log, position).set()
 
     async def wait_enforced(self, log: str, position: int) -> None:
@@ -72,7 +72,7 @@ class RevocationTracker:
                     await event.wait()
             except TimeoutError:
                 # Stored but never reported: it was part of the state loaded at startup.
-                if (log, position) not in self._pending and await self._is_stored(log, position):
+                if (log, position) not in self.pending and await self._is_stored(log, position):
                     event.set()
 
     async def _is_stored(self, log: str, position: int) -> bool:
@@ -80,7 +80,7 @@ class RevocationTracker:
             last = await self._store.last(log)
         except StorageUnavailableError:
             return False
-        return last is not None and last.position >= position and (log, position) not in self._pending
+        return last is not None and last.position >= position and (log, position) not in self.pending
 
     def _event(self, log: str, position: int) -> asyncio.Event:
         event = self._events.setdefault((log, position), asyncio.Event())

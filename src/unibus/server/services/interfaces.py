@@ -88,13 +88,10 @@ class AccessPolicy(Protocol):
         """
 
     async def may_write(self, user: str, room: str) -> bool:
-        """Return whether `user` may store a frame in `room`, according to the newest records that this node has.
-
-        This needs no quorum, so that an election in the record store does not stop messages. A node that stays out of
-        date disconnects its members.
+        """Return whether `user` may store a frame in `room`.
 
         Raises:
-            StorageUnavailableError: The room cannot be loaded.
+            StorageUnavailableError: This node's state may be stale, or the room cannot be loaded.
         """
 
     async def require_read(self, user: str, room: str) -> int:
@@ -124,7 +121,7 @@ class BrokerEffects(Protocol):
     async def disconnect(self, user: str) -> None:
         """Close all the user's deliveries and connections, including those still being opened."""
 
-    async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> None:
+    async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> list[str]:
         """Wait a few seconds at most for all live nodes to enforce a revoking record.
 
         Args:
@@ -132,6 +129,9 @@ class BrokerEffects(Protocol):
             position: The record's sequence number.
             revoked: The access that it revokes. If a node does not respond, this node deletes that node's affected
                 consumers.
+
+        Returns:
+            The names of the nodes that did not confirm it, including those that seem to be down.
         """
 
     async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from types import MappingProxyType
-from typing import Any
+from typing import Any, NamedTuple
 
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import retrieve_exception
@@ -72,6 +72,13 @@ _MAX_RATE_LIMIT_KEYS = 10_000
 CLOCK_TOLERANCE = 300  # seconds between a record's `at` and this node's clock
 
 
+class Appended(NamedTuple):
+    """A log's new head, and the nodes that did not confirm that they enforce the record."""
+
+    head: Head
+    unconfirmed: list[str]
+
+
 class MembershipService:
     """Appends records to the directory and to room logs.
 
@@ -105,7 +112,7 @@ class MembershipService:
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
         self._quota = RecordQuota(limits)
         self._recovery_priority = RecoveryPriority()
-        self._tasks: set[asyncio.Task[Head]] = set()
+        self._tasks: set[asyncio.Task[Appended]] = set()
 
     def check_token(self, token: str) -> None:
         """Check that `token` authorizes creating the bus.
@@ -117,7 +124,7 @@ class MembershipService:
         self._cache.check_current()
         check_bootstrap(token, self._bootstrap(), self._audit, "bus.create")
 
-    async def create_bus(self, token: str, raw: bytes) -> Head:
+    async def create_bus(self, token: str, raw: bytes) -> Appended:
         """Append the bus's first record and return the new head.
 
         Raises:
@@ -127,7 +134,7 @@ class MembershipService:
         record = read_record(raw)
         return await self._run_shielded(record, self._append_genesis(record))
 
-    async def append_directory(self, actor: str, raw: bytes, sealed: Mapping[str, bytes] = NO_KEYS) -> Head:
+    async def append_directory(self, actor: str, raw: bytes, sealed: Mapping[str, bytes] = NO_KEYS) -> Appended:
         """Append a directory record and return the new head. `sealed` must be empty.
 
         Raises:
@@ -137,7 +144,7 @@ class MembershipService:
         record = self._parse_record(actor, raw, sealed, DIRECTORY)
         return await self._run_shielded(record, self._append_directory(record))
 
-    async def join(self, invite: str, raw: bytes) -> Head:
+    async def join(self, invite: str, raw: bytes) -> Appended:
         """Append an invitee's `user.join` or `device.request` record and return the new head.
 
         Raises:
@@ -150,7 +157,7 @@ class MembershipService:
         check_invite_after_restore(self._cache, invite)
         return await self._run_shielded(record, self._append_directory(record))
 
-    async def append_room(self, actor: str, room: str, raw: bytes, sealed: Mapping[str, bytes]) -> Head:
+    async def append_room(self, actor: str, room: str, raw: bytes, sealed: Mapping[str, bytes]) -> Appended:
         """Append a room record and its sealed keys atomically.
 
         Args:
@@ -182,10 +189,10 @@ class MembershipService:
                 raise ConstraintError("this bus already exists: ask an admin for an invite")
         return record
 
-    async def _run_shielded(self, record: Record, append: Coroutine[Any, Any, Head]) -> Head:
+    async def _run_shielded(self, record: Record, append: Coroutine[Any, Any, Appended]) -> Appended:
         """Run `append` and audit its rejection in a task, so that a client can prevent neither by disconnecting."""
 
-        async def run() -> Head:
+        async def run() -> Appended:
             try:
                 return await append
             except UnibusError as error:
@@ -226,12 +233,12 @@ class MembershipService:
         if self._tasks:
             await asyncio.wait(self._tasks)
 
-    async def _append_genesis(self, record: Record) -> Head:
-        head = await self._append_directory(record)
+    async def _append_genesis(self, record: Record) -> Appended:
+        appended = await self._append_directory(record)
         self._on_created()
-        return head
+        return appended
 
-    async def _append_directory(self, record: Record) -> Head:
+    async def _append_directory(self, record: Record) -> Appended:
         cache = self._cache
         async with cache.lock(DIRECTORY):
             if await self._is_duplicate(record, cache.directory.head):
@@ -246,8 +253,7 @@ class MembershipService:
                     self._recovery_priority.on_conflict(cache.directory, record, self._monotonic())
                     raise
                 actions = directory_actions(record, cache.directory)
-        await self._apply_effects(record, actions)
-        return record.head
+        return await self._apply_effects(record, actions)
 
     def _check_directory_record(self, record: Record) -> None:
         directory = self._cache.directory
@@ -263,7 +269,7 @@ class MembershipService:
         if self._require_recovery_code:
             check_revocation_limit(directory, record, self._clock())
 
-    async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Head:
+    async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Appended:
         cache = self._cache
         # Additions to different rooms count towards the same limit on invitations.
         inviting = (
@@ -281,8 +287,7 @@ class MembershipService:
                 # The room already exists. Check again with its real state, so that the creator's retry succeeds and
                 # non-members get NotFoundError.
                 actions = await self._extend_room(record, await cache.room(room), sealed)
-        await self._apply_effects(record, actions)
-        return record.head
+        return await self._apply_effects(record, actions)
 
     async def _extend_room(self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes]) -> Sequence[Action]:
         """Append `record` and return the resulting actions, or none if it is a duplicate."""
@@ -370,12 +375,13 @@ class MembershipService:
         ):
             raise _directory_conflict(directory)
 
-    async def _apply_effects(self, record: Record, actions: Sequence[Action]) -> None:
+    async def _apply_effects(self, record: Record, actions: Sequence[Action]) -> Appended:
         await perform(actions, self._effects)
         revoked = revoked_access(actions)
         # Wait for duplicates too: the node that took the original may have crashed before its peers enforced it.
         if revoked or (not actions and may_revoke_access(record.raw)):
-            await self._effects.confirm_revocation(record.log, record.sequence, revoked)
+            return Appended(record.head, await self._effects.confirm_revocation(record.log, record.sequence, revoked))
+        return Appended(record.head, [])
 
 
 def _refuse_unknown_level(record: Record) -> None:

@@ -29,6 +29,10 @@ MAX_CACHED_ROOMS = 2048
 MAX_PARTIAL_ROOMS = 64
 MIGRATION_IN_PROGRESS = "a restore or migration to this cluster is in progress: wait for the node with --import"
 _STILL_LOADING = "this node is still loading the bus's records: try again"
+_INVALID_DIRECTORY = (
+    "this node's copy of the directory has an invalid record: if the other nodes are healthy, start this one with an "
+    "empty data directory; otherwise restore a backup"
+)
 
 logger = structlog.stdlib.get_logger("unibus.state")
 
@@ -53,6 +57,8 @@ class StateCache:
         self._store = store
         self._loaded = False
         self.directory = Directory()
+        self.directory_damage: str | None = None
+        """Set while an invalid record hides the rest of the directory, which could hold a revocation."""
         self.restore_cutoff = 0
         """Requests and invites dated up to this Unix time may have been used before the last restore, which lost the
         evidence of that use. 0 if there was no restore.
@@ -98,7 +104,7 @@ class StateCache:
             self._migration_log_loaded, self._migration = await last_migration(self._store)
             if self._migration_log_loaded == before:  # otherwise this may have read a partly migrated directory
                 break
-        self._loaded = True
+        self._loaded, self.directory_damage = True, None
 
     @property
     def migrating(self) -> bool:
@@ -125,15 +131,17 @@ class StateCache:
         """Check that the state can be used for authorization. A stale directory could include revoked users.
 
         Raises:
-            StorageUnavailableError: The state is stale, loading, being migrated or too new.
+            StorageUnavailableError: The state is stale, loading, being migrated, damaged or too new.
         """
         self.check_loaded()
         self.check_open()
 
     def check_open(self) -> None:
-        """Raise `StorageUnavailableError` if a migration is in progress, or the directory's level is too high."""
+        """Raise `StorageUnavailableError` if a migration is in progress, or the directory is damaged or too new."""
         if self.migrating:
             raise StorageUnavailableError(MIGRATION_IN_PROGRESS)
+        if self.directory_damage is not None:
+            raise StorageUnavailableError(self.directory_damage)
         check_level(self.directory)
 
     def is_cached(self, room: str) -> bool:
@@ -245,6 +253,8 @@ class StateCache:
 
     def _report_damage(self, log: str, error: UnibusError) -> InvalidRecordError:
         self._damage.report(Damage(kind="log", name=log, detail=error.message))
+        if log == DIRECTORY:
+            self.directory_damage = _INVALID_DIRECTORY
         return InvalidRecordError(f"a stored record is invalid: {error}; restore from a backup")
 
     async def append(

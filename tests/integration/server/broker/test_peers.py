@@ -113,6 +113,21 @@ async def test_waits_for_all_peers(group: PeerGroup) -> None:
         await cancel_tasks(waiting)
 
 
+async def test_nodes_that_did_not_confirm_are_named(group: PeerGroup) -> None:
+    """A node without heartbeats is not asked, but may only be cut off from this one."""
+    nodes = ("one", "two", "silent", "cut off")
+    one = PeerConfirmations(
+        "one", lambda: group.live_nodes, AppliedRecords().wait_applied, group.log.logger, lambda: nodes
+    )
+    close = await one.listen(await group.connect())
+    _, two = await group.add("two")
+    group.live_nodes.add("silent")
+    for position in (1, 2):
+        await two.apply(position)
+        assert await one.wait_confirmed(LOG, position, ()) == ["cut off", "silent"]
+    await close()
+
+
 async def test_unreachable_peer_is_awaited_only_once(group: PeerGroup) -> None:
     one, _ = await group.add("one")
     group.live_nodes.add("two")

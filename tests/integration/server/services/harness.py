@@ -56,8 +56,9 @@ class RecordingEffects:
         await self._record("erase", room, deletion.number)
         return True
 
-    async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> None:
+    async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> list[str]:
         self.confirmations.append((log, position, tuple(revoked)))
+        return []
 
     async def _record(self, *call: object) -> None:
         self.reached.set()
@@ -84,7 +85,7 @@ class ServiceHarness:
             await self.membership.append_directory(dir_builder.directory.user_of(read_record(raw).device), raw)
 
     async def submit(self, by: str, room: RoomBuilder, change: SignedChange) -> Head:
-        return await self.membership.append_room(user(by), room.id, change.raw, change.sealed)
+        return (await self.membership.append_room(user(by), room.id, change.raw, change.sealed)).head
 
     async def commit(self, by: str, room: RoomBuilder, change: SignedChange) -> None:
         """Submit a room change and also apply it to the test's copy of the room."""

@@ -157,7 +157,7 @@ async def test_rejected_record_changes_nothing(
 
 async def test_new_user_is_announced(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
     raw = dir_builder.sign_admit("zoe")
-    head = await node.membership.append_directory(user("ada"), raw)
+    head, _ = await node.membership.append_directory(user("ada"), raw)
     dir_builder.apply(raw)
     assert head == dir_builder.directory.head == node.cache.directory.head
     all_users = frozenset(user(name) for name in ("ada", "bob", "cyd", "eve", "rex", "zoe"))
@@ -165,7 +165,7 @@ async def test_new_user_is_announced(node: ServiceHarness, dir_builder: Director
 
 
 async def test_revocation_disconnects_before_announcing(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
-    head = await node.membership.append_directory(user("ada"), dir_builder.sign_revoke("eve"))
+    head, _ = await node.membership.append_directory(user("ada"), dir_builder.sign_revoke("eve"))
     remaining = frozenset(user(name) for name in ("ada", "bob", "cyd", "rex"))
     assert node.effects.calls == [
         ("truncated", user("eve")),
@@ -192,7 +192,7 @@ async def test_conflict_with_peer_catches_up(
 ) -> None:
     async with open_services(tmp_path / "unibus.db") as other:
         first = dir_builder.sign_admit("zoe")
-        head = await other.membership.append_directory(user("ada"), first)
+        head, _ = await other.membership.append_directory(user("ada"), first)
         late = dir_builder.sign_admit("yan")
         with pytest.raises(HeadConflictError) as caught:
             await node.membership.append_directory(user("ada"), late)
@@ -204,12 +204,12 @@ async def test_conflict_with_peer_catches_up(
 
 async def test_append_is_idempotent(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
     raw = dir_builder.sign_admit("zoe")
-    head = await node.membership.append_directory(user("ada"), raw)
+    head, _ = await node.membership.append_directory(user("ada"), raw)
     dir_builder.apply(raw)
     await node.membership.append_directory(user("ada"), dir_builder.sign_admit("yan"))
     node.effects.calls.clear()
     audit_entries = await node.audit.read(0, 100)
-    assert await node.membership.append_directory(user("ada"), raw) == head
+    assert await node.membership.append_directory(user("ada"), raw) == (head, [])
     assert node.cache.directory.head.sequence == NEXT_SEQUENCE + 1
     assert node.effects.calls == []
     assert await node.audit.read(0, 100) == audit_entries  # or repeats could fill the disk

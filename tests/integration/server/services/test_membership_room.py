@@ -157,7 +157,7 @@ async def test_record_predating_revocation_conflicts(
 ) -> None:
     stale = room.sign_add("cyd")
     raw = dir_builder.sign_revoke("eve")
-    head = await node.membership.append_directory(user("ada"), raw)
+    head, _ = await node.membership.append_directory(user("ada"), raw)
     dir_builder.apply(raw)
     with pytest.raises(HeadConflictError) as caught:
         await node.submit("ada", room, stale)

@@ -134,6 +134,7 @@ class LoginAuthorizer:
             raise LimitReachedError(f"limit of {MAX_CONNECTIONS_PER_USER} connections per user reached: close some")
         try:
             grants = await self._policy.authorize_connection(user, rooms)
+            self._policy.require_device(attempt.unverified_device)  # the policy may have read newer records
             await self._prepare(user)
         except BaseException:
             if not connection.is_open:  # an open connection stays registered until the server reports its end

@@ -40,11 +40,21 @@ def confirmation_subject(node: str) -> str:
 
 
 class PeerConfirmations:
-    """Requests and gives confirmations for `node`. `live_nodes` returns the nodes that may be serving."""
+    """Requests and gives confirmations for `node`.
+
+    `live_nodes` returns the nodes that may be authorizing. Only they are asked, but any of `all_nodes` may still have
+    members connected.
+    """
 
     def __init__(
-        self, node: str, live_nodes: Callable[[], Collection[str]], wait_applied: WaitApplied, log: FilteringBoundLogger
+        self,
+        node: str,
+        live_nodes: Callable[[], Collection[str]],
+        wait_applied: WaitApplied,
+        log: FilteringBoundLogger,
+        all_nodes: Callable[[], Collection[str]] = tuple,
     ) -> None:
+        self._all_nodes = all_nodes
         self._node = node
         self._live_nodes = live_nodes
         self._wait_applied = wait_applied
@@ -72,16 +82,20 @@ class PeerConfirmations:
         self._conns = conns
         return close
 
-    async def wait_confirmed(self, log: str, position: int, revocations: Collection[RevokedAccess]) -> None:
-        """Wait until all live peers have applied a record. A peer that times out is skipped until it responds."""
+    async def wait_confirmed(self, log: str, position: int, revocations: Collection[RevokedAccess]) -> list[str]:
+        """Wait until all live peers have applied a record, and return the nodes that did not confirm it.
+
+        A peer that times out is skipped until it responds.
+        """
         conns = self._conns
         peers = set(self._live_nodes()) - {self._node}
+        unconfirmed = peers.union(self._all_nodes()) - {self._node}
         if conns is None or not peers:
-            return
+            return sorted(unconfirmed)
         body = dump_json({"log": log, "position": position})
         unresponsive = self._unresponsive & peers
         requests = [
-            asyncio.create_task(self._confirm(conns, node, body), name="removal confirmation")
+            asyncio.create_task(self._confirm(conns, node, body, unconfirmed), name="removal confirmation")
             for node in peers - unresponsive
         ]
         cleanup = self._tasks.spawn(
@@ -93,6 +107,7 @@ class PeerConfirmations:
             await asyncio.wait([cleanup], timeout=DELETE_TIMEOUT)
         else:
             await cancel_tasks(cleanup)
+        return sorted(unconfirmed)
 
     async def _delete_unconfirmed_consumers(
         self,
@@ -112,10 +127,11 @@ class PeerConfirmations:
         except BrokerUnavailableError as error:
             self._log.warning("cannot delete the consumers of unresponsive nodes", reason=error.message)
 
-    async def _confirm(self, conns: SystemConnections, node: str, body: bytes) -> None:
-        """Wait until `node` has confirmed or is marked unresponsive."""
+    async def _confirm(self, conns: SystemConnections, node: str, body: bytes, unconfirmed: set[str]) -> None:
+        """Wait until `node` has confirmed, which removes it from `unconfirmed`, or is marked unresponsive."""
         try:
             await _request(conns, node, body)
+            unconfirmed.remove(node)
         except (TimeoutError, nats.errors.NoRespondersError):
             self._log.warning("node did not confirm a removal", node=node)
             if node not in self._unresponsive:

@@ -68,6 +68,10 @@ class Scrubber:
         peers: Returns the names of the other servers that are up.
         loss_detector: Remembers across restarts whether the messages replica is suspect.
         log: Receives changes of status.
+
+    Attributes:
+        records_damaged: Whether two readings found the local records replica damaged, and no later one intact. Never
+            set for an only replica, so that the bus can still be backed up from the daemon's copy.
     """
 
     def __init__(
@@ -92,6 +96,7 @@ class Scrubber:
         self._rebuild_error = ""
         self._unfinished_since: float | None = None
         self._wake = asyncio.Event()
+        self.records_damaged = False
 
     @property
     def replicas(self) -> list[ReplicaStatus]:
@@ -243,6 +248,8 @@ class Scrubber:
         if stream is None and name == STREAM:
             return False  # it is about to be created or loaded, and must not be read before it is verified
         self._local_report.replicas.pop(name, None)
+        if name == RECORDS_STREAM:
+            self.records_damaged = False
         return True
 
     async def _scrub_replica(self, stream: StreamPlacement) -> bool:
@@ -256,6 +263,8 @@ class Scrubber:
             if name == STREAM:
                 self._loss_detector.replica_suspect, self._local_report.matches_reachable = True, False
             result = await inspect(self._conns, stream, self._server)
+        if name == RECORDS_STREAM and (result.lost or result.intact):
+            self.records_damaged = bool(result.lost and stream.cluster.replicas)
         if result.lost:
             self._set_state(name, "damaged", str(result))
             await self._isolate(stream)

@@ -28,6 +28,7 @@ from unibus.errors import (
 from unibus.model.api.schemas import (
     MAX_REQUEST_BYTES,
     AppendRequest,
+    AppendView,
     BusView,
     CreateBusRequest,
     HeadView,
@@ -48,7 +49,7 @@ from unibus.server.http.limits import HttpLimits
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM, ROOM_NAME, page_size, query_int
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.membership import MembershipService
+from unibus.server.services.membership import Appended, MembershipService
 from unibus.server.services.queries import QueryService, RawLogPage
 
 _APPEND_ERRORS = (
@@ -70,6 +71,11 @@ def _page_params(request: web.Request) -> tuple[int, int]:
 
 def _head_view(head: Head) -> HeadView:
     return HeadView(sequence=head.sequence, hash=head.hash)
+
+
+def _append_response(appended: Appended) -> web.Response:
+    head = appended.head
+    return json_response(AppendView(sequence=head.sequence, hash=head.hash, unconfirmed=appended.unconfirmed), 201)
 
 
 def _decode_append(body: AppendRequest) -> tuple[bytes, Mapping[str, bytes]]:
@@ -127,7 +133,7 @@ class RecordsApi:
 
     def operations(self) -> list[Operation]:
         """Return the operation declarations."""
-        head = ResponseSpec(201, "The log's new head", HeadView)
+        head = ResponseSpec(201, "The log's new head", AppendView)
         records = ResponseSpec(200, "A page of records and the log's current head", RecordsPage)
         return [
             Operation(
@@ -260,7 +266,7 @@ class RecordsApi:
         body = parse_model(
             CreateBusRequest, await read_body(request, self._limits.record_body, self._limits.body_timeout)
         )
-        return json_response(_head_view(await self._membership.create_bus(token, body.record.encode())), 201)
+        return _append_response(await self._membership.create_bus(token, body.record.encode()))
 
     async def get_invite(self, request: web.Request) -> web.Response:
         """Get the details of the invite that signed the request."""
@@ -274,7 +280,7 @@ class RecordsApi:
         caller = await self._invite_authenticator.authenticate(request, self._limits.record_body)
         self._limit_appends(caller.device.nkey, 1)
         body = parse_model(JoinRequest, caller.body)
-        return json_response(_head_view(await self._membership.join(caller.user, body.record.encode())), 201)
+        return _append_response(await self._membership.join(caller.user, body.record.encode()))
 
     async def list_directory_records(self, request: web.Request) -> web.Response:
         """List the directory's records."""
@@ -284,14 +290,12 @@ class RecordsApi:
     async def append_directory(self, request: web.Request) -> web.Response:
         """Append a directory record, to change users, their devices or invites.
 
-        Idempotent: resending a stored record returns the original response.
+        Idempotent: resending a stored record returns the same head.
         """
         caller = await self._authenticator.authenticate(request, self._limits.record_body)
         self._limit_appends(caller.device.nkey, 1)
         body = parse_model(AppendRequest, caller.body)
-        return json_response(
-            _head_view(await self._membership.append_directory(caller.user, *_decode_append(body))), 201
-        )
+        return _append_response(await self._membership.append_directory(caller.user, *_decode_append(body)))
 
     async def list_rooms(self, request: web.Request) -> web.Response:
         """List the ids of the caller's accepted rooms."""
@@ -321,14 +325,13 @@ class RecordsApi:
     async def append_room(self, request: web.Request) -> web.Response:
         """Append a room record with the sealed keys it commits to. The first record creates the room.
 
-        Idempotent: resending a stored record returns the original response.
+        Idempotent: resending a stored record returns the same head.
         """
         caller = await self._authenticator.authenticate(request, MAX_REQUEST_BYTES)
         # Sealed keys are stored permanently too, so a large body counts as several records.
         self._limit_appends(caller.device.nkey, max(1, len(caller.body) // self._limits.record_body))
         room, body = check_room_id(request.match_info["room"]), parse_model(AppendRequest, caller.body)
-        head = await self._membership.append_room(caller.user, room, *_decode_append(body))
-        return json_response(_head_view(head), 201)
+        return _append_response(await self._membership.append_room(caller.user, room, *_decode_append(body)))
 
     async def list_room_keys(self, request: web.Request) -> web.Response:
         """List the room keys sealed to the caller."""

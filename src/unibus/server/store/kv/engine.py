@@ -70,6 +70,7 @@ class KvStore:
         clock: Callable[[], float],
         heartbeat: Callable[[], bytes],
         durable: Callable[[], Awaitable[bool]],
+        is_damaged: Callable[[], bool] = lambda: False,
         lease: float = LEASE_SECONDS,
         bucket: str = "unibus",
         monotonic: Callable[[], float] = boottime,
@@ -85,6 +86,7 @@ class KvStore:
             clock: Returns Unix seconds.
             heartbeat: Returns the payload that this node sends every second.
             durable: Returns whether nats-server syncs to disk before acknowledging.
+            is_damaged: Returns whether nats-server's replica of the bucket is known to be damaged.
             lease: Seconds for which the replica counts as current after that was last proven.
             bucket: The bucket's name.
             monotonic: The clock that measures the lease.
@@ -98,7 +100,6 @@ class KvStore:
         """
         kv_node = KvNode(
             await open_replica(replica, log),
-            replica,
             dial,
             bucket=bucket,
             node=node,
@@ -108,6 +109,7 @@ class KvStore:
             monotonic=monotonic,
             lease=lease,
             heartbeat=heartbeat,
+            is_damaged=is_damaged,
         )
         return cls(kv_node, clock, durable)
 

@@ -30,6 +30,10 @@ _MAX_BATCH = 512
 _REMEMBERED_MESSAGES = 4096  # a duplicate of an older one causes a needless resynchronization
 _OVERHEAD = 2048  # approximate memory per message, excluding its payload
 REPLACED = "the cluster's record bucket was replaced"
+_RECORDS_LOST = (
+    "the cluster has lost records that this node has applied, so it serves nobody: restore a backup, or, to continue "
+    "without them, move its data directory aside (on a single node, only replica.sqlite3) and repeat recent removals"
+)
 _POLL_INTERVAL = 0.02  # seconds between polls of a lagging server
 
 
@@ -61,6 +65,10 @@ class StreamReplacedError(StorageUnavailableError):
     """A sequence number was reused, which means that the stream was replaced."""
 
 
+class RecordsLostError(StorageUnavailableError):
+    """The stream no longer contains a record that the replica has applied."""
+
+
 class BucketFollower:
     """Replicates `bucket` while `run` is active, calling `on_applied` with entries once they are readable."""
 
@@ -83,9 +91,30 @@ class BucketFollower:
         self._log = log
         self._queue: deque[StreamMessage] = deque()
         self._queued_bytes = 0
-        self._target = 0
+        self._target = self._replay_until = 0
         self._recent: deque[tuple[int, float]] = deque(maxlen=_REMEMBERED_MESSAGES)  # sequences and timestamps
         self._wake = asyncio.Event()
+
+    async def resume(self, replay_until: int) -> None:
+        """Continue after the replica's checkpoint, or look for missed entries up to `replay_until` if that is not 0.
+
+        Raises:
+            RecordsLostError: The stream no longer contains the checkpoint.
+        """
+        sequence = await self._verify_checkpoint()
+        if replay_until:
+            self._progress.invalidate()
+            self._replay_until, sequence = replay_until, 0
+        self._progress.restart(sequence)
+
+    async def _verify_checkpoint(self) -> int:
+        checkpoint = await self._replica.checkpoint()
+        if checkpoint.sequence:
+            message = await self._bucket.get_message(checkpoint.sequence) if checkpoint.stream == self._stream else None
+            if message is None or digest(message) != checkpoint.digest:
+                self._progress.invalidate()
+                raise RecordsLostError(_RECORDS_LOST)
+        return checkpoint.sequence
 
     async def load_roster(self, until: int) -> None:
         """Read the nodes that registered up to the sequence `until` from the leader. A replica might omit one."""
@@ -135,6 +164,8 @@ class BucketFollower:
         """Fetch the next messages from any replica. A damaged one omits some, so the leader checks each gap."""
         start = self._progress.applied
         messages = await self._bucket.fetch_after(start)
+        if messages:  # the stream may have been rolled back, and have grown again, while this node was cut off
+            await self._verify_checkpoint()
         bounds = pairwise([start, *(message.sequence for message in messages)])
         gaps = [(index, low, high) for index, (low, high) in enumerate(bounds) if high > low + 1]
         for first in range(0, len(gaps), _CONCURRENT_GAP_CHECKS):
@@ -183,6 +214,9 @@ class BucketFollower:
                 batch.append((message, _decode(message)))
             else:
                 self._roster.apply(message)
+        if batch and batch[0][0].sequence <= self._replay_until:
+            lengths = await self._replica.lengths({entry.append.log for _, entry in batch})
+            batch = [(message, entry) for message, entry in batch if entry.position > lengths.get(entry.append.log, 0)]
         self._advance(messages[-1], await self._commit(batch) if batch else [])
 
     def _advance(self, message: StreamMessage, entries: Sequence[AppliedEntry]) -> None:

@@ -1,15 +1,14 @@
 """Maintains one node's connection to the record bucket.
 
 The node follows the bucket and proves every second that its replica is current: by polling all nodes, or else by
-writing its heartbeat (docs/decisions/0071-idle-clusters.md). It never silently discards a replica that holds records
-the cluster has lost.
+writing its heartbeat (docs/decisions/0071-idle-clusters.md). A replica that holds records which the cluster has lost
+is kept, and never becomes current: one of those records could be a removal.
 """
 
 import asyncio
 import contextlib
 import math
 from collections.abc import Awaitable, Callable, Sequence
-from pathlib import Path
 
 import nats.errors
 from nats.aio.client import Client
@@ -20,12 +19,17 @@ from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.errors import NodeOutdatedError, NoQuorumError, StorageUnavailableError
 from unibus.server.store.kv.bucket import NO_QUORUM, RecordBucket
 from unibus.server.store.kv.entry import node_key
-from unibus.server.store.kv.follower import REPLACED, AppliedEntry, BucketFollower, StreamReplacedError, digest
+from unibus.server.store.kv.follower import (
+    REPLACED,
+    AppliedEntry,
+    BucketFollower,
+    RecordsLostError,
+    StreamReplacedError,
+)
 from unibus.server.store.kv.progress import ReplicaProgress
-from unibus.server.store.kv.replica import SqliteReplica, replace_replica
+from unibus.server.store.kv.replica import SqliteReplica
 from unibus.server.store.kv.roster import Roster
 from unibus.server.store.sqlite.errors import CLOSED
-from unibus.server.store.sqlite.plan import Checkpoint
 
 HEARTBEAT_INTERVAL = 1.0
 _POLL_TIMEOUT = 0.5
@@ -37,6 +41,7 @@ _FEED_TIMEOUT = 0.05  # how long to wait for an acknowledged write on the feed b
 _QUORUM_TIMEOUT = 30.0  # reconnect after this long without a quorum, in case the bucket was deleted
 _CATCHING_UP = "it is fetching missed records"
 _NO_SERVER = "its nats-server is unreachable"
+_DAMAGED = "this node's replica of the records is damaged: use another node until it has been rebuilt"
 
 Dial = Callable[[], Awaitable[Client]]
 
@@ -47,7 +52,6 @@ class KvNode:
     def __init__(
         self,
         replica: SqliteReplica,
-        path: Path,
         dial: Dial,
         *,
         bucket: str,
@@ -58,13 +62,13 @@ class KvNode:
         monotonic: Callable[[], float],
         lease: float,
         heartbeat: Callable[[], bytes],
+        is_damaged: Callable[[], bool],
     ) -> None:
         self.replica = replica
         self.progress = ReplicaProgress(lease)
         self.roster = Roster(clock, monotonic)
         self.on_applied: Callable[[Sequence[AppliedEntry]], None] = lambda _: None
         """Called with entries once they are in the replica."""
-        self._path = path
         self._dial = dial
         self._name = bucket
         self._key = node_key(node)
@@ -72,6 +76,8 @@ class KvNode:
         self._log = log
         self._now = monotonic
         self._heartbeat = heartbeat
+        self._is_damaged = is_damaged
+        self._needs_replay = False
         self._bucket: RecordBucket | None = None
         self._follower: BucketFollower | None = None
         self._error: StorageUnavailableError = _lag_error("it has just started")
@@ -94,6 +100,8 @@ class KvNode:
 
     def stale_error(self) -> StorageUnavailableError | None:
         """Return the error that reads should raise, or None if the replica is current."""
+        if self._needs_replay or self._is_damaged():
+            return StorageUnavailableError(_DAMAGED)
         return None if self.progress.is_current(self._now()) else _copy_error(self._error)
 
     def now(self) -> float:
@@ -154,6 +162,7 @@ class KvNode:
         attempts, last_logged = 0, ""
         while not self._closing:  # nats-py swallows cancellations while it closes
             started_at = self._now()
+            self._needs_replay |= self._is_damaged()
             try:
                 client = await self._dial()
                 try:
@@ -174,7 +183,9 @@ class KvNode:
                 self._invalidate(error.message)
                 self._log.warning("resynchronizing with the cluster", reason=error.message)
             except StorageUnavailableError as error:
-                self._error = error if isinstance(error, NoQuorumError) else _lag_error(error.message)
+                self._error = (
+                    error if isinstance(error, NoQuorumError | RecordsLostError) else _lag_error(error.message)
+                )
                 if error.message != last_logged:  # a lost quorum or a full disk can repeat for hours
                     self._log.warning("cannot replicate records from the cluster", reason=error.message)
                 last_logged = error.message
@@ -195,8 +206,10 @@ class KvNode:
             registered_at = await bucket.put(self._key, self._heartbeat())
         except TimeoutError as error:
             raise NoQuorumError(NO_QUORUM) from error
-        await self._reconcile_replica(bucket, stream)
         follower = BucketFollower(bucket, self.replica, self.progress, stream, self.roster, self.on_applied, self._log)
+        # Records that a damaged replica hid from this node may be anywhere before its checkpoint.
+        replay = self._needs_replay and not self._is_damaged()
+        await follower.resume(registered_at if replay else 0)
         wait_feed = await bucket.subscribe(follower.on_message)
         await follower.load_roster(registered_at)
 
@@ -213,29 +226,18 @@ class KvNode:
             asyncio.create_task(wait_feed(), name="kv feed"),
             asyncio.create_task(follower.run(), name="kv follower"),
             asyncio.create_task(self._heartbeat_loop(), name="kv heartbeat"),
-            asyncio.create_task(self._poll_loop(bucket, stream), name="kv poll"),
+            asyncio.create_task(self._poll_loop(bucket, stream, replaying=replay), name="kv poll"),
         )
         raise nats.errors.ConnectionClosedError
 
-    async def _reconcile_replica(self, bucket: RecordBucket, stream: str) -> None:
-        """Resume from the checkpoint, or rebuild the replica if the stream no longer contains it."""
-        checkpoint = await self.replica.checkpoint()
-        if checkpoint.sequence:
-            message = await bucket.get_message(checkpoint.sequence) if checkpoint.stream == stream else None
-            if message is None or digest(message) != checkpoint.digest:
-                self._invalidate("the cluster is missing records that this node has applied")
-                self.replica, old_path = await replace_replica(self.replica, self._path)
-                self._log.error(
-                    "the cluster lost acknowledged records; rebuilding the local replica and keeping the old file",
-                    old_replica=str(old_path),
-                    same_bucket=checkpoint.stream == stream,
-                    sequence=checkpoint.sequence,
-                )
-                checkpoint = Checkpoint(stream, 0, b"")
-        self.progress.restart(checkpoint.sequence)
-
-    async def _poll_loop(self, bucket: RecordBucket, stream: str) -> None:
+    async def _poll_loop(self, bucket: RecordBucket, stream: str, *, replaying: bool) -> None:
         while True:
+            if self._is_damaged():
+                self._needs_replay, replaying = True, False
+            elif replaying:
+                replaying = self._needs_replay = not self.progress.is_current(self._now())
+            elif self._needs_replay:
+                raise StreamReplacedError("this node's replica of the records was rebuilt")
             started_at = self._now()
             is_current = await self._poll(bucket, stream)
             if not is_current or bucket.paused or started_at - self._written_at > _WRITE_INTERVAL:

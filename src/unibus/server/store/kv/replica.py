@@ -1,7 +1,6 @@
 """A node's local SQLite copy of the cluster's logs, which serves all reads.
 
-Entries are added only in stream order. The replica can be rebuilt, so not every commit is synced. If the cluster has
-lost records, the replica that holds them is set aside instead of deleted.
+Entries are added only in stream order. The replica can be rebuilt, so not every commit is synced.
 """
 
 import contextlib
@@ -13,7 +12,6 @@ from typing import Self
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus._util.files import sync
 from unibus.errors import StartupError, StorageUnavailableError
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.commit import SELECT_LENGTHS
@@ -94,28 +92,6 @@ async def open_replica(path: Path, log: FilteringBoundLogger) -> SqliteReplica:
         log.warning("rebuilding the local record replica", reason=error.message, path=str(path))
         _remove(path)
         return await SqliteReplica.open_checked(path)
-
-
-async def replace_replica(replica: SqliteReplica, path: Path) -> tuple[SqliteReplica, Path]:
-    """Set aside a replica that has diverged from the cluster.
-
-    An earlier `.lost` file is never overwritten, because it may hold more records.
-
-    Returns:
-        An empty replica and the path of the `.lost` file.
-    """
-    await replica.close()
-    lost_path = path.with_name(path.name + ".lost")
-    _set_aside(path, lost_path)
-    return await SqliteReplica.open_checked(path), lost_path
-
-
-def _set_aside(path: Path, lost_path: Path) -> None:
-    if not lost_path.exists():
-        # Closing the last connection has merged the WAL into this file.
-        path.rename(lost_path)
-        sync(lost_path.parent)
-    _remove(path)
 
 
 def _remove(path: Path) -> None:

@@ -12,6 +12,7 @@ from uuid import uuid4
 
 import pytest
 
+from tests.support.archives import without_triggers
 from tests.support.broker.harness import LogRecorder
 from tests.support.store.kv_servers import (
     TIMEOUT,
@@ -28,6 +29,8 @@ from unibus.server.store.interface import Append, Entry
 from unibus.server.store.kv.bucket import stream_config
 from unibus.server.store.kv.engine import KvStore, boottime
 from unibus.server.store.kv.entry import MAX_ENTRY_BYTES, TAG_BYTES, pack
+
+RECORDS_LOST = "the cluster has lost records that this node has applied"
 
 
 @pytest.mark.parametrize("keep_replica", [True, False], ids=["kept", "deleted"])
@@ -255,26 +258,67 @@ async def test_existing_bucket_keeps_replica_count(server: JetStreamServer, buck
     await client.close()
 
 
-async def test_replaced_bucket_is_detected(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
-    replica, log = tmp_path / "replica", LogRecorder()
-    async with open_kv_store(server, replica, bucket, log=log.logger) as store:
+async def wait_stale(store: KvStore, reason: str) -> None:
+    async with asyncio.timeout(TIMEOUT):
+        while reason not in str(store.stale_reason()):  # noqa: ASYNC110 - no event to wait for
+            await asyncio.sleep(0.02)
+    with pytest.raises(StorageUnavailableError):
+        await store.last("log")
+
+
+async def test_replaced_bucket_stops_the_node(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+    replica = tmp_path / "replica"
+    async with open_kv_store(server, replica, bucket) as store:
         await store.append(Append("log", 1, b"lost"))
         await jetstream(server, f"STREAM.DELETE.KV_{bucket}")
         async with open_kv_store(server, tmp_path / "other", bucket, name="other") as other:
             await other.append(Append("log", 1, b"new"))
-            await log.wait_for(
-                "the cluster lost acknowledged records; rebuilding the local replica and keeping the old file"
-            )
-            async with asyncio.timeout(TIMEOUT):
-                await store.wait_current()
-            await store.sync()
-            assert await store.entries("log", 0, 10) == [Entry(1, b"new")]
-    with closing(sqlite3.connect(tmp_path / "replica.lost")) as db:
+            await wait_stale(store, RECORDS_LOST)
+    with closing(sqlite3.connect(replica)) as db:
         assert db.execute("SELECT value FROM entries").fetchall() == [(b"lost",)]
+    replica.unlink()  # as the error advises
+    async with open_kv_store(server, replica, bucket) as store:
+        assert await store.entries("log", 0, 10) == [Entry(1, b"new")]
+
+
+async def test_record_lost_while_connected_is_noticed_at_a_gap(
+    server: JetStreamServer, bucket: str, tmp_path: Path
+) -> None:
+    """A node that is cut off keeps its connection, and the stream's sequences may have passed its own by then."""
+    async with open_kv_store(server, tmp_path / "replica", bucket, lease=3600) as store:
+        await store.append(Append("log", 1, b"lost"))
+        await put_raw(server, bucket, "log.log.1", b"", KV_Operation="DEL")
+        config = (await jetstream(server, f"STREAM.INFO.KV_{bucket}"))["config"]
+        await jetstream(server, f"STREAM.UPDATE.KV_{bucket}", {**config, "republish": None})
+        await put_raw(server, bucket, "node.other", b"missed")
+        await wait_stale(store, RECORDS_LOST)
+
+
+async def test_records_hidden_by_damage_are_applied_after_the_repair(
+    server: JetStreamServer, bucket: str, tmp_path: Path
+) -> None:
+    replica, log, damaged = tmp_path / "replica", LogRecorder(), True
+    async with open_kv_store(server, replica, bucket) as store:
+        for change in (Append("log", 1, b"v"), Append("log", 2, b"a removal"), Append("later", 1, b"v")):
+            await store.append(change)
+    with without_triggers(replica) as db:
+        db.execute("DELETE FROM entries WHERE position = 2")
+    async with open_kv_store(
+        server, replica, bucket, log=log.logger, wait_current=False, is_damaged=lambda: damaged
+    ) as store:
+        async with asyncio.timeout(TIMEOUT):
+            while not store.nodes():  # noqa: ASYNC110 - no event to wait for
+                await asyncio.sleep(0.02)
+        await wait_stale(store, "replica of the records is damaged")
+        damaged = False
+        async with asyncio.timeout(TIMEOUT):
+            await store.wait_current()
+        assert await store.entries("log", 0, 10) == [Entry(1, b"v"), Entry(2, b"a removal")]
+    assert [entry["event"] for entry in log.entries] == ["resynchronizing with the cluster"]
 
 
 async def test_rolled_back_stream_is_detected(tmp_path: Path) -> None:
-    replica, log = tmp_path / "replica", LogRecorder()
+    replica = tmp_path / "replica"
     with run_servers(tmp_path / "servers", 1) as (server,):
         async with open_kv_store(server, replica, "b") as store:
             await store.append(Append("log", 1, b"kept"))
@@ -290,13 +334,8 @@ async def test_rolled_back_stream_is_detected(tmp_path: Path) -> None:
         async with open_kv_store(server, tmp_path / "other", "b", name="other") as other:
             for position in range(1, 10):  # reuses the lost sequences
                 await other.append(Append("another", position, b"new"))
-            async with open_kv_store(server, replica, "b", log=log.logger) as store:
-                await log.wait_for(
-                    "the cluster lost acknowledged records; rebuilding the local replica and keeping the old file",
-                    same_bucket=True,
-                )
-                assert await store.last("log") == Entry(1, b"kept")
-                assert len(await store.entries("another", 0, 100)) == 9
+            async with open_kv_store(server, replica, "b", wait_current=False) as store:
+                await wait_stale(store, RECORDS_LOST)
 
 
 async def test_damaged_replica_is_rebuilt(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
@@ -345,6 +384,7 @@ async def test_overwrite_and_delete_are_ignored(server: JetStreamServer, bucket:
     async with open_kv_store(server, tmp_path / "replica", bucket, log=log.logger) as store:
         await store.append(Append("log", 1, b"true"))
         await store.append(Append("log", 2, b"true too"))
+        await store.append(Append("checkpoint", 1, b"v"))
         forged = await get_raw(server, bucket, "log.log.2")
         await put_raw(server, bucket, "log.log.1", forged)
         await log.wait_for("record was overwritten in the cluster; keeping the original", log="log", position=1)
@@ -365,6 +405,7 @@ async def test_overwritten_audit_entry_is_ignored(server: JetStreamServer, bucke
     async with open_kv_store(server, tmp_path / "replica", bucket, log=log.logger) as store:
         for line in (b"one", b"two"):
             await store.append(Append("audit", None, line))
+        await store.append(Append("checkpoint", 1, b"v"))
         forged = pack(Append("audit", None, b"forged"), bytes(16))
         await put_raw(server, bucket, "log.audit.2", forged)
         await log.wait_for("record was overwritten in the cluster; keeping the original", log="audit", position=2)

@@ -1,18 +1,21 @@
-"""Rotates room keys after a user or devices were revoked, and reports what is left to do.
+"""Rotates room keys after a user or devices were revoked, and fetches what is left to review.
 
 Until a room's log refers to the revocation, a revoked device and the server can still extend it, for example by adding
 a member who then gets the next key. A rotation is such a reference.
 """
 
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Literal
 
 from unibus._util.tasks import for_each
 from unibus.client._context import ClientContext
-from unibus.client._logs.history import fetch_changes
-from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES
-from unibus.errors import UnibusError
+from unibus.client._logs.history import fetch_records
+from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, list_rooms
+from unibus.client._review import Change, Reviewer
+from unibus.errors import NotFoundError, UnibusError
 from unibus.model.directory.state import Device, User
 from unibus.model.room import VerifiedRoom
 
@@ -26,7 +29,6 @@ class AffectedRoom:
         name: The room's name.
         status: "rotated" if they no longer have the current key, "read-only" if the revoker may not rotate it, or
             "failed".
-        added: The handles of the other members and invitees whom they added or gave a role. Review them.
         ownerless: No active owner is left.
         error: Why it failed, otherwise None.
     """
@@ -34,29 +36,30 @@ class AffectedRoom:
     id: str
     name: str
     status: Literal["rotated", "read-only", "failed"]
-    added: tuple[str, ...] = ()
     ownerless: bool = False
     error: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Revocation:
-    """The result of `Client.revoke_user` and `Devices.revoke`. The revocation holds even if it is not `complete`.
+    """The result of `Client.revoke_user`, `Devices.revoke` and `Devices.review`.
+
+    The revocation holds even if it is not `complete`.
 
     Attributes:
         handle: The handle of the revoked user, or of the devices' user.
         rooms: The affected rooms that the revoker is in, sorted by name. Archived rooms are left out.
         errors: Why some of the revoker's rooms could not be fetched.
         devices: The names of the revoked devices.
-        added: The handles of the other active users whom those devices added or invited to the bus, or who joined with
-            an invite from the recovery code, whose token one of them may have held. Review them.
+        changes: What to review, grouped by log and newest first. `Devices.revoke` leaves it empty, and `revoke_user`
+            lists the access that the user granted and that is still in effect.
     """
 
     handle: str
     rooms: list[AffectedRoom] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
     devices: tuple[str, ...] = ()
-    added: tuple[str, ...] = ()
+    changes: list[Change] = field(default_factory=list)
 
     @property
     def complete(self) -> bool:
@@ -65,20 +68,8 @@ class Revocation:
 
 
 async def update_rooms(context: ClientContext, revoked: User, devices: Collection[Device]) -> Revocation:
-    """Rotate the key of each room that `revoked` has been in, where that is due. One failure does not stop the rest.
-
-    `devices` are those of `revoked` that were revoked, whose changes need a review.
-    """
-    directory, ids = context.directory, {device.id for device in devices}
-    users = [device.user for device in directory.devices.values() if device.added_by in ids]
-    codes = {device.id for device in directory.devices_of(revoked.user) if device.is_recovery}
-    users += [invite.used_by for invite in directory.invites.values() if invite.device in codes and invite.used_by]
-    added = {
-        directory.handle_of(user)
-        for user in users
-        if directory.is_active(user) and user not in {revoked.user, context.user}
-    }
-    result = Revocation(revoked.handle, devices=tuple(device.name for device in devices), added=tuple(sorted(added)))
+    """Rotate the key of each room that `revoked` has been in, where that is due. One failure does not stop the rest."""
+    result = Revocation(revoked.handle, devices=tuple(device.name for device in devices))
     try:
         # The revoked user must not be able to protect all rooms from rotation by breaking the log of one.
         rooms = await context.resolver.fetch_all(
@@ -93,10 +84,10 @@ async def update_rooms(context: ClientContext, revoked: User, devices: Collectio
             return
         was_due = room.rotation_due(context.directory)
         try:
-            outcome = await _update_room(context, room.id, revoked, result.devices)
+            outcome = await _update_room(context, room.id)
         except UnibusError as error:
             outcome = AffectedRoom(room.id, context.room_log(room.id).name, "failed", error=error.message)
-        if was_due or revoked.user in room.roles or outcome.added or outcome.error:
+        if was_due or revoked.user in room.roles or outcome.error:
             result.rooms.append(outcome)
 
     await for_each(update, rooms, MAX_CONCURRENT_FETCHES)
@@ -104,21 +95,54 @@ async def update_rooms(context: ClientContext, revoked: User, devices: Collectio
     return result
 
 
-async def _update_room(context: ClientContext, room_id: str, revoked: User, devices: Collection[str]) -> AffectedRoom:
+async def _update_room(context: ClientContext, room_id: str) -> AffectedRoom:
     log = context.room_log(room_id)
     if log.state.may_write(context.user, context.directory):
         await log.rotate(only_if_due=True)
-    # Read the history after rotating, to include whatever the server slipped in before the rotation.
-    directory, room = context.directory, log.state
-    changes = await fetch_changes(context.api, room, directory, 0)
-    signed = (change for change in changes if change.actor == revoked.handle and change.device in devices)
-    granted = {change.handle for change in signed if change.kind != "remove"}
-    members = room.members(directory)
-    others = {directory.handle_of(user) for user in room.key_recipients(directory) if user != context.user}
-    return AffectedRoom(
-        room_id,
-        log.name,
-        "read-only" if room.rotation_due(directory) else "rotated",
-        added=tuple(sorted(handle for handle in others if handle in granted)),
-        ownerless="owner" not in members.values(),
-    )
+    status: Literal["read-only", "rotated"] = "read-only" if log.state.rotation_due(context.directory) else "rotated"
+    return AffectedRoom(room_id, log.name, status, "owner" not in log.state.members(context.directory).values())
+
+
+async def review(context: ClientContext, result: Revocation, devices: Collection[Device], since: float = 0) -> None:
+    """Add what one user's `devices` did since a Unix time to `result`. One failure does not stop the rest.
+
+    Call this after `update_rooms`, to include whatever the server slipped in before the rotation.
+    """
+    reviewer = Reviewer(context.directory, context.identity.device, {device.id for device in devices}, since)
+    users = {device.user for device in devices}
+    by_room: dict[str, list[Change]] = {}
+
+    def report(error: UnibusError) -> None:
+        result.errors.extend({error.message} - set(result.errors))
+
+    async def fetch(room_id: str) -> VerifiedRoom:
+        with suppress(NotFoundError):  # a former member still gets the log up to their departure
+            await context.replica.sync_room(room_id)
+        if room_id not in context.replica.rooms:
+            raise NotFoundError(f"the server did not return room {room_id}")
+        return context.replica.rooms[room_id]
+
+    async def review_room(room: VerifiedRoom) -> None:
+        try:
+            if any(user in room.roles or room.is_former_member(user) for user in users):
+                records = await fetch_records(context.api, room)
+                is_namesake = context.user in room.roles and room.name in left
+                selected = reviewer.select_room(records, is_namesake=is_namesake)
+                by_room[room.id] = reviewer.describe_room(room, records, selected)
+        except UnibusError as error:
+            report(error)
+
+    try:
+        records = await fetch_records(context.api, context.directory)
+        reviewer = reviewer.with_added_devices(records)
+        result.changes.extend(reviewer.describe_directory(reviewer.select_directory(records)))
+        fetch_page = partial(context.api.list_rooms, former=reviewer.is_own)
+        rooms = await list_rooms(fetch_page, context.trust_store, fetch, report, lambda _, error: report(error))
+        left = {room.name for room in rooms if context.user not in room.roles}
+        await for_each(review_room, rooms, MAX_CONCURRENT_FETCHES)
+        # A thief can create many rooms, so those come last.
+        logs = (changes for room in rooms if (changes := by_room.get(room.id)))
+        for changes in sorted(logs, key=lambda changes: changes[-1].type == "room.create"):
+            result.changes.extend(changes)
+    except UnibusError as error:
+        report(error)

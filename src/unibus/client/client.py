@@ -23,7 +23,7 @@ from unibus.client._logs.invitations import Invitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, MissingRoomHandler
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.replica import LogReplica
-from unibus.client._revocation import Revocation, update_rooms
+from unibus.client._revocation import Revocation, review, update_rooms
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.outbox import SEND_TIMEOUT
 from unibus.client._state.trust_store import TrustStore
@@ -167,7 +167,10 @@ class Client:
         )
         if user.user == self.user:
             return Revocation(user.handle)
-        return await update_rooms(self._context, user, self.directory.devices_of(user.user))
+        devices = self.directory.devices_of(user.user)
+        result = await update_rooms(self._context, user, devices)
+        await review(self._context, result, devices)
+        return result
 
     async def set_role(self, handle: str, role: Role, *, recovery_code: str | None = None) -> None:
         """Change a user's role on the bus. Requires the admin role.

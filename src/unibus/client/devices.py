@@ -5,13 +5,14 @@ import secrets
 import time
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 
 from unibus.client._context import ClientContext
 from unibus.client._invites import new_token, wait_until_used
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.user_keys import UserKeys
-from unibus.client._revocation import Revocation, update_rooms
+from unibus.client._revocation import Revocation, review, update_rooms
 from unibus.crypto.devices import SEED_BYTES, DeviceCard, create_device_card
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken
@@ -184,7 +185,7 @@ class Devices:
             keep: Devices to keep although a lost one added them. This device and the recovery code are always kept.
 
         Returns:
-            What was revoked, and what to review. A failure in a room is reported here, and not raised.
+            What was revoked. A failure in a room is reported here, and not raised. Call `review` next.
 
         Raises:
             NotFoundError: The user has no device with one of the names.
@@ -224,6 +225,34 @@ class Devices:
         await self.add(name, identity)
         revoked = [item for item in context.directory.devices_of(context.user) if item.revoked and not item.is_recovery]
         return await update_rooms(context, context.directory.users[context.user], revoked)
+
+    async def review(self, names: Iterable[str], *, since: datetime | None = None) -> Revocation:
+        """List what lost devices did, and the commands that undo it. This changes nothing, so revoke them first.
+
+        In each log, it lists their records from the first one dated after `since` less ten minutes, and everyone's
+        later changes to the members. Devices that they added in that time count as lost. A server that helps the thief
+        can defeat the date.
+
+        Args:
+            names: The lost devices.
+            since: When they were lost. None lists everything.
+
+        Returns:
+            The `changes`, and in `errors` why a log could not be read.
+
+        Raises:
+            NotFoundError: The user has no device with one of the names.
+            InvalidInputError: `since` is in the future.
+        """
+        if since is not None and since.timestamp() > time.time():
+            raise InvalidInputError(
+                f"{since.astimezone():%Y-%m-%d %H:%M} is in the future: say when the device was lost"
+            )
+        directory = await self._context.replica.sync_directory()
+        devices = _find_devices(directory, self._context.user, names)
+        result = Revocation(directory.handle_of(self._context.user), devices=tuple(item.name for item in devices))
+        await review(self._context, result, devices, since.timestamp() if since else 0)
+        return result
 
     def suspect_recovery_key(self, revoked: Collection[str]) -> Device | None:
         """Return the user's first recovery key if a device named in `revoked` created it.

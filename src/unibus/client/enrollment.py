@@ -58,7 +58,7 @@ class Enrollment:
         handle: The user's handle.
         user: The user's id.
         saved: False if the profile could not be written, for example in a read-only container.
-        revocation: After a recovery, the devices that were revoked and what to review.
+        revocation: After a recovery, the devices that were revoked. Pass them to `Devices.review`.
     """
 
     profile: Profile

@@ -24,7 +24,7 @@ from unibus.cli.output import (
     text_or_base64,
     with_global_options,
 )
-from unibus.cli.users.invite import parse_duration
+from unibus.cli.users.invite import parse_time
 from unibus.errors import InvalidInputError
 from unibus.formats import format_size
 
@@ -154,11 +154,8 @@ def parse_since(text: str, now: datetime) -> "StartPosition":
         return text
     with suppress(InvalidInputError):
         return parse_position(text)
-    with suppress(InvalidInputError):
-        return datetime.fromtimestamp(max(0, now.timestamp() - parse_duration(text)), UTC)
-    if "-" in text:  # otherwise a mistyped position could pass as a date
-        with suppress(ValueError, OverflowError):
-            return datetime.fromisoformat(text).astimezone()
+    if time := parse_time(text, now):
+        return time
     raise InvalidInputError(f"invalid position or time {text!r}: use start, now, 17.0, 30m, 1h, 7d or 2026-01-31")
 
 

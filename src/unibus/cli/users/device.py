@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,7 +16,7 @@ from unibus.cli.output import examples, format_table, local_time, print_json, pr
 from unibus.cli.prompts import ask
 from unibus.cli.start import exit_on_interrupt
 from unibus.cli.users.invite import address_options, close_stdout, print_invite
-from unibus.cli.users.revocation import exit_if_incomplete, format_review, review_fields
+from unibus.cli.users.revocation import finish_review, format_rooms, review_fields, review_options, run_review
 from unibus.errors import (
     ConstraintError,
     ForbiddenError,
@@ -170,22 +171,34 @@ def _describe(client: "Client", device: "Device") -> dict[str, object]:
 
 
 @command.command(
-    "revoke", epilog=examples("unibus device revoke laptop", "unibus device revoke first --keep desktop --yes")
+    "revoke",
+    epilog=examples("unibus device revoke laptop", "unibus device revoke first --keep desktop --since 3d --yes"),
 )
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("--keep", multiple=True, metavar="NAME", help="Keep this device even if a lost one added it. Repeatable.")
 @click.option("--yes", is_flag=True, help="Do not ask, and also revoke the devices that the lost ones added.")
+@review_options
 @pass_cli
-def revoke(cli: CliContext, names: tuple[str, ...], keep: tuple[str, ...], yes: bool) -> None:
-    """Permanently revoke lost or stolen devices, and replace your keys.
+def revoke(
+    cli: CliContext,
+    names: tuple[str, ...],
+    *,
+    keep: tuple[str, ...],
+    yes: bool,
+    since: datetime | None,
+    everything: bool,
+) -> None:
+    """Permanently revoke lost or stolen devices, replace your keys, and review what they did.
 
     Run this on a device that you still have. A thief may have added a spare, so it asks about each device that a lost
-    one added. It is safe to repeat, and exits with status 1 if a room was not updated.
+    one added. After revoking, it asks when they were lost, and lists the changes since then with the commands that undo
+    them. Run it again to repeat the review. It exits with status 1 if a room was not updated or reviewed.
     """
+    interactive = not yes and sys.stdin.isatty() and not cli.json
 
     async def revoke_devices(client: "Client") -> "tuple[Revocation, Device | None]":
         kept = keep
-        if not yes and sys.stdin.isatty() and not cli.json:
+        if interactive and client.devices.plan_revocation(names, keep=keep):
             with exit_on_interrupt():  # nothing else runs on the event loop, and nothing has changed yet
                 kept = _confirm(client, names, keep)
         elif not yes and (unnamed := _find_unnamed(client, names, keep)):
@@ -197,17 +210,14 @@ def revoke(cli: CliContext, names: tuple[str, ...], keep: tuple[str, ...], yes: 
         return result, client.devices.suspect_recovery_key(result.devices)
 
     result, code = cli.run_with_client(revoke_devices)
-    cli.print_result(
-        {
-            "revoked": result.devices,
-            **review_fields(result),
-            "suspect_recovery_code": _iso_time(code.added_at) if code else None,
-        },
-        f"revoked {', '.join(result.devices)}",
-        *format_review(result, of_devices=True),
-        *(["", *_format_code_warning(code, result.handle)] if code else []),
-    )
-    exit_if_incomplete(result, f"unibus device revoke {' '.join(result.devices)}")
+    if not cli.json:
+        warning = ["", *_format_code_warning(code, result.handle)] if code else []
+        cli.print_result(None, f"revoked {', '.join(result.devices)}", *format_rooms(result, of_devices=True), *warning)
+    result = run_review(cli, result, since, ask_when=interactive and not everything)
+    if cli.json:
+        suspect = _iso_time(code.added_at) if code else None
+        print_json({"revoked": result.devices, **review_fields(result), "suspect_recovery_code": suspect})
+    finish_review(cli, result, interactive=interactive)
 
 
 def _find_unnamed(client: "Client", names: Sequence[str], keep: Sequence[str]) -> list[str]:

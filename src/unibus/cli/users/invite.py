@@ -4,6 +4,7 @@ import os
 import re
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -32,6 +33,16 @@ def parse_duration(text: str) -> int:
     if match is None:
         raise InvalidInputError(f"invalid duration {text!r}: expected a number followed by s, m, h or d, such as 30m")
     return int(match[1]) * _UNITS[match[2]]
+
+
+def parse_time(text: str, now: datetime) -> datetime | None:
+    """Parse an age such as 7d, or an ISO 8601 date that is local by default. Return None for anything else."""
+    with suppress(InvalidInputError):
+        return datetime.fromtimestamp(max(0, now.timestamp() - parse_duration(text)), UTC)
+    if "-" in text:  # otherwise a mistyped number could pass as a date
+        with suppress(ValueError, OverflowError):
+            return datetime.fromisoformat(text).astimezone()
+    return None
 
 
 role_option = click.option(

@@ -10,7 +10,7 @@ from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
 from unibus.cli.users.invite import invite, invites, role_option, withdraw
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
-from unibus.cli.users.revocation import exit_if_incomplete, format_review, review_fields
+from unibus.cli.users.revocation import exit_if_incomplete, format_changes, format_rooms, review_fields
 from unibus.errors import InvalidInputError
 
 if TYPE_CHECKING:
@@ -97,7 +97,8 @@ def revoke(cli: CliContext, handle: str, recovery_file: Path | None) -> None:
         {"revoked": result.handle, **review_fields(result)},
         f"revoked {result.handle}; their rooms that you are not in rotate their keys before the next message",
         f"ask the owners of those rooms to run `unibus user revoke {result.handle}` now, and to check their members",
-        *format_review(result),
+        *format_rooms(result),
+        *format_changes(result),
     )
     exit_if_incomplete(result, f"unibus user revoke {result.handle}")
 

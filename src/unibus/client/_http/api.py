@@ -219,9 +219,9 @@ class ControlApi:
         target = URL("/v1/audit") % {"after": str(after), "wait": str(wait)}
         return await self.call(AuditPage, "GET", target, pinned_node=self._audit_node)
 
-    async def list_rooms(self, after: str, name: str = "") -> RoomsPage:
-        """Fetch a page of the ids of this identity's accepted rooms, optionally only those called `name`."""
-        query = {key: value for key, value in (("after", after), ("name", name)) if value}
+    async def list_rooms(self, after: str, name: str = "", *, former: bool = False) -> RoomsPage:
+        """Fetch a page of the ids of this identity's accepted rooms, only those called `name`, or `former` ones too."""
+        query = {key: value for key, value in (("after", after), ("name", name), ("former", former and "1")) if value}
         return await self.call(RoomsPage, "GET", URL("/v1/rooms") % query)
 
     async def list_invitations(self) -> InvitationList:

@@ -1,4 +1,4 @@
-"""Lists a room's past changes. The replica keeps only record hashes, so the records are fetched again."""
+"""Reads a log's past records. The replica keeps only record hashes, so the records are fetched again."""
 
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from unibus.client._http.pages import read_pages
 from unibus.client.messages import from_unix_ms
 from unibus.errors import LogForkedError
 from unibus.model.directory import Directory
-from unibus.model.records import Record, room_log
+from unibus.model.records import DIRECTORY, Record, room_log
 from unibus.model.room import VerifiedRoom
 
 
@@ -40,23 +40,28 @@ class RoomChange:
 
 
 async def fetch_changes(api: ControlApi, room: VerifiedRoom, directory: Directory, after: int) -> list[RoomChange]:
+    """Fetch and describe the room's records after number `after`."""
+    return [_to_change(record, room, directory) for record in await fetch_records(api, room, after)]
+
+
+async def fetch_records(api: ControlApi, state: Directory | VerifiedRoom, after: int = 0) -> list[Record]:
     """Fetch the records between `after` and the verified head, and check each against its verified hash."""
-    log, end = room_log(room.id), room.head.sequence
+    log, what = (DIRECTORY, "the bus") if isinstance(state, Directory) else (room_log(state.id), f"room {state.name!r}")
+    end = state.head.sequence
     if after >= end:
         return []
-    changes: list[RoomChange] = []
+    records: list[Record] = []
     mismatch = LogForkedError(
-        f"the server's history of room {room.name!r} differs from the verified log; "
-        "tell the operator and the other members"
+        f"the server's history of {what} differs from the verified log; tell the operator and the other members"
     )
     async with aclosing(read_pages(lambda start: api.get_records(log, start, end), after)) as pages:
         async for page in pages:
             for record in page.records:
-                if not isinstance(record, Record) or record.head != room.head_at(after + len(changes) + 1):
+                if not isinstance(record, Record) or record.head != state.head_at(after + len(records) + 1):
                     raise mismatch
-                changes.append(_to_change(record, room, directory))
+                records.append(record)
                 if record.sequence == end:
-                    return changes
+                    return records
     raise mismatch
 
 

@@ -24,7 +24,7 @@ from unibus.model.names import check_room_id
 from unibus.model.records import DIRECTORY
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.interfaces import Grants
-from unibus.server.services.room_index import member_index_key, name_index_key
+from unibus.server.services.room_index import joined_index_key, member_index_key, name_index_key
 from unibus.server.services.state_cache import StateCache, check_level
 from unibus.server.store.interface import Store
 
@@ -121,10 +121,16 @@ class Authorizer:
             raise NotFoundError("no such room, or you are not a member")
         return head
 
-    async def list_rooms(self, actor: str, after: str, limit: int, name: str | None = None) -> list[str]:
-        """Return up to `limit` IDs of the actor's accepted rooms that sort after `after`, optionally by name."""
+    async def list_rooms(
+        self, actor: str, after: str, limit: int, name: str | None = None, *, former: bool = False
+    ) -> list[str]:
+        """Return up to `limit` IDs of the actor's accepted rooms that sort after `after`, optionally by name.
+
+        `former` includes the rooms that the actor is no longer in, unless `name` is set.
+        """
         self.require_user(actor)
-        prefix = member_index_key(actor) if name is None else name_index_key(actor, name)
+        index_key = joined_index_key if former else member_index_key
+        prefix = index_key(actor) if name is None else name_index_key(actor, name)
         entries = await self._store.index_entries(prefix, prefix + after, limit)
         return [key.removeprefix(prefix) for key, _ in entries]
 

@@ -27,12 +27,17 @@ IndexChanges = dict[str, bytes | None]
 
 def is_known_index_key(key: str) -> bool:
     """Return whether `index_changes` maintains keys of this kind. A newer unibus may add other kinds."""
-    return key.partition("/")[0] in {"member", "name", "invitation", "vacant", "retention", "erasure"}
+    return key.partition("/")[0] in {"member", "joined", "name", "invitation", "vacant", "retention", "erasure"}
 
 
 def member_index_key(user: str, room: str = "") -> str:
     """Return the index key for a membership, or without `room` the prefix of all the user's memberships."""
     return f"member/{user}/{room}"
+
+
+def joined_index_key(user: str, room: str = "") -> str:
+    """Like `member_index_key`, but the entry outlasts the membership, so that a thief cannot hide a room by leaving."""
+    return f"joined/{user}/{room}"
 
 
 def name_index_key(user: str, name: str, room: str = "") -> str:
@@ -107,6 +112,8 @@ def _role_entries(state: VerifiedRoom, user: str, role: RoomRole | None, name: s
         member_index_key(user, state.id): role.encode() if role else None,
         name_index_key(user, name or state.name, state.id): b"" if role else None,
     }
+    if role:
+        changes[joined_index_key(user, state.id)] = b""
     if invitation := state.invitations.get(user):
         changes[invitation_index_key(user, invitation.inviter, state.id)] = None
     return changes

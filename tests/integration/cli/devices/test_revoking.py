@@ -38,8 +38,9 @@ def test_stolen_device_is_cut_off_and_its_changes_are_listed(root: CliUser, mach
         finally:
             stolen.kill()
     assert output.startswith("revoked first, spare\n")
-    assert f"ops   rotated  review {friend.handle}, whom a revoked device added" in output
-    assert "review accomplice, whom a revoked device may have added to the bus" in output
+    assert "ops   rotated" in output
+    assert f"{ada.handle}/first added {friend.handle} as member" in output
+    assert "undo: unibus --identity desktop.nk user revoke accomplice" in output
     assert re.search(r"a revoked device created your recovery code, dated 20\d\d-", output)
     assert f"an admin must run `unibus user revoke {ada.handle}`" in output
 
@@ -81,6 +82,8 @@ def test_terminal_asks_about_added_devices(machine: MachineFactory) -> None:
             screen.answer("added phone", "y")
             screen.answer("added spare", "")
             screen.answer("Permanently revoke first, spare?", confirmation)
+            if status == 0:
+                screen.answer("When did you last have", "all")
             assert screen.finish() == status
         assert re.search(r"spare +20\d\d-\d\d-\d\d \d\d:\d\d +first +active", screen.screen)
         assert len(active_devices(ada, *DESKTOP)) == remaining

@@ -40,10 +40,11 @@ async def test_revocation_reports_what_remains_and_can_be_finished_by_a_member()
         server.handlers[f"/v1/rooms/{ops}/keys"] = respond_with(403, b'{"type":"urn:unibus:problem:forbidden"}')
         result = await ada.revoke_user("cyd")
         assert not result.complete
-        assert [(room.name, room.status, room.added) for room in result.rooms] == [
-            ("news", "read-only", ("bob",)),
-            ("ops", "failed", ()),
-            ("plans", "rotated", ("mallory",)),
+        statuses = [(room.name, room.status) for room in result.rooms]
+        assert statuses == [("news", "read-only"), ("ops", "failed"), ("plans", "rotated")]
+        assert [(change.undo, change.needs_owner) for change in result.changes] == [
+            ((f"unibus room remove {news} bob",), True),
+            ((f"unibus room remove {plans} mallory",), False),
         ]
         server.handlers.clear()
         assert (await ada.revoke_user("cyd")).complete

@@ -44,6 +44,7 @@ async def test_linked_device_reads_history_and_outlives_the_first(endpoint: BusE
             await (await ada.room("plans")).send("from the phone")
             assert await texts(ada, "plans") == await texts(bob, "plans") == ["before", "from bob", "from the phone"]
             assert bob.find_user("ada").fingerprint == fingerprint
+            assert (await ada.devices.review(["phone"])).changes[0].text == "revoked first"
 
 
 async def test_only_admin_recovers_from_a_thief(endpoint: BusEndpoint, tmp_path: Path) -> None:
@@ -93,7 +94,12 @@ async def test_spare_that_the_thief_has_revoked_is_still_reviewed(endpoint: BusE
                 await accomplice.add_user("eve", first_identity("accomplice").card())
             await thief.devices.revoke(["spare"])
         revocation = await ada.devices.revoke(["laptop"])
-        assert (revocation.devices, revocation.added) == (("laptop", "spare"), ("eve",))
+        assert revocation.devices == ("laptop", "spare")
+        assert [(change.by, change.text, change.undo) for change in (await ada.devices.review(["laptop"])).changes] == [
+            ("ada/laptop", "revoked spare", ()),
+            ("ada/spare", "added eve to the bus as member", ("unibus user revoke eve",)),
+            ("ada/laptop", "added the device spare", ()),
+        ]
 
 
 async def test_user_who_joined_with_an_invite_of_the_recovery_code_is_reviewed(endpoint: BusEndpoint) -> None:
@@ -106,4 +112,7 @@ async def test_user_who_joined_with_an_invite_of_the_recovery_code_is_reviewed(e
             await on_laptop.add_user("bob", first_identity("bob").card(), "admin", recovery_code=code)
             token = await on_laptop.invite(role="admin", recovery_code=code)
         await unibus.join_bus(token, first_identity("accomplice"), "eve")
-        assert (await ada.devices.revoke(["laptop"])).added == ("eve",)
+        await ada.devices.revoke(["laptop"])
+        assert [change.undo for change in (await ada.devices.review(["laptop"])).changes] == [
+            ("unibus user revoke eve",)
+        ]

@@ -1,8 +1,9 @@
 """Devices and the recovery code. Tokens and codes travel only in POST bodies, and nothing here keeps them."""
 
 import asyncio
+from datetime import datetime
 
-from unibus import new_recovery_code, read_token
+from unibus import Revocation, new_recovery_code, read_token
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.devices import (
     DeviceRevocationView,
@@ -105,6 +106,16 @@ async def _revoke(call: Call, params: _Revocation) -> DeviceRevocationView:
     call.session.preferences.acknowledged_devices.update(device.id.nkey for device in revoked)
     suspect = client.devices.suspect_recovery_key(revocation.devices)
     return DeviceRevocationView(revocation=revocation, suspect_code_at=suspect.added_at if suspect else None)
+
+
+class _Review(Params):
+    names: list[str]
+    since: datetime | None = None
+
+
+@routes.post("/api/devices/review")
+async def _review(call: Call, params: _Review) -> Revocation:
+    return await call.client.devices.review(params.names, since=params.since)
 
 
 class _Lock(Params):

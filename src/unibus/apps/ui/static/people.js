@@ -51,7 +51,7 @@ function showRevocation(revocation) {
   openDialog({
     title: `${handle} is revoked`,
     body: html`
-    <${Review} revocation=${revocation} actor=${handle} readOnly="needs a new key: ask a member who can write to rotate it." />
+    <${Review} revocation=${revocation} readOnly="needs a new key: ask a member who can write to rotate it." />
     <p>Other rooms get a new key with their next message. To do it now, or to retry, their members can run <code>unibus user revoke ${handle}</code>.</p>`,
   });
 }

@@ -47,7 +47,17 @@ from unibus.server.http.body import json_response, parse_model, read_body
 from unibus.server.http.forwarding import PUBLIC_URL
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
-from unibus.server.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM, ROOM_NAME, page_size, query_int
+from unibus.server.http.parameters import (
+    AFTER,
+    AFTER_ROOM,
+    FORMER_ROOMS,
+    LIMIT,
+    MAX_SEQUENCE,
+    ROOM,
+    ROOM_NAME,
+    page_size,
+    query_int,
+)
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.membership import Appended, MembershipService
 from unibus.server.services.queries import QueryService, RawLogPage
@@ -200,7 +210,7 @@ class RecordsApi:
                 self.list_rooms,
                 Auth.USER,
                 [ResponseSpec(200, "A page of room ids", RoomsPage)],
-                parameters=(AFTER_ROOM, LIMIT, ROOM_NAME),
+                parameters=(AFTER_ROOM, LIMIT, ROOM_NAME, FORMER_ROOMS),
             ),
             Operation(
                 "GET",
@@ -304,7 +314,8 @@ class RecordsApi:
         after = request.query.get("after", "")
         if after:
             check_room_id(after)
-        room_ids = await self._authorizer.list_rooms(caller.user, after, limit + 1, request.query.get("name"))
+        name, former = request.query.get("name"), request.query.get("former") == "1"
+        room_ids = await self._authorizer.list_rooms(caller.user, after, limit + 1, name, former=former)
         has_more = len(room_ids) > limit
         return json_response(RoomsPage(rooms=room_ids[:limit], next=room_ids[limit - 1] if has_more else None))
 

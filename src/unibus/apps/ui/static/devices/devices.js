@@ -2,6 +2,7 @@
 import { useResource } from "../api.js";
 import { Badge, Header, html, Icon, Loaded } from "../components.js";
 import { formatDateTime } from "../format.js";
+import { reviewDevices } from "../review.js";
 import { addDevice } from "./linking.js";
 import { createRecoveryCode, RECOVERY_PURPOSE, replaceRecoveryCode } from "./recovery-code.js";
 import { revokeDevice } from "./revoking.js";
@@ -17,6 +18,9 @@ function Status({ device }) {
 const RevokeButton = ({ device }) => html`
   <button class="quiet" aria-label="Revoke ${device.name}" onClick=${() => revokeDevice(device)}>Revoke</button>`;
 
+const ReviewButton = ({ name }) => html`
+  <button class="quiet" aria-label="Review ${name}" onClick=${() => reviewDevices([name], `Review ${name}`)}>Review</button>`;
+
 const DeviceRow = ({ device }) => html`
   <li class="row">
     <${Icon} icon=${device.recovery ? "key-round" : "laptop"} />
@@ -26,6 +30,7 @@ const DeviceRow = ({ device }) => html`
       ${device.revoked_at && html`<small>Revoked ${describeChange(device.revoked_at, device.revoked_by)}</small>`}
     </div>
     ${!(device.current || device.recovery || device.revoked_at) && html`<${RevokeButton} device=${device} />`}
+    ${device.revoked_at && !device.recovery && html`<${ReviewButton} name=${device.name} />`}
   </li>`;
 
 function DeviceList(devices) {

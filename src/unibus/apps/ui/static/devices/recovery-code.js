@@ -1,7 +1,7 @@
 // Creates, replaces and uses the recovery code. A code lives only in the dialog that needs it.
 import { post } from "../api.js";
 import { Field, Form, Groups, html, openDialog } from "../components.js";
-import { DeviceReview } from "../review.js";
+import { RoomKeys, reviewDevices } from "../review.js";
 
 export const RECOVERY_PURPOSE =
   "A recovery code restores your user if your devices are lost or stolen. With one, an admin also needs it to " +
@@ -81,12 +81,10 @@ export async function postWithRecoveryCode(path, body) {
 
 async function recover(values) {
   const revocation = await post("setup/recover", values);
-  openDialog({
-    title: `Welcome back, ${revocation.handle}`,
-    body: html`
+  const body = html`
     <p>This is now your only device. Your recovery code is still valid.</p>
-    <${DeviceReview} revocation=${revocation} />`,
-  });
+    <${RoomKeys} revocation=${revocation} />`;
+  reviewDevices(revocation.devices, `Welcome back, ${revocation.handle}`, body);
 }
 
 /** The form that restores a user on this machine. `hasAddress` means that the profile already names the bus. */

@@ -2,7 +2,7 @@
 import { post, useResource } from "../api.js";
 import { html, Loaded, openDialog } from "../components.js";
 import { formatDateTime } from "../format.js";
-import { DeviceReview } from "../review.js";
+import { RoomKeys, reviewDevices } from "../review.js";
 import { postWithRecoveryCode } from "./recovery-code.js";
 
 /** The form's values map a device's name to "keep" if it is ticked, and otherwise to the hidden "revoke". */
@@ -45,15 +45,14 @@ const SuspectCode = ({ at, handle }) => html`
 async function revoke(request) {
   const { revocation, suspect_code_at } = await post("devices/revoke", request);
   const incomplete = revocation.errors.length > 0 || revocation.rooms.some((room) => room.status === "failed");
-  openDialog({
-    title: `Revoked ${revocation.devices.join(", ")}`,
-    body: html`
+  const title = `Revoked ${revocation.devices.join(", ")}`;
+  const body = html`
     ${suspect_code_at && html`<${SuspectCode} at=${suspect_code_at} handle=${revocation.handle} />`}
     <p>Your key has been replaced. What was sent before now may have been read.</p>
-    <${DeviceReview} revocation=${revocation} />`,
-    submit: incomplete && "Retry the failed rooms",
-    action: () => revoke(request),
-  });
+    <${RoomKeys} revocation=${revocation} />`;
+  const review = () => reviewDevices(revocation.devices, title, body);
+  if (!incomplete) return review();
+  openDialog({ title, body, submit: "Retry the failed rooms", action: () => revoke(request), onDismiss: review });
 }
 
 export const revokeDevice = ({ name }) =>

@@ -1,0 +1,279 @@
+"""Selects and describes the records to review after a theft. Nothing here does I/O.
+
+The thief chooses each record's date, within the five minutes that an honest node allows. So a date only decides where
+the review of a log begins, and everything after that is selected by position.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass, replace
+from datetime import datetime
+from math import ceil
+
+from unibus.client.messages import from_unix_ms
+from unibus.crypto.nkeys import DeviceId
+from unibus.model import bodies
+from unibus.model.directory.state import DirectoryState
+from unibus.model.names import display_name
+from unibus.model.records import Record
+from unibus.model.room.state import UNLIMITED_RETENTION, RoomState
+
+DATE_MARGIN = 600  # seconds: five minutes each for the thief's date and for the user's clock
+_AGE_UNITS = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
+_SIZE_UNITS = {"g": 2**30, "m": 2**20, "k": 2**10, "": 1}
+_GRANTS = frozenset({"user.admit", "user.join", "user.role", "room.add", "room.role"})
+_BUS_CHANGES = frozenset({"user.admit", "user.join", "user.role", "user.revoke", "user.lock"})
+_ROOM_CHANGES = frozenset(
+    {"room.add", "room.accept", "room.remove", "room.leave", "room.role", "room.retention", "room.archive"}
+)
+_TEXTS = {
+    "bus.create": "created the bus",
+    "user.admit": "added {user} to the bus as {role}",
+    "user.join": "invited {user}, who joined the bus",
+    "user.role": "made {user} {role}",
+    "user.revoke": "revoked {user}",
+    "user.lock": "locked {user}",
+    "user.rekey": "replaced the user key",
+    "invite.create": "created an invite for a new {role}",
+    "invite.withdraw": "withdrew an invite",
+    "device.add": "added the device {name}",
+    "recovery.replace": "replaced the recovery code",
+    "room.create": "created the room",
+    "room.add": "added {user} as {role}",
+    "room.accept": "accepted an invitation",
+    "room.remove": "removed {user}",
+    "room.leave": "left the room",
+    "room.role": "made {user} {role}",
+    "room.rotate": "rotated the key",
+    "room.delete": "deleted a message",
+    "room.topic": "changed the topic",
+    "room.archive": "archived the room",
+    "log.note": "added a note",
+    "log.upgrade": "raised the log's level",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """One line of a review: a record, or the last of several that repeat the same change.
+
+    Attributes:
+        at: When it was signed, by the signer's clock.
+        type: The record's type, such as "room.add".
+        by: The signer, as `handle/device`. For "user.join", whoever signed the invite.
+        text: What it did.
+        count: The number of records.
+        undo: The commands that undo it, in order. Empty if none can, or if it is no longer in effect.
+        needs_owner: This user cannot run `undo`, and must ask an owner of the room.
+        can_leave: The user is in this room because of it, and `undo` only leaves the room.
+        room: The room's name, which a thief may have chosen, or None for the directory.
+        room_id: The room's id, or None.
+    """
+
+    at: datetime
+    type: str
+    by: str
+    text: str
+    count: int
+    undo: tuple[str, ...] = ()
+    needs_owner: bool = False
+    can_leave: bool = False
+    room: str | None = None
+    room_id: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Reviewer:
+    """Reviews logs for `device`. `suspects` were in other hands from `since` on, in Unix seconds."""
+
+    directory: DirectoryState
+    device: DeviceId
+    suspects: Set[DeviceId]
+    since: float = 0
+
+    @property
+    def user(self) -> str:
+        """The user who reads the review."""
+        return self.directory.user_of(self.device)
+
+    @property
+    def is_own(self) -> bool:
+        """Whether the suspects are the user's own. Of another user, only the access that they granted is reviewed."""
+        return any(self.directory.user_of(device) == self.user for device in self.suspects)
+
+    def with_added_devices(self, records: Iterable[Record]) -> "Reviewer":
+        """Also suspect the devices and recovery keys that suspects added in these directory records, and theirs."""
+        suspects, started = set(self.suspects), False
+        for record in records:
+            if record.device in suspects:
+                started |= self._is_recent(record)
+                if started and isinstance(record.body, bodies.DeviceAdd | bodies.RecoveryReplace):
+                    suspects |= {record.new_device.device} - {self.device}
+        return replace(self, suspects=suspects)
+
+    def select_directory(self, records: Iterable[Record]) -> list[Record]:
+        """Return the suspects' records and, once one of those has changed the users, every later change of users."""
+        users = {self.directory.user_of(device) for device in self.suspects}
+        codes = {device.id for user in users for device in self.directory.devices_of(user) if device.is_recovery}
+        selected: list[Record] = []
+        users_changed = False
+        for record in records:
+            # The token of an invite that the recovery code signed may have been on the device.
+            signer = self._signer(record)
+            is_suspect = signer in self.suspects or (record.type == "user.join" and signer in codes)
+            if record.type in {"device.add", "device.request"} and record.new_device.device == signer:
+                continue  # a device only presents its own card
+            is_user_change = record.type in _BUS_CHANGES
+            if (is_suspect and (selected or self._is_recent(record))) or (users_changed and is_user_change):
+                selected.append(record)
+                users_changed |= is_user_change
+        return selected
+
+    def select_room(self, records: Iterable[Record], *, is_namesake: bool = False) -> list[Record]:
+        """Return the suspects' records from their first recent one on, and everyone's later changes to the members.
+
+        `is_namesake` means that the user has left a room of this name. An admin needs no consent to add them to its
+        replacement, so that record starts the review too.
+        """
+        selected: list[Record] = []
+        for record in records:
+            is_suspect = record.device in self.suspects
+            if selected:
+                selected += [record] if is_suspect or record.type in _ROOM_CHANGES else []
+            elif self._is_recent(record) and (is_suspect or (is_namesake and self._subject(record) == self.user)):
+                selected.append(record)
+        return selected
+
+    def describe_directory(self, selected: Sequence[Record]) -> list[Change]:
+        """Summarize selected directory records, newest first."""
+        return self._summarize(selected, lambda record, change: replace(change, undo=self._undo_on_bus(record)))
+
+    def describe_room(self, room: RoomState, records: Sequence[Record], selected: Sequence[Record]) -> list[Change]:
+        """Summarize the selected ones of a room's `records`, newest first."""
+        name = display_name(room.name, self.directory.handle_of(self.user))
+
+        def add_undo(record: Record, change: Change) -> Change:
+            if self._subject(record) == self.user in room.roles and not room.role_at(self.user, record.sequence - 1):
+                undo = self._leave(room, record)
+                return replace(change, undo=undo, can_leave=len(undo) == 1 and record.type != "room.create")
+            undo = () if room.archived else self._undo_in_room(room, records, record)
+            return replace(change, undo=undo, needs_owner=bool(undo) and room.roles.get(self.user) != "owner")
+
+        return [replace(change, room=name, room_id=room.id) for change in self._summarize(selected, add_undo)]
+
+    def _is_recent(self, record: Record) -> bool:
+        return record.at >= self.since - DATE_MARGIN
+
+    def _signer(self, record: Record) -> DeviceId:
+        body = record.body
+        return self.directory.invites[body.invite].device if isinstance(body, bodies.UserJoin) else record.device
+
+    def _subject(self, record: Record) -> str:
+        """Return the user or device that a record changes, or else its type."""
+        match record.body:
+            case bodies.UserAdmit() | bodies.UserJoin():
+                return record.new_user.user
+            case bodies.DeviceAdd():
+                return record.new_device.device.nkey
+            case bodies.RoomCreate() | bodies.RoomAccept() | bodies.RoomLeave():
+                return self.directory.user_of(record.device)
+        return getattr(record.body, "user", record.type)
+
+    def _summarize(self, selected: Sequence[Record], add_undo: Callable[[Record, Change], Change]) -> list[Change]:
+        """Merge repeated records, so that they cannot bury the others."""
+        if not self.is_own:
+            grants = (record for record in selected if record.type in _GRANTS and self._subject(record) != self.user)
+            selected = [record for record in grants if self._signer(record) in self.suspects]
+        latest = {self._group(record): record for record in selected}
+        counts = Counter(map(self._group, selected))
+        origins = {self._group(record): record for record in self._find_origins(selected)}
+        changes = []
+        for key, record in sorted(latest.items(), key=lambda item: -item[1].sequence):
+            device = self.directory.devices[self._signer(record)]
+            by = f"{self.directory.handle_of(device.user)}/{device.name}"
+            change = Change(from_unix_ms(record.at * 1000), record.type, by, self._text(record), counts[key])
+            changes.append(add_undo(origins[key], change) if key in origins else change)
+        return changes if self.is_own else [change for change in changes if change.undo]
+
+    def _group(self, record: Record) -> object:
+        return self._signer(record), record.type, self._subject(record), getattr(record.body, "role", None)
+
+    def _find_origins(self, selected: Sequence[Record]) -> list[Record]:
+        """Return the records to undo: per subject, the first by a suspect, and the first by others before that."""
+        origins: dict[str, dict[bool, Record]] = {}
+        for record in selected:
+            signer, subject = self._signer(record), self._subject(record)
+            is_suspect = signer in self.suspects or record.type == "user.join"
+            if not is_suspect and (self.directory.user_of(signer) == self.user or record.type == "room.leave"):
+                origins.pop(subject, None)  # the user has decided, or a member has left of their own accord
+            elif subject not in origins or record.type == ("room.accept" if subject == self.user else "room.add"):
+                origins[subject] = {is_suspect: record}
+            elif is_suspect and subject != self.user:
+                origins[subject].setdefault(is_suspect, record)
+        return [record for records in origins.values() for record in records.values()]
+
+    def _text(self, record: Record) -> str:
+        match record.body:
+            case bodies.DeviceAdd(name=None):
+                return "created a recovery code"
+            case bodies.DeviceRevoke(devices=keys):
+                return f"revoked {', '.join(self.directory.devices[DeviceId(key)].name for key in keys)}"
+            case bodies.RoomLeave(successor=str(successor)):
+                return f"left the room and made {self.directory.handle_of(successor)} owner"
+            case bodies.RoomRetention() as body:
+                return f"set retention to {' '.join(_retention_options(body)) or 'no limit'}"
+        fields = dict(record.body) | {"user": self.directory.handle_of(self._subject(record))}
+        return _TEXTS[record.type].format_map(fields)
+
+    def _undo_on_bus(self, record: Record) -> tuple[str, ...]:
+        """An unused invite needs no command: it was withdrawn with the device that signed it."""
+        if isinstance(record.body, bodies.DeviceAdd):
+            device = self.directory.devices[record.new_device.device]
+            is_revocable = not (device.revoked or device.is_recovery or device.id == self.device)
+            return (f"unibus device revoke {device.name}",) if is_revocable else ()
+        user = self.directory.users.get(self._subject(record))
+        if user is None or user.revoked or user.user == self.user or record.type not in _GRANTS:
+            return ()
+        if record.type != "user.role":
+            return (f"unibus user revoke {user.handle}",)
+        role = "admin" if self.directory.admin_at(user.user, record.sequence - 1) else "member"
+        return (f"unibus user role {user.handle} {role}",) if role != user.role else ()
+
+    def _undo_in_room(self, room: RoomState, records: Sequence[Record], record: Record) -> tuple[str, ...]:
+        """Return the command that restores the subject's state before `record`. The thief may have named the room."""
+        if isinstance(record.body, bodies.RoomRetention):
+            earlier = (item.body for item in reversed(records[: record.sequence - 1]))
+            limits = next((body for body in earlier if isinstance(body, bodies.RoomRetention)), UNLIMITED_RETENTION)
+            command = " ".join(["unibus room retain", room.id, *_retention_options(limits)])
+            return (command,) if limits != room.retention else ()
+        user = self._subject(record)
+        before, invitation = room.role_at(user, record.sequence - 1), room.open_invitations(self.directory).get(user)
+        now = invitation.role if invitation else room.roles.get(user)
+        if before == now or not self.directory.is_active(user) or room.is_direct:
+            return ()
+        target = f"{room.id} {self.directory.handle_of(user)}"
+        if before is None or invitation:
+            return (f"unibus room remove {target}",)
+        return (f"unibus room role {target} {before}" if now else f"unibus room add {target} --role {before}",)
+
+    def _leave(self, room: RoomState, record: Record) -> tuple[str, ...]:
+        """The last owner must archive first. Owners who came after `record` do not count: their lines remove them."""
+        owners = {user for user, role in room.members(self.directory).items() if role == "owner"}
+        is_last = self.user in owners and all(room.role_at(user, record.sequence - 1) != "owner" for user in owners)
+        leave = f"unibus room leave {room.id}"
+        return (
+            (f"unibus room archive {room.id}", leave) if is_last and not (room.archived or room.is_direct) else (leave,)
+        )
+
+
+def _retention_options(limits: bodies.RoomRetention) -> list[str]:
+    """Return the options of `unibus room retain`."""
+    age = [f"--age {_with_unit(limits.seconds, _AGE_UNITS, 6)}"] if limits.seconds else []
+    return age + ([f"--size {_with_unit(limits.bytes, _SIZE_UNITS, 12)}"] if limits.bytes else [])
+
+
+def _with_unit(value: int, units: Mapping[str, int], digits: int) -> str:
+    """Use the largest exact unit. If the option cannot take that many digits, round up to the largest of all."""
+    exact = (unit for unit, size in units.items() if value % size == 0 and value < size * 10**digits)
+    unit = next(exact, next(iter(units)))
+    return f"{ceil(value / units[unit])}{unit}"

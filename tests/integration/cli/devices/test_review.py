@@ -1,0 +1,116 @@
+"""The review after a theft names what still leaks, and its commands end that."""
+
+import asyncio
+import re
+import shlex
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+
+import pytest
+
+import unibus
+from tests.integration.cli.devices.conftest import Machine, MachineFactory
+from tests.support.cli_devices import fail, on_terminal, succeed
+
+pytestmark = pytest.mark.system
+DESKTOP = ("--identity", "desktop.nk")
+
+
+def act(script: Callable[..., Awaitable[None]], *machines: Machine, identity: str | None = None) -> None:
+    """Run `script` with a client of each machine. `identity` names another file of the first."""
+
+    async def run() -> None:
+        keys = [machine.identity for machine in machines]
+        keys[0] = machines[0].home / identity if identity else keys[0]
+        async with AsyncExitStack() as stack:
+            url = machines[0].environment["UNIBUS_URL"]
+            await script(*[await stack.enter_async_context(unibus.connect(url, key)) for key in keys])
+
+    asyncio.run(run())
+
+
+async def swap_ops(thief: unibus.Client, bob: unibus.Client, eve: unibus.Client) -> None:
+    await (await bob.create_room("ops")).add(thief.user)
+    await (await thief.accept("ops")).leave()
+    await (await eve.create_room("ops")).add(thief.user)
+    await thief.accept("ops")
+
+
+def test_commands_undo_a_go_between_and_retention(machine: MachineFactory) -> None:
+    ada, carl, eve = machine("member"), machine("member"), machine("member")
+
+    async def prepare(first: unibus.Client) -> None:
+        for name in ("desktop", "laptop"):
+            await first.devices.add(name, unibus.new_identity(ada.home / f"{name}.nk"))
+        await (await first.create_room("it's $ops")).set_retention(max_age=30 * 86_400, max_bytes=None)
+
+    async def steal(thief: unibus.Client, go_between: unibus.Client, accomplice: unibus.Client) -> None:
+        room = await thief.room("it's $ops")
+        await room.set_retention(max_age=60, max_bytes=None)
+        await room.add(carl.handle, "owner")
+        await (await go_between.accept(room.name)).add(eve.handle)
+        await accomplice.accept(room.name)
+
+    async def check(owner: unibus.Client, *others: unibus.Client) -> None:
+        room = await owner.room("it's $ops")
+        await room.send("after")
+        assert room.state.retention.seconds == 30 * 86_400
+        assert room.state.holders() == {owner.user}
+        assert [await other.rooms() for other in others] == [[], []]
+
+    act(prepare, ada)
+    act(steal, ada, carl, eve, identity="laptop.nk")
+    assert "not a time in the past" in fail(ada, *DESKTOP, "device", "revoke", "laptop", "--since", "2999-01-01")
+    output = succeed(ada, *DESKTOP, "device", "revoke", "laptop", "--since", "1h").out
+    assert "a server that helps the thief can defeat this date" in output
+    assert re.search(rf"^  20[-\d]+ \d\d:\d\d  {carl.handle}/first added {eve.handle} as member$", output, re.MULTILINE)
+    commands = re.findall(r"undo: (.*)", output)
+    (again,) = ada.run_json(*DESKTOP, "device", "revoke", "laptop", "--all")
+    assert [command for change in again["changes"] for command in change["undo"]] == commands
+    for command in commands:
+        succeed(ada, *shlex.split(command)[1:])
+    act(check, ada, carl, eve, identity="desktop.nk")
+    assert "undo:" not in succeed(ada, *DESKTOP, "device", "revoke", "laptop").out
+
+
+def test_recovered_machine_finds_the_swapped_room(machine: MachineFactory) -> None:
+    ada, bob, eve, new = machine("member"), machine("member"), machine("member"), machine()
+    code = unibus.new_recovery_code()
+    act(lambda client: client.devices.set_recovery_code(code), ada)
+    act(swap_ops, ada, bob, eve)
+    (new.home / "code").write_text(code)
+    (new.home / "code").chmod(0o600)
+    with on_terminal(new, "recover", "--recovery-file", "code") as screen:
+        screen.wait_for("your revoked devices are first")
+        screen.answer("When did you last have", "soon")
+        screen.answer("When did you last have", "2h")
+        screen.answer("A lost device got you into 'ops'", "y")
+        assert screen.finish() == 0
+    assert f"{ada.handle}/first left the room" in screen.screen
+    assert "not in a room called 'ops'" in fail(new, "send", "ops", "secret")
+
+
+def test_commands_restore_the_swapped_room(machine: MachineFactory) -> None:
+    ada, bob, eve = machine("member"), machine("member"), machine("member")
+
+    async def prepare(first: unibus.Client, owner: unibus.Client) -> None:
+        await first.devices.add("laptop", unibus.new_identity(ada.home / "laptop.nk"))
+        await (await owner.create_room("ops")).add(ada.handle)
+        await first.accept("ops")
+
+    async def steal(thief: unibus.Client, accomplice: unibus.Client) -> None:
+        await (await thief.room("ops")).leave()
+        await (await accomplice.create_room("ops")).add(ada.handle)
+        await thief.accept("ops")
+
+    async def check(*clients: unibus.Client) -> None:
+        await (await clients[0].accept("ops")).send("secret")
+        texts = [[message.text for message in await (await client.room("ops")).history()] for client in clients]
+        assert texts == [["secret"], ["secret"], []]
+
+    act(prepare, ada, bob)
+    act(steal, ada, eve, identity="laptop.nk")
+    for change in ada.run_json("device", "revoke", "laptop", "--since", "1h")[0]["changes"]:
+        for command in change["undo"]:
+            succeed(bob if change["needs_owner"] else ada, *shlex.split(command)[1:])
+    act(check, ada, bob, eve)

@@ -24,6 +24,9 @@ from unibus.errors import (
     describe_os_error,
 )
 from unibus.model.records import DIRECTORY
+from unibus.model.subjects import STREAM
+from unibus.server.broker.stream.disk import disk_usage
+from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobStore
@@ -280,6 +283,13 @@ class DataDir:
     def delete_token(self) -> None:
         """Delete the bootstrap token, once the bus exists."""
         self.token_path.unlink(missing_ok=True)
+
+
+def backup_space(data_dir: Path) -> int:
+    """Estimate the bytes of a backup's temporary copies. Messages are copied twice, and blob files are only linked."""
+    streams = (data_dir / KV_BUCKET_DIR).parent
+    records = sum(path.stat().st_size for name in (STORE_FILE, REPLICA_FILE) if (path := data_dir / name).exists())
+    return records + 2 * disk_usage(streams / STREAM) + disk_usage(streams / BLOBS_STREAM)
 
 
 async def open_sqlite(

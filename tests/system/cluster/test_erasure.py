@@ -1,6 +1,8 @@
 """A deleted frame is erased on every replica."""
 
 import asyncio
+import io
+import re
 from pathlib import Path
 
 import pytest
@@ -8,6 +10,8 @@ import pytest
 from tests.support.cluster import TIMEOUT, Cluster, open_cluster
 from tests.support.stored_frames import files_containing
 from unibus.model.subjects import STREAM
+from unibus.server.broker.stream.limits import BLOBS_STREAM
+from unibus.server.store.blobs.objects.layout import CHUNK_BYTES
 
 
 def copies(cluster: Cluster, frame: bytes) -> list[Path]:
@@ -35,3 +39,31 @@ async def test_every_replica_erases_the_frame(tmp_path: Path) -> None:
                     await asyncio.sleep(0.1)
             assert [message.text for message in await room.history()] == ["kept"]
             await cluster.wait_healthy()
+
+
+@pytest.mark.timeout(180)
+async def test_every_replica_erases_the_attachment(tmp_path: Path) -> None:
+    async with open_cluster(tmp_path) as cluster:
+        await cluster.start()
+        await cluster.bootstrap()
+        async with cluster.connect_as("ada") as ada:
+            room = await ada.create_room("ops")
+            kept = await room.put_blob(io.BytesIO(b"kept"), "kept")
+            (block,) = (await cluster.leader()).data_dir.glob(f"**/streams/{BLOBS_STREAM}/msgs/*.blk")
+            start = block.stat().st_size
+            blob = await room.put_blob(io.BytesIO(bytes(3 * CHUNK_BYTES)), "secret")
+            await cluster.wait_healthy()
+            stored = block.read_bytes()[start:]
+            pieces = [stored[: number * CHUNK_BYTES + CHUNK_BYTES // 2] for number in range(3)]
+            pieces.append(max(re.findall(rb'"([\w-]{200,})"', stored), key=len))  # the manifest
+
+            def replicas() -> list[int]:
+                return [sum(BLOBS_STREAM in path.parts for path in copies(cluster, piece)) for piece in pieces]
+
+            async with asyncio.timeout(TIMEOUT):
+                while replicas() != [3] * 4:  # noqa: ASYNC110 - no event
+                    await asyncio.sleep(0.1)
+                await room.delete_blob(blob)
+                while any(replicas()):  # noqa: ASYNC110 - no event
+                    await asyncio.sleep(0.1)
+            assert [blob.id for blob in await room.blobs()] == [kept]

@@ -40,13 +40,18 @@ def nats_dir(data_dir: Path) -> Path:
     return path
 
 
+def mount_prefix(mount_point: Path, size: int) -> tuple[str, ...]:
+    """Return a command that runs its arguments with a tmpfs of `size` bytes at `mount_point`."""
+    mount = f'mount -t tmpfs -o size={size},mode=700 tmpfs "{mount_point}" && exec "$@"'
+    return "unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh"
+
+
 @asynccontextmanager
 async def on_small_disk(data_dir: Path, mount_point: Path, size: int, *flags: str) -> AsyncIterator[Daemon]:
     """Run a daemon with a tmpfs of `size` bytes at `mount_point`."""
-    mount = f'mount -t tmpfs -o size={size},mode=700 tmpfs "{mount_point}" && exec "$@"'
     environment = {name: value for name, value in os.environ.items() if not name.startswith("UNIBUS_")}
     process = await asyncio.create_subprocess_exec(
-        *("unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh"),
+        *mount_prefix(mount_point, size),
         *(sys.executable, "-m", "unibus.server.daemon", "--data-dir", str(data_dir)),
         *("--http-bind", "127.0.0.1:0", "--nats-bind", "127.0.0.1:0", *flags),
         stdin=asyncio.subprocess.DEVNULL,

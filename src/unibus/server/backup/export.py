@@ -81,6 +81,7 @@ class BackupService:
     """Runs one backup or verification at a time. `work_dir` must be on the same file system as the blobs.
 
     `on_complete` is called in a thread, with the Unix time, once all contents of a backup have been sent.
+    `check_space` is called in a thread, and raises `QuotaExceededError` if the copies would not fit.
     """
 
     def __init__(
@@ -97,6 +98,7 @@ class BackupService:
         node: str,
         work_dir: Path,
         on_complete: Callable[[float], None],
+        check_space: Callable[[], None],
     ) -> None:
         self._cache = cache
         self._authorizer = authorizer
@@ -109,6 +111,7 @@ class BackupService:
         self._node = node
         self._work_dir = work_dir
         self._on_complete = on_complete
+        self._check_space = check_space
         self._lock = asyncio.Lock()
 
     @asynccontextmanager
@@ -146,12 +149,14 @@ class BackupService:
         Raises:
             ForbiddenError: `actor` is neither an admin nor a backup user.
             LimitReachedError: Another backup or verification is running.
+            QuotaExceededError: The copies would use the reserve of free space.
         """
         self._authorizer.require_backup_access(actor)
         if self._lock.locked():
             raise LimitReachedError("another backup or verification is running: try again when it is done")
         async with self._lock:
             try:
+                await asyncio.to_thread(self._check_space)
                 # A damaged database may reject the entry. Exports must be audited; verification may go on.
                 with suppress(StorageUnavailableError) if action == "verify" else nullcontext():
                     await self._audit.record(action, actor=actor)

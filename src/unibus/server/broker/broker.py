@@ -34,6 +34,7 @@ from unibus.server.services.interfaces import (
     RelayedConnection,
     RevokedAccess,
 )
+from unibus.server.services.reserve import SpaceReserve
 
 CONFIG_MISMATCH = "nats-server is not using the configuration that the daemon generated: restart the daemon"
 
@@ -51,6 +52,7 @@ class Broker:
         monotonic: A monotonic clock, in seconds.
         stale_reason: Returns why this node's state may be stale, or None if it is current.
         peers: Confirms removals with the other nodes; None for a single node.
+        reserve: Refuses frames when the disk is nearly full.
 
     Attributes:
         supervisor: Starts, restarts and stops nats-server.
@@ -70,6 +72,7 @@ class Broker:
         monotonic: Callable[[], float] = time.monotonic,
         stale_reason: Callable[[], str | None] = lambda: None,
         peers: PeerConfirmations | None = None,
+        reserve: SpaceReserve | None = None,
     ) -> None:
         self._options = options
         self._log = log
@@ -100,6 +103,7 @@ class Broker:
             monotonic=monotonic,
             stale_reason=stale_reason,
             peers=peers,
+            reserve=reserve or SpaceReserve(),
         )
         self.supervisor = ServerSupervisor(context)
         self.messages = StreamAdmin(self.supervisor, options, self._loss_detector)

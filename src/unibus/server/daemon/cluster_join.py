@@ -28,6 +28,8 @@ from unibus.server.daemon.heartbeats import (
     parse_heartbeats,
     public_urls,
 )
+from unibus.server.data_dir import MESSAGES_DIR
+from unibus.server.services.reserve import Space, SpaceReserve
 from unibus.server.store.kv.engine import KvStore
 
 OBSERVATION_SECONDS = 2.5
@@ -46,6 +48,7 @@ class PeerTracker:
         kv: The shared store, once it is open. Always None with SQLite.
         draining: Whether this node is shutting down.
         joined: Whether this node has started serving.
+        reserve: The free space of this node and its peers.
     """
 
     def __init__(self, options: Options, log: FilteringBoundLogger) -> None:
@@ -62,6 +65,9 @@ class PeerTracker:
         self.kv: KvStore | None = None
         self.draining = False
         self.joined = False
+        self._replicas = options.replicas
+        directories = [options.data_dir, *([options.data_dir / MESSAGES_DIR] if options.store == "kv" else [])]
+        self.reserve = SpaceReserve(directories, self._peer_space)
 
     def heartbeat(self) -> bytes:
         """Return this node's encoded heartbeat."""
@@ -73,8 +79,15 @@ class PeerTracker:
             draining=self.draining,
             now=time.time(),
             receiving_from=self.kv.receiving_from() if self.kv is not None else None,
+            space=self.reserve.measure(),
         )
         return heartbeat.encode()
+
+    def _peer_space(self) -> tuple[list[Space], int]:
+        others = [node for node in self.node_states() if node.name != self._name]
+        live = [node.heartbeat for node in others if node.alive and node.heartbeat]
+        # Records need a majority of their replicas. Nodes that are down use up the minority that may be full.
+        return [Space(*node.space) for node in live if node.space], (self._replicas - 1) // 2 - len(others) + len(live)
 
     def node_states(self) -> list[PeerState]:
         """Return the state of every node, taking the time of the newest heartbeat as the present."""

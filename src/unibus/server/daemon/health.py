@@ -44,6 +44,7 @@ class HealthChecker:
             route_error=self._certificates.route_error,
             damage=state.damage.summary,
             closed=_error_message(state.cache.check_open) or _error_message(self._check_cooldown),
+            low_space=state.reserve.problem(),
             loopback_only=state.options.loopback_only,
             now=time.time(),
         )

@@ -37,6 +37,7 @@ class Heartbeat(BaseModel):
     `instance` is a random id for the process, `url` its public URL, and `now` its clock in Unix seconds.
     `receiving_from` lists the nodes whose route to it works, or is None if it cannot tell.
     `min_protocol` is the lowest `protocol` that it can work with.
+    `space` is the free and the reserved bytes of its fullest disk.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -50,6 +51,7 @@ class Heartbeat(BaseModel):
     draining: bool = False
     now: float = 0.0
     receiving_from: tuple[str, ...] | None = None
+    space: tuple[int, int] | None = None
 
     def encode(self) -> bytes:
         """Serialize to JSON."""

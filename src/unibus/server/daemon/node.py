@@ -25,7 +25,7 @@ from unibus.server.daemon.http_setup import HttpDependencies, serve
 from unibus.server.daemon.state import NodeState, open_state
 from unibus.server.daemon.tls.auto import ensure_certificate
 from unibus.server.daemon.tls.certificates import NodeCertificates
-from unibus.server.data_dir import BACKUP_DIR, DataDir
+from unibus.server.data_dir import BACKUP_DIR, DataDir, backup_space
 from unibus.server.http.metrics import Metrics
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.cluster_admin import ClusterAdminService
@@ -130,6 +130,7 @@ def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Me
         hooks=hooks,
         stale_reason=lambda: state.store.stale_reason() or state.cache.directory_damage,
         peers=peers,
+        reserve=state.reserve,
     )
 
 
@@ -158,6 +159,7 @@ def _create_services(
         on_created=state.data_dir.delete_token,
         limits=options.records,
         require_recovery_code=options.require_recovery_code,
+        reserve=state.reserve,
     )
     backups = BackupService(
         damage=state.damage,
@@ -171,6 +173,7 @@ def _create_services(
         node=options.node_name,
         work_dir=options.data_dir / BACKUP_DIR,
         on_complete=state.data_dir.record_backup,
+        check_space=lambda: state.reserve.check_local(backup_space(options.data_dir)),
     )
     return HttpDependencies(
         state=state,

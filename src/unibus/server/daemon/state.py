@@ -34,14 +34,22 @@ class NodeState:
         self.stores = stores
         self.damage = damage
         self.peers = peers
+        self.reserve = reserve = peers.reserve
         self.store = stores.store
         self.cache = StateCache(self.store, damage)
-        self.claims = ClaimService(self.store, self.cache, peers.check_clock, standalone=not clustered)
-        self.audit = AuditLog(self.store, options.node_name, time.time, damage)
+        self.claims = ClaimService(self.store, self.cache, peers.check_clock, standalone=not clustered, reserve=reserve)
+        self.audit = AuditLog(self.store, options.node_name, time.time, damage, reserve)
         self.follower_progress = RevocationTracker(self.store)
         self.authorizer = Authorizer(self.cache, self.store, self.follower_progress.pending)
         self.blobs = BlobService(
-            self.cache, self.authorizer, stores.blobs, self.audit, time.time, options.blobs, shared=clustered
+            self.cache,
+            self.authorizer,
+            stores.blobs,
+            self.audit,
+            time.time,
+            options.blobs,
+            shared=clustered,
+            reserve=reserve,
         )
 
     @property
@@ -103,6 +111,7 @@ async def open_state(
         is_durable=broker.is_durable,
         is_full=broker.is_full,
         is_damaged=broker.has_damaged_records,
+        has_space=lambda size: peers.reserve.fits(size, keep=0),
         damage=damage,
     )
     peers.kv = stores.kv

@@ -57,11 +57,12 @@ async def open_stores(
     is_durable: Callable[[], Awaitable[bool]],
     is_full: Callable[[], bool],
     is_damaged: Callable[[], bool],
+    has_space: Callable[[int], bool],
     damage: DamageTracker,
 ) -> Stores:
     """Open the configured stores until `stack` closes.
 
-    `dial`, `heartbeat`, `is_durable` and `is_damaged` are passed to the KV store, and `is_full` to the object store.
+    `is_full` and `has_space` are passed to the object store, and the other callbacks to the KV store.
 
     Raises:
         StartupError: The data directory does not match the options, or a store cannot be opened.
@@ -93,6 +94,7 @@ async def open_stores(
         clock=time.time,
         replicas_from=RECORDS_STREAM,
         is_full=is_full,
+        has_space=has_space,
     )
     return Stores(kv, blobs, kv, blob_connection)
 

@@ -15,10 +15,11 @@ from weakref import WeakSet
 
 from unibus.crypto.encoding import load_json
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import InvalidInputError, StorageUnavailableError, UnibusError
+from unibus.errors import InvalidInputError, QuotaExceededError, StorageUnavailableError, UnibusError
 from unibus.model.api.damage import Damage
 from unibus.model.api.schemas import AuditEntry
 from unibus.server.services.log_throttle import LogThrottle
+from unibus.server.services.reserve import SpaceReserve
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Append, Store
 
@@ -48,9 +49,15 @@ class AuditLog:
     """One node's audit log. `clock` returns Unix seconds."""
 
     def __init__(
-        self, store: Store, node: str, clock: Callable[[], float], damage: DamageTracker | None = None
+        self,
+        store: Store,
+        node: str,
+        clock: Callable[[], float],
+        damage: DamageTracker | None = None,
+        reserve: SpaceReserve | None = None,
     ) -> None:
         self._damage = damage or DamageTracker()
+        self._reserve = reserve or SpaceReserve()
         self._store = store
         self._log = f"audit/{node}"
         self._clock = clock
@@ -183,8 +190,9 @@ class AuditLog:
     async def _try_write(self, pending: _PendingEntry) -> None:
         try:
             with self._track_write(pending) as entry:
+                self._reserve.check()
                 await self._store.append(entry)
-        except StorageUnavailableError:  # only successful actions are guaranteed an entry
+        except (StorageUnavailableError, QuotaExceededError):  # only successful actions are guaranteed an entry
             self._throttle.restore_suppressed(pending.throttle_key, 1)
 
 

@@ -12,6 +12,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from unibus._util.file_streaming import BATCH_BYTES
 from unibus.crypto.frames import read_envelope, verify_frame
 from unibus.errors import (
     ForbiddenError,
@@ -29,7 +30,8 @@ from unibus.model.directory import Directory
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.blob_quota import BlobLimits, QuotaLedger
+from unibus.server.services.blob_quota import BLOB_OVERHEAD, BlobLimits, QuotaLedger
+from unibus.server.services.reserve import DISK_LOW, SpaceReserve
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey, BlobStore, Upload
 
@@ -58,6 +60,7 @@ class BlobService:
         limits: BlobLimits | None = None,
         *,
         shared: bool = False,
+        reserve: SpaceReserve | None = None,
     ) -> None:
         self._cache = cache
         self._authorizer = authorizer
@@ -66,6 +69,7 @@ class BlobService:
         self._clock = clock
         self._ledger = QuotaLedger(limits or BlobLimits())
         self._shared = shared
+        self._reserve = reserve or SpaceReserve()
         self._locks: WeakValueDictionary[BlobKey, asyncio.Lock] = WeakValueDictionary()
         self._listings: dict[str, tuple[float, float]] = {}  # room -> (when it was listed, its oldest blob's time)
 
@@ -96,7 +100,7 @@ class BlobService:
 
         Raises:
             TooLargeError: The blob exceeds the size limit.
-            QuotaExceededError: A quota would be exceeded.
+            QuotaExceededError: A quota would be exceeded, or the disk is nearly full.
             UploadConflictError: The upload was started with a different size.
         """
         key = await self._authorize_upload(actor, room, blob)
@@ -104,6 +108,7 @@ class BlobService:
             info = await self._store.find(room, blob)
             if info is not None:
                 return info
+            self._reserve.check(BLOB_OVERHEAD)
             is_new = self._ledger.reserve(key, size)
             try:
                 upload = await self._store.begin_upload(key, size)
@@ -161,12 +166,16 @@ class BlobService:
 
         async def while_writable() -> AsyncIterator[bytes]:
             async for block in blocks:
+                self._reserve.check(len(block))
                 yield block
             await self._authorize_upload(actor, room, blob)  # queueing and receiving the part can take minutes
 
         try:
-            return await self._store.write_part(key, offset, while_writable(), prefix_digest)
-        except UnibusError:
+            with self._reserve.in_flight(BATCH_BYTES):
+                return await self._store.write_part(key, offset, while_writable(), prefix_digest)
+        except UnibusError as error:
+            if error.message == DISK_LOW:  # otherwise one file that is too large would block the bus for a day
+                await self._drop_upload(key)
             await self._lock_and_sync_ledger(key)
             raise
 
@@ -190,6 +199,7 @@ class BlobService:
             DigestMismatchError: The data does not match the blob ID.
         """
         key = await self._authorize_upload(actor, room, upload)
+        self._reserve.check()  # even a retry writes an audit entry
         blob_key = key if blob is None else BlobKey(room, check_blob_id(blob), actor)
         async with self._lock_keys(key, blob_key):
             info = await self._store.find(room, blob_key.blob)
@@ -264,7 +274,7 @@ class BlobService:
         info = await self.find(actor, room, blob)
         if actor != info.key.owner and state.role(actor, self._cache.directory) != "owner":
             raise ForbiddenError("only the uploader or a room owner can delete a blob")
-        if await self._drop_blob(info.key):
+        if await self._drop_blob(info.key, erase=True):
             await self._audit.record("blob.delete", actor=actor, target=blob, room=room, size=info.size)
         return info
 
@@ -336,9 +346,9 @@ class BlobService:
             await self._sync_ledger(key)
         return dropped
 
-    async def _drop_blob(self, key: BlobKey) -> bool:
+    async def _drop_blob(self, key: BlobKey, *, erase: bool = False) -> bool:
         async with self._lock_keys(key):
-            dropped = await self._store.remove(key.scope, key.blob)
+            dropped = await self._store.remove(key.scope, key.blob, erase=erase)
             if dropped is not None:
                 self._ledger.release(key)
         return dropped is not None

@@ -1,9 +1,17 @@
 """Claims: names that can be taken only once in the whole cluster, such as request nonces."""
 
+import time
 from collections.abc import Callable
 
+from unibus._util.rate_limit import TokenBuckets
+from unibus.errors import RateLimitedError
+from unibus.server.services.reserve import SpaceReserve
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Store
+
+LOW_SPACE_RATE, LOW_SPACE_BURST = 1, 100
+"""Claims per second, and burst, that one device may store below the reserve of free space. They expire in minutes."""
+_MAX_RATE_LIMIT_KEYS = 10_000
 
 
 class ClaimService:
@@ -20,14 +28,20 @@ class ClaimService:
         check_clock: Callable[[], None] = lambda: None,
         *,
         standalone: bool = False,
+        reserve: SpaceReserve | None = None,
     ) -> None:
         self._store = store
         self._cache = cache
         self._check_clock = check_clock
         self._standalone = standalone
+        self._reserve = reserve or SpaceReserve()
+        self._low_space_rate = TokenBuckets(LOW_SPACE_RATE, LOW_SPACE_BURST, _MAX_RATE_LIMIT_KEYS)
 
     async def claim(self, name: str, expires_at: int) -> bool:
         self._check_clock()
+        owner = name.rpartition("/")[0]
+        if not self._reserve.fits() and (delay := self._low_space_rate.acquire_or_delay(owner, time.monotonic())):
+            raise RateLimitedError("the bus is low on disk space: retry in a second", retry_after=round(delay, 3))
         claimed = await self._store.claim(name, expires_at)
         await self._cache.refresh()
         return claimed

@@ -59,6 +59,7 @@ from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.services.record_quota import RecordLimits, RecordQuota
 from unibus.server.services.recovery_limits import RecoveryPriority, check_revocation_limit
+from unibus.server.services.reserve import SpaceReserve, fraction_to_keep
 from unibus.server.services.room_index import index_changes, invitation_index_key
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
@@ -99,6 +100,7 @@ class MembershipService:
         limits: RecordLimits,
         monotonic: Callable[[], float] = time.monotonic,
         require_recovery_code: bool = True,
+        reserve: SpaceReserve | None = None,
     ) -> None:
         self._cache = cache
         self._store = store
@@ -109,6 +111,7 @@ class MembershipService:
         self._on_created = on_created
         self._monotonic = monotonic
         self._require_recovery_code = require_recovery_code
+        self._reserve = reserve or SpaceReserve()
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
         self._quota = RecordQuota(limits)
         self._recovery_priority = RecoveryPriority()
@@ -228,6 +231,12 @@ class MembershipService:
             **_audit_devices(record, self._cache.directory),
         )
 
+    def _hold_space(
+        self, record: Record, room: VerifiedRoom | None, sealed: Mapping[str, bytes]
+    ) -> AbstractContextManager[None]:
+        size = len(record.raw) + sum(len(recipient) + len(key) for recipient, key in sealed.items())
+        return self._reserve.hold(size, fraction_to_keep(record, self._cache.directory, room))
+
     async def close(self) -> None:
         """Wait for in-flight appends to finish."""
         if self._tasks:
@@ -247,7 +256,7 @@ class MembershipService:
                 try:
                     self._check_directory_record(record)
                     quota = self._quota.spend(record, NO_KEYS, cache.directory, None, self._monotonic())
-                    with quota, self._audit_entry(record) as entry:
+                    with self._hold_space(record, None, NO_KEYS), quota, self._audit_entry(record) as entry:
                         await cache.append(record, None, extra_appends=(entry,))
                 except HeadConflictError:  # from the store too, if another node was first
                     self._recovery_priority.on_conflict(cache.directory, record, self._monotonic())
@@ -303,7 +312,7 @@ class MembershipService:
         self._limit_unprivileged(record, privileged=state.roles.get(self._signer(record)) == "owner")
         index_entries = index_changes(record, state, cache.directory)
         quota = self._quota.spend(record, sealed, cache.directory, state, self._monotonic())
-        with quota, self._audit_entry(record) as entry:
+        with self._hold_space(record, state, sealed), quota, self._audit_entry(record) as entry:
             await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
         return room_actions(record, state, cache.directory, sealed)
 

@@ -221,11 +221,11 @@ class JetStream:
             with contextlib.suppress(nats.errors.Error, OSError):
                 await subscription.unsubscribe()
 
-    async def delete_message(self, stream: str, sequence: int, *, erase: bool = False) -> None:
-        """Delete one message if it exists. `erase` also overwrites it on disk."""
+    async def delete_message(self, stream: str, sequence: int, *, erase: bool = False) -> bool:
+        """Delete one message if it exists, and return whether this did. `erase` also overwrites it on disk."""
         # nats.js cannot set no_erase, without which the server overwrites the message on disk.
         call, body = f"STREAM.MSG.DELETE.{stream}", {"seq": sequence, "no_erase": not erase}
-        await self._run(lambda: _ignoring(self._request(call, body), _MESSAGE_NOT_FOUND, _DELETE_FAILED))
+        return bool(await self._run(lambda: _ignoring(self._request(call, body), _MESSAGE_NOT_FOUND, _DELETE_FAILED)))
 
     async def add_consumer(self, stream: str, config: ConsumerConfig) -> ConsumerInfo:
         """Create a consumer, or update the one with the same name. Never pass a name that a user chose."""

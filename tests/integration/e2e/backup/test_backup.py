@@ -252,11 +252,9 @@ async def test_backup_is_admin_only_and_exclusive(node: tuple[Node, BusEndpoint]
         with pytest.raises(InvalidInputError, match="already"):
             await fetch_backup(context_of(ada), tmp_path / "first", ignore_progress)
         audit_log = await server.state.audit.read(0, 100)
-    assert [(entry.outcome, entry.actor) for entry in audit_log if "backup" in entry.action] == [
-        ("rejected", user("bob")),
-        ("ok", user("ada")),
-        ("rejected", user("ada")),
-    ]
+    first, *concurrent = [(entry.outcome, entry.actor) for entry in audit_log if "backup" in entry.action]
+    assert first == ("rejected", user("bob"))
+    assert sorted(concurrent) == [("ok", user("ada")), ("rejected", user("ada"))]
     assert list_names(tmp_path) == ["data", "first"]
 
 

@@ -66,7 +66,7 @@ def unavailable(reason: str) -> Rejection:
 
 
 def over_quota(error: QuotaExceededError) -> Rejection:
-    """Reject a frame because its sender has stored too much."""
+    """Reject a frame because its sender has stored too much, or the disk is nearly full."""
     return Rejection(507, error.code, error.message)
 
 

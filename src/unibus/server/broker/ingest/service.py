@@ -17,7 +17,13 @@ from nats.aio.msg import Msg
 
 from unibus._util.tasks import BackgroundTasks, log_errors
 from unibus.crypto.encoding import dump_json
-from unibus.errors import BrokerUnavailableError, InvalidInputError, StorageUnavailableError, UnibusError
+from unibus.errors import (
+    BrokerUnavailableError,
+    InvalidInputError,
+    QuotaExceededError,
+    StorageUnavailableError,
+    UnibusError,
+)
 from unibus.model import subjects
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.consumers.manager import ConsumerManager
@@ -206,7 +212,10 @@ class IngestService:
         headers = {"Nats-Msg-Id": admission.deduplication_id(subject, frame.data)}
         last_sequence = self._context.loss_detector.last_sequence
         try:
-            reply = await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)
+            with self._context.reserve.hold(len(frame.data)):
+                reply = await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)
+        except QuotaExceededError as error:
+            return self._reject(admission.over_quota(error))
         except (nats.errors.Error, OSError) as error:
             return self._reject(unavailable(f"JetStream did not acknowledge the frame ({error}): try again"))
         ack = json.loads(reply.data)

@@ -4,6 +4,7 @@ nats-server's default limit is three quarters of the space free at startup, whic
 already stores.
 """
 
+import contextlib
 import os
 import shutil
 from pathlib import Path
@@ -42,12 +43,14 @@ def measure_limit(directory: Path) -> int:
         OSError: The directory cannot be read.
     """
     disk = shutil.disk_usage(directory)
-    return store_limit(disk.total, disk.free, _disk_usage(directory))
+    return store_limit(disk.total, disk.free, disk_usage(directory))
 
 
-def _disk_usage(directory: Path) -> int:
+def disk_usage(directory: Path) -> int:
+    """Return the bytes that the files in `directory` take on disk."""
     used = 0
     for parent, _, names in os.walk(directory):
         for name in names:
-            used += Path(parent, name).lstat().st_blocks * 512
+            with contextlib.suppress(FileNotFoundError):  # nats-server may be running
+                used += Path(parent, name).lstat().st_blocks * 512
     return used

@@ -75,6 +75,7 @@ def build_health(
     route_error: str = "",
     damage: str | None = None,
     closed: str | None = None,
+    low_space: str | None = None,
     loopback_only: bool = False,
     now: float = 0.0,
 ) -> Health:
@@ -85,7 +86,7 @@ def build_health(
     """
     cluster = broker.cluster
     reasons = list(dict.fromkeys(reason for part in (store, tls, nodes) if part for reason in part.reasons))
-    reasons += [reason for reason in (closed, route_error, damage) if reason]
+    reasons += [reason for reason in (closed, route_error, damage, low_space) if reason]
     expiries = [expiry for expiry in (tls.not_after if tls else None, broker.tls_not_after) if expiry is not None]
     route_expiry = cluster.route_tls_not_after if cluster else None
     for label, expiry in (("certificate", min(expiries, default=None)), ("route certificate", route_expiry)):

@@ -274,7 +274,7 @@ class FileBlobStore:
         while (info := await self._in_thread(next, blobs, None)) is not None:
             yield info
 
-    async def remove(self, scope: str, blob: str) -> BlobInfo | None:
+    async def remove(self, scope: str, blob: str, *, erase: bool = False) -> BlobInfo | None:  # noqa: ARG002 - no file remains
         existing = await self.find(scope, blob)
         return (
             existing if existing is not None and await self._in_thread(self._layout.delete_blob, scope, blob) else None

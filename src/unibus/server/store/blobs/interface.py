@@ -147,8 +147,11 @@ class BlobStore(Protocol):
             Each saved blob. Blobs removed concurrently may be omitted.
         """
 
-    async def remove(self, scope: str, blob: str) -> BlobInfo | None:
-        """Remove a blob and return it, or None if it did not exist."""
+    async def remove(self, scope: str, blob: str, *, erase: bool = False) -> BlobInfo | None:
+        """Remove a blob and return it, or None if it did not exist.
+
+        With `erase`, an engine whose files outlive the blob overwrites its metadata and, if it is small, its data.
+        """
 
     async def sizes(self) -> Mapping[BlobKey, int]:
         """Return the full size of every upload and blob. Cheap enough to poll, but may be slightly stale."""

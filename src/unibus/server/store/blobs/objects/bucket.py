@@ -18,6 +18,9 @@ from unibus.server.store.blobs.objects.layout import BlobSubjects, BucketWrite, 
 from unibus.server.store.jetstream import JetStream, Publication, StreamMessage, SubjectListing
 
 REQUEST_TIMEOUT = 5.0
+MAX_ERASED_CHUNKS = 32
+"""Limited because nats-server writes a new copy of a whole block file for each message that it overwrites."""
+_BLOCK_FILE_BYTES = 8 << 20
 _MAX_CONCURRENT_BATCHES = 4
 """Per node. nats-server allows 50 per stream and keeps an incomplete batch for 10 s."""
 
@@ -37,13 +40,19 @@ class BlobBucket:
     """
 
     def __init__(
-        self, client: Callable[[], Client], subjects: BlobSubjects, replicas: int, replicas_from: str | None = None
+        self,
+        client: Callable[[], Client],
+        subjects: BlobSubjects,
+        replicas: int,
+        replicas_from: str | None = None,
+        has_space: Callable[[int], bool] = lambda _size: True,
     ) -> None:
         self._client = client
         self._subjects = subjects
         self._stream = subjects.stream
         self._replicas = replicas
         self._replicas_from = replicas_from
+        self._has_space = has_space
         self._exists = False
         self._newest = 0  # the highest sequence that this node has written or seen
         self._create_lock = asyncio.Lock()
@@ -86,10 +95,21 @@ class BlobBucket:
         async with self._jetstream() as js:
             return await js.purge(self._stream, subject, before=0 if max_sequence is None else max_sequence + 1)
 
-    async def delete(self, sequence: int) -> None:
-        """Delete one message if it exists."""
+    async def delete(self, sequence: int, *, erase: bool = False) -> bool:
+        """Delete one message if it exists, and return whether this did. `erase` also overwrites it, if space allows."""
+        erase = erase and self._has_space(_BLOCK_FILE_BYTES)  # running out would stop JetStream
         async with self._jetstream() as js:
-            await js.delete_message(self._stream, sequence)
+            return await js.delete_message(self._stream, sequence, erase=erase)
+
+    async def erase(self, subject: str) -> None:
+        """Overwrite up to `MAX_ERASED_CHUNKS` messages on `subject`, and purge the rest, which may stay on disk."""
+        sequence = 0
+        for _ in range(MAX_ERASED_CHUNKS):
+            if (message := await self.next(subject, sequence + 1)) is None:
+                break
+            sequence = message.sequence
+            await self.delete(sequence, erase=True)
+        await self.purge(subject)
 
     async def list_subjects(self, subjects: str, min_sequence: int) -> SubjectListing:
         """Count the messages on matching subjects, failing if the leader has not reached `min_sequence`."""

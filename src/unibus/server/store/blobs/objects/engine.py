@@ -34,7 +34,7 @@ from unibus.server.store.blobs.interface import (
     Upload,
     check_components,
 )
-from unibus.server.store.blobs.objects.bucket import BlobBucket, BucketFullError, WriteConflictError
+from unibus.server.store.blobs.objects.bucket import MAX_ERASED_CHUNKS, BlobBucket, BucketFullError, WriteConflictError
 from unibus.server.store.blobs.objects.hashes import HashCache
 from unibus.server.store.blobs.objects.inventory import clean_up_upload, fetch_all, scan_bucket
 from unibus.server.store.blobs.objects.layout import (
@@ -72,6 +72,7 @@ class ObjectBlobStore:
         bucket: The bucket's name.
         replicas_from: A stream whose replica count overrides `replicas`.
         is_full: Parts are rejected while this returns True.
+        has_space: Returns whether that many bytes can be written. Overwriting deleted data needs temporary space.
     """
 
     def __init__(
@@ -83,10 +84,11 @@ class ObjectBlobStore:
         bucket: str = BUCKET,
         replicas_from: str | None = None,
         is_full: Callable[[], bool] = lambda: False,
+        has_space: Callable[[int], bool] = lambda _size: True,
     ) -> None:
         self._is_full = is_full
         self._subjects = BlobSubjects(bucket)
-        self._bucket = BlobBucket(client, self._subjects, replicas, replicas_from)
+        self._bucket = BlobBucket(client, self._subjects, replicas, replicas_from, has_space)
         self._clock = clock
         self._hashes = HashCache()
         self._sizes = SizeCache(self._bucket, self._subjects)
@@ -334,12 +336,16 @@ class ObjectBlobStore:
             async for info in copies:
                 yield info
 
-    async def remove(self, scope: str, blob: str) -> BlobInfo | None:
+    async def remove(self, scope: str, blob: str, *, erase: bool = False) -> BlobInfo | None:
         current, sequence = await self._load_object(scope, blob)
-        if current is None or not await self._bucket.purge(self._subjects.meta(scope, blob), sequence):
+        if current is None:
+            return None
+        erased = erase and await self._bucket.delete(sequence, erase=True)  # the metadata holds the encrypted key
+        if not erased and not await self._bucket.purge(self._subjects.meta(scope, blob), sequence):
             return None
         await self._bucket.purge(self._subjects.index_entry(scope, blob), sequence)
-        await self._bucket.purge(self._subjects.chunks(current.nuid))
+        delete = self._bucket.erase if erase and current.chunks <= MAX_ERASED_CHUNKS else self._bucket.purge
+        await delete(self._subjects.chunks(current.nuid))
         return current.info
 
     async def sizes(self) -> Mapping[BlobKey, int]:

@@ -41,7 +41,7 @@ async def scan_bucket(bucket: BlobBucket, subjects: BlobSubjects) -> tuple[Colle
     blob_names = {parse_meta_subject(message.subject) for message in blobs}
     for subject in chunks.counts:
         if subject.rpartition(".")[2] not in referenced_nuids:
-            await bucket.purge(subject)
+            await bucket.erase(subject)
     for subject in index.counts:
         scope, blob = subject.split(".")[-2:]
         if (scope, blob) not in blob_names:

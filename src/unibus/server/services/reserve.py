@@ -1,0 +1,146 @@
+"""Keeps a reserve of free space on the disks that hold the records, so that a revocation can always be stored.
+
+Ordinary writes stop at the reserve. Repairs in rooms, which can be large and many, may use half of it, and a shorter
+retention another quarter. The rest is left to the directory's repairs, which are never refused.
+"""
+
+import contextlib
+import math
+import shutil
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from unibus.errors import QuotaExceededError
+from unibus.model.bodies import InviteWithdraw, RoomDelete, RoomRetention
+from unibus.model.directory import Directory
+from unibus.model.records import Record
+from unibus.model.room import VerifiedRoom
+from unibus.model.sizes import format_size
+from unibus.server.services.repairs import is_repair
+
+ORDINARY, REPAIR, CLEANUP, REVOCATION = 1.0, 0.5, 0.25, -math.inf
+"""The fraction of the reserve that each kind of write must leave free."""
+DISK_LOW = "the bus is low on disk space and keeps the rest for revocations: delete blobs, or ask the operator for more"
+_WARNING_RATIO = 1.5
+_COPIES = 2  # a write goes to a Raft or write-ahead log first
+_SAMPLE_INTERVAL, _WINDOW = 0.1, 2.0  # seconds; the window exceeds the interval between heartbeats
+
+
+class Space(NamedTuple):
+    """The free bytes of a disk, and how many of them are reserved."""
+
+    free: int
+    reserve: int
+
+    def available(self, keep: float = ORDINARY) -> float:
+        """Return the bytes that can be used while the fraction `keep` of the reserve stays free."""
+        return self.free - self.reserve * keep
+
+
+def reserve_size(total: int) -> int:
+    """Return the reserve of a disk of `total` bytes: a twentieth, from 32 to 256 MiB, but at most a quarter."""
+    return min(max(total // 20, 32 << 20), 256 << 20, total // 4)
+
+
+def fraction_to_keep(record: Record, directory: Directory, room: VerifiedRoom | None) -> float:
+    """Return the fraction of the reserve that a valid record must leave free. `room` is None for the directory."""
+    body = record.body
+    if is_repair(record, directory, room):
+        return REPAIR if room or isinstance(body, InviteWithdraw) else REVOCATION
+    if room and isinstance(body, RoomRetention):
+        limits = (body.seconds, room.retention.seconds), (body.bytes, room.retention.bytes)
+        changes = {(new or math.inf) < (old or math.inf) for new, old in limits if new != old}
+        return CLEANUP if changes == {True} else ORDINARY
+    return REPAIR if isinstance(body, RoomDelete) else ORDINARY
+
+
+class SpaceReserve:
+    """Decides whether a write fits. Without `directories`, every write does.
+
+    Args:
+        directories: Where this node writes records, beginning with its data directory.
+        peers: Returns the space that the other live nodes have announced, and how many nodes may lack space before
+            records cannot be stored.
+    """
+
+    def __init__(
+        self, directories: Sequence[Path] = (), peers: Callable[[], tuple[Sequence[Space], int]] = lambda: ((), 0)
+    ) -> None:
+        self._directories = directories
+        self._get_peers = peers
+        self._peers: tuple[Sequence[Space], int] = (), 0
+        self._admitted = deque([0], maxlen=round(_WINDOW / _SAMPLE_INTERVAL))  # bytes, by interval
+        self._sampled_at = -math.inf
+        self._in_flight = 0
+
+    def measure(self) -> Space | None:
+        """Return the space on this node's fullest disk, or None if it is unknown."""
+        space = min(filter(None, map(_measure, self._directories)), key=Space.available, default=None)
+        if (elapsed := time.monotonic() - self._sampled_at) >= _SAMPLE_INTERVAL:
+            self._sampled_at, self._peers = time.monotonic(), self._get_peers()
+            self._admitted.extend([0] * int(min(elapsed, _WINDOW) / _SAMPLE_INTERVAL))
+        return space
+
+    def fits(self, size: int = 0, keep: float = ORDINARY) -> bool:
+        """Return whether writing `size` bytes leaves the fraction `keep` of the reserve free."""
+        space = self._limiting_space()
+        return space is None or keep == REVOCATION or space.available(keep) >= (self._in_flight + size) * _COPIES
+
+    def check(self, size: int = 0, keep: float = ORDINARY) -> None:
+        """Raise `QuotaExceededError` unless the write `fits`, and count it."""
+        if not self.fits(size, keep):
+            raise QuotaExceededError(DISK_LOW)
+        self._admitted[-1] += size
+
+    def hold(self, size: int, keep: float = ORDINARY) -> contextlib.AbstractContextManager[None]:
+        """`check` a write, and count it as `in_flight` during the block."""
+        self.check(size, keep)
+        return self.in_flight(size)
+
+    @contextlib.contextmanager
+    def in_flight(self, size: int) -> Iterator[None]:
+        """Count `size` bytes as used during the block, so that concurrent writes cannot overcommit."""
+        self._in_flight += size
+        try:
+            yield
+        finally:
+            self._in_flight -= size
+
+    def check_local(self, size: int) -> None:
+        """Raise `QuotaExceededError` unless temporary copies of `size` bytes fit in this node's data directory."""
+        space = _measure(self._directories[0]) if self._directories else None
+        if space and size > space.available():
+            raise QuotaExceededError(
+                f"the node needs {format_size(size + space.reserve)} of free disk space to copy its data, "
+                f"and has {format_size(space.free)}: free up disk space"
+            )
+
+    def problem(self) -> str | None:
+        """Describe the problem if this node or the cluster is near the reserve or below it."""
+        for whose, space in (("this node", self.measure()), ("another node", self._limiting_space())):
+            if space and space.available(_WARNING_RATIO) < 0:
+                return (
+                    f"disk space is low: {whose} has {format_size(space.free)} free, and the last "
+                    f"{format_size(space.reserve)} are only for revocations: free up disk space, delete blobs, "
+                    "or reduce room retention"
+                )
+        return None
+
+    def _limiting_space(self) -> Space | None:
+        if (own := self.measure()) is None:
+            return None
+        peers, spare = self._peers
+        written = sum(self._admitted) * _COPIES  # which the peers may not have announced yet
+        spaces = [own, *(Space(max(0, peer.free - written), peer.reserve) for peer in peers)]
+        return sorted(spaces, key=Space.available)[min(max(spare, 0), len(peers))]
+
+
+def _measure(directory: Path) -> Space | None:
+    try:
+        disk = shutil.disk_usage(directory)
+    except OSError:  # not created yet, or broken, which the store reports
+        return None
+    return Space(disk.free, reserve_size(disk.total))

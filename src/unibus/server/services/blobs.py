@@ -13,6 +13,7 @@ from weakref import WeakValueDictionary
 import structlog
 
 from unibus._util.file_streaming import BATCH_BYTES
+from unibus._util.rate_limit import TokenBuckets
 from unibus.crypto.frames import read_envelope, verify_frame
 from unibus.errors import (
     ForbiddenError,
@@ -38,7 +39,10 @@ from unibus.server.store.blobs.interface import BlobInfo, BlobKey, BlobStore, Up
 GRACE_PERIOD = 24 * 3600.0  # seconds to keep idle uploads and the blobs of unknown rooms
 RELIST_INTERVAL = 3600.0
 """Seconds between listings of a room in which no known blob is due to expire."""
+UPLOADS_PER_DAY = 10_000
+"""Per user. Each one leaves up to two audit entries, which outlast the blob and so escape its quota."""
 _PAGE_SIZE = 1000
+_MAX_RATE_LIMIT_KEYS = 10_000
 
 log = structlog.stdlib.get_logger("unibus.blobs")
 
@@ -70,6 +74,7 @@ class BlobService:
         self._ledger = QuotaLedger(limits or BlobLimits())
         self._shared = shared
         self._reserve = reserve or SpaceReserve()
+        self._upload_rate = TokenBuckets(UPLOADS_PER_DAY / 86_400, UPLOADS_PER_DAY, _MAX_RATE_LIMIT_KEYS)
         self._locks: WeakValueDictionary[BlobKey, asyncio.Lock] = WeakValueDictionary()
         self._listings: dict[str, tuple[float, float]] = {}  # room -> (when it was listed, its oldest blob's time)
 
@@ -197,9 +202,12 @@ class BlobService:
             HeadConflictError: The manifest does not use the room's current epoch.
             UploadConflictError: The upload is incomplete.
             DigestMismatchError: The data does not match the blob ID.
+            QuotaExceededError: The user has made `UPLOADS_PER_DAY` uploads, or the disk is nearly full.
         """
         key = await self._authorize_upload(actor, room, upload)
         self._reserve.check()  # even a retry writes an audit entry
+        if self._upload_rate.acquire_or_delay(actor, self._clock()):
+            raise QuotaExceededError(f"a user can upload at most {UPLOADS_PER_DAY:,} blobs a day: try again later")
         blob_key = key if blob is None else BlobKey(room, check_blob_id(blob), actor)
         async with self._lock_keys(key, blob_key):
             info = await self._store.find(room, blob_key.blob)

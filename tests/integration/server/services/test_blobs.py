@@ -93,6 +93,19 @@ async def test_upload_and_download(blobs: BlobService, room: RoomBuilder) -> Non
         assert await blobs.list_blobs(user(name), room.id, "", 10) == [info]
 
 
+async def test_repeated_uploads_cannot_grow_the_audit_log_without_end(
+    node: ServiceHarness, clock: Clock, room: RoomBuilder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("unibus.server.services.blobs.UPLOADS_PER_DAY", 2)
+    async with open_blob_service(node, clock, tmp_path) as blobs:
+        for _ in range(2):
+            await store(blobs, room)
+            await blobs.delete(user("bob"), room.id, ID)
+        with pytest.raises(QuotaExceededError, match="at most 2 blobs a day"):
+            await store(blobs, room)
+        await store(blobs, room, "ada")
+
+
 async def test_upload_under_temporary_id(blobs: BlobService, room: RoomBuilder) -> None:
     bob, name = user("bob"), b64u(bytes(32))
     await blobs.begin(bob, room.id, name, len(DATA))

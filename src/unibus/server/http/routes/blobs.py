@@ -163,7 +163,7 @@ class BlobApi:
                 [ResponseSpec(201, "The stored blob", BlobView)],
                 request_body=BlobComplete,
                 parameters=upload_params,
-                errors=(*write_errors, HeadConflictError, UploadConflictError, DigestMismatchError),
+                errors=(*write_errors, QuotaExceededError, HeadConflictError, UploadConflictError, DigestMismatchError),
                 long_running=True,
             ),
             Operation(

@@ -13,7 +13,8 @@ from bench.plan import Plan
 from bench.support.datasets import build_bus, build_room, write_store
 from bench.support.processes import daemon, make_directory
 from bench.testbed import Testbed
-from unibus import Identity, connect, join_bus
+from unibus import Identity, connect
+from unibus.client.join import redeem_token
 
 
 async def link_device(url: str, identity: Identity, state: Path) -> Sample:
@@ -23,7 +24,7 @@ async def link_device(url: str, identity: Identity, state: Path) -> Sample:
     started = time.perf_counter()
     async with connect(url, identity, state=state) as client, asyncio.TaskGroup() as tasks:
         token = await client.devices.invite(name)
-        join = partial(join_bus, token, new, None, state=state.with_name(name), on_digits=digits.put_nowait)
+        join = partial(redeem_token, token, new, None, state=state.with_name(name), on_digits=digits.put_nowait)
         waiting = tasks.create_task(join())
         shown = await digits.get()
         # Repeat the call after the approval, because its polling interval would hide any difference.

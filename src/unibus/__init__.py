@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from unibus.client.bot import Bot
     from unibus.client.client import Client, connect
     from unibus.client.devices import Devices
-    from unibus.client.enrollment import Enrollment, init_profile, join_profile, recover_profile
+    from unibus.client.enrollment import Enrollment, init_profile, join_profile, link_profile, recover_profile
     from unibus.client.identities.bootstrap import create_bus
     from unibus.client.identities.identity_file import load_identity, new_identity
     from unibus.client.join import join_bus
@@ -109,6 +109,7 @@ __all__ = [
     "is_outage",
     "join_bus",
     "join_profile",
+    "link_profile",
     "list_profiles",
     "load_identity",
     "load_profile",
@@ -176,6 +177,7 @@ _EXPORT_MODULES = {
     "is_outage": "unibus.client.outages",
     "join_bus": "unibus.client.join",
     "join_profile": "unibus.client.enrollment",
+    "link_profile": "unibus.client.enrollment",
     "list_profiles": "unibus.client.profiles",
     "load_identity": "unibus.client.identities.identity_file",
     "load_profile": "unibus.client.profiles",

@@ -239,6 +239,7 @@ NEWER_CARD = jws.sign(identity("ada").signing, CARD_TYP, b'{"v":2}').decode()
     ("parse", "text"),
     [
         (unibus.read_token, "unibus2.SECRET"),
+        (unibus.read_token, "unibus device link unibus-link2.SECRET"),
         (unibus.read_token, " unibus join unibus10.SECRET.a.b\n"),
         (unibus.Identity.from_seed, "unibus-identity-v2.SECRET"),
         (load_identity_text, "unibus-identity-v2.SECRET"),

@@ -12,6 +12,7 @@ from typing import Any
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, CommandResult
 
 Process = subprocess.Popen[bytes]
+LINK = ("device", "link", "--created-by-me")
 
 
 class Terminal:
@@ -96,11 +97,11 @@ def fail(user: CliUser, *arguments: str, stdin: bytes = b"") -> str:
     return result.err.splitlines()[-1]
 
 
-def link(old: CliUser, new: CliUser, name: str, *join_options: str) -> str:
+def link(old: CliUser, new: CliUser, name: str, *options: str) -> str:
     """Link `new` to the user of `old` as a script would, and return the used token."""
     with (
         waiting(old, "token", "device", "add", name) as (adding, token),
-        waiting(new, "digits", "join", token, *join_options) as (joining, digits),
+        waiting(new, "digits", *LINK, token, *options) as (joining, digits),
     ):
         added = old.finish(adding, digits.encode())
         assert (added.status, [line["name"] for line in added.json]) == (0, [name]), added

@@ -19,7 +19,7 @@ def device_vectors(sealed: Mapping[str, bytes]) -> Json:
     """Build `devices.json`, reusing the seeds in `sealed`; see `DeviceBus`."""
     bus = DeviceBus(sealed)
     logs = log_vectors(bus)
-    token = replace(bus.token("open"), user=bus.user("bob"))
+    token = replace(bus.token("open"), user=bus.user("bob"), handle="bob")
     return {
         "comment": (
             "`directory` and `rooms` have the format of records.json. `user_keys` are the seeds, by generation, that a "
@@ -37,8 +37,15 @@ def device_vectors(sealed: Mapping[str, bytes]) -> Json:
             "token": token.text,
             "bus": token.bus,
             "user": token.user,
+            "handle": token.handle,
             "seed_hex": token.key.seed.hex(),
             "url": token.url,
+            "refused": [
+                token.text.replace("unibus-link1.", "unibus1."),
+                bus.token("open").text.replace("unibus1.", "unibus-link1."),
+                replace(token, handle="").text,
+                replace(token, handle="Bob\n").text,
+            ],
         },
         "user_keys": _user_keys(bus),
         **logs,

@@ -1,5 +1,7 @@
 """Checks `devices.json` as another implementation would. Its logs are checked with the others, in `test_vectors`."""
 
+import pytest
+
 from tests.support.builders import reduce_room
 from tests.vectors.test_vectors import Case, cases, directory, load, raises_code
 from unibus.client._logs.user_keys import UserKeys
@@ -11,7 +13,7 @@ from unibus.crypto.identity import Identity
 from unibus.crypto.invites import read_token
 from unibus.crypto.recovery import read_recovery_code, recovery_identity
 from unibus.crypto.sealing import SealingKey
-from unibus.errors import DeviceUnknownError, UserKeyUnreadableError
+from unibus.errors import DeviceUnknownError, InvalidInputError, UserKeyUnreadableError
 from unibus.model.records import read_record
 from unibus.model.subjects import room_messages
 
@@ -71,7 +73,10 @@ def test_link_token() -> None:
     case = load(FILE, "link_token")
     token = read_token(case["token"])
     assert (token.bus, token.user, token.url) == (case["bus"], case["user"], case["url"])
-    assert token.key.seed.hex() == case["seed_hex"]
+    assert (token.key.seed.hex(), token.handle) == (case["seed_hex"], case["handle"])
+    for text in case["refused"]:
+        with pytest.raises(InvalidInputError):
+            read_token(text)
 
 
 @cases(FILE, "user_keys")

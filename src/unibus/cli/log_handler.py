@@ -5,6 +5,8 @@ import sys
 
 from unibus.cli.output import print_note, sanitize, with_global_options
 
+_reported: set[str] = set()
+
 
 class _NoteHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
@@ -18,9 +20,17 @@ class _FirstWaitHandler(logging.Handler):
         print_note(f"waiting: {sanitize(record.getMessage())}")
 
 
+def _is_first_report(record: logging.LogRecord) -> bool:
+    """Some commands connect several times, and each connection warns about the same devices."""
+    is_first = record.getMessage() not in _reported
+    _reported.add(record.getMessage())
+    return is_first
+
+
 def configure_logging() -> None:
     """Print all records of level WARNING and above. Idempotent."""
     logging.basicConfig(level=logging.WARNING, handlers=[_NoteHandler(logging.WARNING)])
+    logging.getLogger("unibus.client.devices").addFilter(_is_first_report)
 
 
 def enable_wait_notice() -> None:

@@ -5,7 +5,7 @@ import contextlib
 import socket
 import ssl
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -20,6 +20,7 @@ from unibus.client._http.health import fetch_public_health
 from unibus.client._http.proxy import proxy_for
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
 from unibus.client._logs.replica import LogReplica
+from unibus.client._logs.unknown_devices import describe_unknown_device, find_unknown_devices
 from unibus.client._nats.connection import BrokerConnection, open_connection
 from unibus.client._nats.dialer import Dialer, NatsAddress, nats_addresses
 from unibus.client._state.trust_store import TrustStore, check_writable
@@ -111,7 +112,7 @@ async def _run_checks(
         else:
             login = identity.nats_login(bus, replica.user)
             checks = [_check_recovery(directory, replica.user), *await _check_transports(node, view, tls, login)]
-        for check in (state_check, *checks):
+        for check in (state_check, *checks, *_check_unknown_devices(directory, identity.device, state)):
             yield check
 
 
@@ -171,6 +172,17 @@ def _check_recovery(directory: Directory, user: str) -> Check:
     if directory.is_admin(user):
         return Check("recovery", "warn", "an admin who loses all devices cannot return; run unibus recovery new")
     return Check("recovery", "skip", "no recovery code; unibus recovery new creates one")
+
+
+def _check_unknown_devices(directory: Directory, device: DeviceId, state: Path) -> Iterator[Check]:
+    """Yield the warnings that replace the results of `identity` and `recovery`."""
+    known: set[str] = set()
+    with contextlib.suppress(UnibusError):  # the check of the state file reports it
+        known = TrustStore(state).known_devices
+    unknown = find_unknown_devices(directory, device, known)
+    for name, is_recovery in (("identity", False), ("recovery", True)):
+        if texts := [describe_unknown_device(directory, item) for item in unknown if item.is_recovery == is_recovery]:
+            yield Check(name, "warn", ". ".join(texts))
 
 
 async def _check_state(api: ControlApi, path: Path, bus: str, device: DeviceId) -> Check:

@@ -11,11 +11,13 @@ from pathlib import Path
 from unibus.client._context import ClientContext
 from unibus.client._invites import new_token, wait_until_used
 from unibus.client._logs.naming import find_user
+from unibus.client._logs.unknown_devices import find_unknown_devices
 from unibus.client._logs.user_keys import UserKeys
 from unibus.client._revocation import Revocation, review, update_rooms
 from unibus.crypto.devices import SEED_BYTES, DeviceCard, create_device_card
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken
+from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.recovery import recovery_identity
 from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError, RecoveryCodeRequiredError
 from unibus.model.bodies import DeviceAdd, InviteCreate, RecoveryReplace, UserLock
@@ -56,6 +58,24 @@ class Devices:
         directory = await self._context.replica.sync_directory()
         return directory.devices_of(self._context.user if handle is None else find_user(directory, handle).user)
 
+    @property
+    def unconfirmed(self) -> Sequence[Device]:
+        """The user's newer devices and recovery keys that were not added, revoked or confirmed on this machine.
+
+        A thief may have added them, even with this device's key. Each connection logs a warning about them.
+        """
+        context = self._context
+        return find_unknown_devices(context.directory, context.identity.device, context.trust_store.known_devices)
+
+    async def confirm(self, *devices: DeviceId) -> None:
+        """Record in the state file that the user knows these devices or recovery keys, which ends the warnings.
+
+        Raises:
+            KeyStoreError: The state file cannot be written.
+        """
+        self._context.trust_store.record_known_devices(device.nkey for device in devices)
+        await self._context.trust_store.save()
+
     async def add(self, name: str, identity: Identity) -> Device:
         """Add a device whose identity is on this machine, such as a bot's next key. For another machine, see `invite`.
 
@@ -76,7 +96,7 @@ class Devices:
         )
 
     async def invite(self, name: str, *, url: str | None = None, include_ca: bool = True) -> InviteToken:
-        """Start linking another machine, which passes the token to `join_profile`. Then call `approve`.
+        """Start linking another machine, which passes the token to `link_profile`. Then call `approve`.
 
         Args:
             name: The name that the device will get. It is only checked here.
@@ -89,7 +109,7 @@ class Devices:
         Raises:
             UnibusError: As for `add`.
         """
-        token = replace(new_token(self._context, url, self._ca if include_ca else None), user=self._context.user)
+        token, user = new_token(self._context, url, self._ca if include_ca else None), self._context.user
 
         def body() -> InviteCreate:
             check_can_add(self._context.directory, self._context.user, check_device_name(name))
@@ -97,7 +117,7 @@ class Devices:
 
         expires = int(time.time()) + DEVICE_INVITE_TTL
         await self._context.writer.append_directory(body)
-        return token
+        return replace(token, user=user, handle=self._context.directory.handle_of(user))
 
     async def wait_for_request(self, invite: InviteToken) -> None:
         """Wait until a machine has used the token, and so shows its digits. Raises as `Client.wait_for_join`."""
@@ -147,6 +167,7 @@ class Devices:
             require_new_key(directory, card.device)
             return context.keyring.user_keys.add_device(directory, card, name)
 
+        await self.confirm(card.device)  # first, so that a crash or a lost response causes no false alarm
         if self.current.sealing is None:
             await context.writer.append_directory(register)
         await context.writer.append_directory(add)
@@ -192,12 +213,16 @@ class Devices:
             ConstraintError: One of `names` is this device.
             InvalidInputError: A device is in both lists.
         """
-        context = self._context
+        context, keep = self._context, tuple(keep)
         directory = await context.replica.sync_directory()
         suspects, start = {device.id for device in self._find_suspects(names, keep)}, directory.head.sequence
         await context.writer.replace_user_key({item.id for item in directory.active_devices(context.user)} - suspects)
         devices = context.directory.devices_of(context.user)
         revoked = [device for device in devices if device.id in suspects or (device.revoked or 0) > start]
+        context.trust_store.record_known_devices(
+            item.id.nkey for item in devices if item in revoked or item.name in keep
+        )
+        context.flusher.mark_dirty()  # a failure to save must not prevent the rotations
         return await update_rooms(context, context.directory.users[context.user], revoked)
 
     async def recover(self, name: str, identity: Identity) -> Revocation:
@@ -290,6 +315,7 @@ class Devices:
         card = create_device_card(recovery_identity(code, context.bus_id), context.bus_id, context.user)
         existing = (await context.replica.sync_directory()).recovery_key(context.user)
         if existing is not None and existing.id == card.device:
+            await self.confirm(card.device)
             return
         if card.device in context.directory.devices:
             raise InvalidInputError("this recovery code was used before: create a new one, in another file if any")
@@ -303,6 +329,7 @@ class Devices:
         def body() -> RecoveryReplace:
             return keys.replace_recovery_key(context.directory, card, secrets.token_bytes(SEED_BYTES))
 
+        await self.confirm(card.device)
         await context.writer.append_directory(body, current)
 
     async def lock(

@@ -1,4 +1,4 @@
-"""What `unibus init`, `join` and `recover` do: create an identity, enroll it in a bus and save a profile."""
+"""What `unibus init`, `join`, `device link` and `recover` do: create an identity, enroll it and save a profile."""
 
 import asyncio
 import logging
@@ -6,6 +6,7 @@ import secrets
 import ssl
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
@@ -17,12 +18,13 @@ from unibus.client._revocation import Revocation
 from unibus.client.client import connect
 from unibus.client.identities.bootstrap import create_bus
 from unibus.client.identities.identity_file import load_identity, new_identity, replace_identity
-from unibus.client.join import join_bus
+from unibus.client.join import redeem_token
 from unibus.client.profiles import (
     Profile,
     default_identity_path,
     draft_profile,
     list_profiles,
+    load_profile,
     resolve_profile,
     save_ca,
     save_profile,
@@ -51,7 +53,7 @@ log = logging.getLogger("unibus.client")
 
 @dataclass(frozen=True, slots=True)
 class Enrollment:
-    """The result of `init_profile`, `join_profile` and `recover_profile`.
+    """The result of `init_profile`, `join_profile`, `link_profile` and `recover_profile`.
 
     Attributes:
         profile: The settings to pass to `connect`.
@@ -101,17 +103,17 @@ async def join_profile(
     *,
     name: str | None = None,
     timeout: float = DEFAULT_TIMEOUT,
-    on_digits: Callable[[str], None] | None = None,
     **settings: Path | str | None,
 ) -> Enrollment:
     """Join a bus with an invite and save a profile, like `init_profile`. Repeating the call is safe.
 
+    The profile also becomes current if this bus no longer accepts the current one's identity.
+
     Args:
-        invite: The token, or the whole line that `unibus user invite` or `unibus device add` prints.
+        invite: The token, or the whole line that `unibus user invite` prints. A link token is refused.
         handle: The requested handle. It can be None if the invite specifies one.
         name: The profile's name. A named profile gets its own identity file, unless `settings` names one.
         timeout: Seconds per request, including retries.
-        on_digits: As for `join_bus`.
         **settings: Values for `url`, `identity`, `ca`, `client_cert` and `state`. The invite supplies `url` and `ca`.
 
     Returns:
@@ -120,12 +122,54 @@ async def join_profile(
     Raises:
         UnibusError: See `join_bus`.
     """
+    return await _redeem(invite, handle, None, name, timeout, settings)
+
+
+async def link_profile(
+    token: InviteToken | str,
+    on_digits: Callable[[str], None],
+    *,
+    name: str | None = None,
+    timeout: float = DEFAULT_TIMEOUT,
+    **settings: Path | str | None,
+) -> Enrollment:
+    """Make this machine a device of a link token's user, and save a profile. This waits for `Devices.approve`.
+
+    Whoever created the token can read everything that this machine sends and receives. So first show the token's
+    `handle`, and ask the person whether they have just created it themselves.
+
+    Args:
+        token: The token from `Devices.invite`, or the whole line that `unibus device add` prints.
+        on_digits: Called with the digits that the user must type on their other device.
+        name: As for `join_profile`.
+        timeout: Seconds per request, including retries.
+        **settings: As for `join_profile`.
+
+    Returns:
+        The profile and the user.
+
+    Raises:
+        InvalidInputError: The token is an invite.
+        UnibusError: See `join_bus`.
+    """
+    return await _redeem(token, None, on_digits, name, timeout, settings)
+
+
+async def _redeem(
+    invite: InviteToken | str,
+    handle: str | None,
+    on_digits: Callable[[str], None] | None,
+    name: str | None,
+    timeout: float,
+    settings: dict[str, Path | str | None],
+) -> Enrollment:
     token = read_token(invite) if isinstance(invite, str) else invite
+    token.check_kind(link=on_digits is not None)  # before an identity is created
     profile = draft_profile(name, **settings | {"url": settings.get("url") or token.url})
     invite_ca = () if profile.ca else token.ca
     tls = create_tls_context(b"".join(invite_ca), profile.client_cert) if invite_ca else profile.tls_context()
     identity = await asyncio.to_thread(_ensure_identity, profile, token.bus)
-    handle = await join_bus(
+    directory = await redeem_token(
         token,
         identity,
         handle,
@@ -135,8 +179,8 @@ async def join_profile(
         tls=tls,
         on_digits=on_digits,
     )
-    user = token.user or identity.device.nkey
-    return await asyncio.to_thread(_save, replace(profile, bus=token.bus), handle, user, invite_ca)
+    user, profile = directory.user_of(identity.device), replace(profile, bus=token.bus)
+    return await asyncio.to_thread(_save, profile, directory.handle_of(user), user, invite_ca, directory)
 
 
 async def recover_profile(
@@ -198,7 +242,7 @@ async def recover_profile(
             advice = "if this device is newer than the restored backup, add --profile NAME"
             raise type(error)(f"{error.message}; {advice}") from error
         raise
-    result = await asyncio.to_thread(_save, replace(profile, bus=bus_id), revocation.handle, user)
+    result = await asyncio.to_thread(_save, replace(profile, bus=bus_id), revocation.handle, user, (), client.directory)
     return replace(result, revocation=revocation)
 
 
@@ -245,12 +289,22 @@ def _ensure_identity(profile: Profile, bus_id: str | None) -> Identity:
     return identity
 
 
-def _save(profile: Profile, handle: str, user: str, ca: tuple[bytes, ...] = ()) -> Enrollment:
+def _is_current_profile_obsolete(directory: DirectoryState) -> bool:
+    """Return whether the current profile is for this bus, which has revoked or forgotten its identity."""
+    with suppress(NotFoundError, KeyStoreError, UpgradeRequiredError):
+        current = load_profile()
+        return current.bus == directory.bus and not directory.active_user_of(load_identity(current.identity).device)
+    return False
+
+
+def _save(
+    profile: Profile, handle: str, user: str, ca: tuple[bytes, ...] = (), directory: DirectoryState | None = None
+) -> Enrollment:
     try:
         if ca:
             profile = replace(profile, ca=save_ca(profile, "".join(map(ssl.DER_cert_to_PEM_cert, ca))))
         save_profile(profile)
-        if profile.identity == default_identity_path():
+        if profile.identity == default_identity_path() or (directory and _is_current_profile_obsolete(directory)):
             use_profile(profile.name)
     except (KeyStoreError, UpgradeRequiredError) as error:  # the token is spent, so the call must not fail
         log.warning("the profile was not saved: %s", error.message)

@@ -35,6 +35,7 @@ from unibus.errors import (
 )
 from unibus.model.api.schemas import JoinView
 from unibus.model.directory.rules import DEVICE_INVITE_TTL
+from unibus.model.directory.state import DirectoryState
 
 
 async def join_bus(
@@ -47,11 +48,8 @@ async def join_bus(
     timeout: float = DEFAULT_TIMEOUT,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
-    on_digits: Callable[[str], None] | None = None,
 ) -> str:
     """Join a bus with an invite. Repeating the call with the same identity is safe.
-
-    With a token from `Devices.invite`, this links `identity` to the token's user, and waits for `Devices.approve`.
 
     Args:
         token: The invite, from `read_token`.
@@ -62,7 +60,6 @@ async def join_bus(
         timeout: Seconds per request, including retries.
         tls: A custom TLS context; see `connect`.
         ca: PEM file with the only CAs to trust. Defaults to those in the invite, if it has any.
-        on_digits: Required to link a device. Called with the digits that the user must type on their other device.
 
     Returns:
         The user's handle.
@@ -72,14 +69,30 @@ async def join_bus(
         InviteUsedError: Another identity has used it.
         InviteExpiredError: It has expired.
         InviteRevokedError: It was withdrawn.
-        InvalidInputError: `handle` is missing or differs from the invite's, or `on_digits` is missing.
+        InvalidInputError: `handle` is missing or differs from the invite's, or `token` is a link token.
         ConstraintError: The handle is taken, or the identity has been on the bus.
         WrongBusError: The node serves another bus.
         VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
     """
-    if token.user is not None and handle is not None:
-        raise InvalidInputError("this token links a device to an existing user, who has a handle: pass None instead")
-    tls_context = resolve_tls_context(tls, ca) or (create_tls_context(b"".join(token.ca)) if token.ca else None)
+    context = resolve_tls_context(tls, ca)
+    directory = await redeem_token(token, identity, handle, url=url, state=state, timeout=timeout, tls=context)
+    return directory.handle_of(directory.user_of(identity.device))
+
+
+async def redeem_token(
+    token: InviteToken,
+    identity: Identity,
+    handle: str | None,
+    *,
+    url: str | None = None,
+    state: Path | str | None = None,
+    timeout: float = DEFAULT_TIMEOUT,
+    tls: ssl.SSLContext | None = None,
+    on_digits: Callable[[str], None] | None = None,
+) -> DirectoryState:
+    """Join with an invite, or if `on_digits` is given, link with a link token. Return the verified directory."""
+    token.check_kind(link=on_digits is not None)
+    tls_context = tls or (create_tls_context(b"".join(token.ca)) if token.ca else None)
     trust_store = TrustStore(state)
     trust_store.pin_bus(token.bus)
     address = url or token.url
@@ -91,7 +104,7 @@ async def join_bus(
     invite_error: UnibusError | None = None
     await api.open()
     try:
-        if token.user is None:
+        if token.user is None or on_digits is None:
             await retry_on_conflict(lambda: _join(api, token, identity, handle, attempted_handles))
         else:
             await _link(api, token, identity, create_device_card(identity, token.bus, token.user), on_digits)
@@ -106,21 +119,25 @@ async def join_bus(
     address = ",".join(map(format_url, api.nodes))
     try:
         async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=tls_context) as client:
-            user, final_handle = client.user, client.directory.handle_of(client.user)
-            invite = client.directory.invites.get(token.key.public)
+            user, directory = client.user, client.directory
     except UnknownUserError:
         raise invite_error or UnknownUserError(
             "the server acknowledged the join, but does not list you as a user; tell the person who invited you"
         ) from None
+    invite, final_handle = directory.invites.get(token.key.public), directory.handle_of(user)
     if invite is None or invite.used_by != user or token.user not in {None, user}:
         raise invite_error or VerificationError(
             "the server acknowledged the join, but did not record it; tell the person who invited you"
+        )
+    if token.user and token.handle != final_handle:
+        raise VerificationError(
+            f"this token claims to be from {token.handle}, but is from {final_handle}: do not use this identity"
         )
     _check_handle(final_handle, handle, invite.handle, attempted_handles)
     if api.url not in api.nodes.configured:  # they are down, so keep the invite's list until they can name their peers
         trust_store.record_peers(api.nodes.peers, time.time())
         await trust_store.save()
-    return final_handle
+    return directory
 
 
 def _check_handle(actual: str, requested: str | None, reserved: str | None, attempted: list[str]) -> None:
@@ -145,11 +162,9 @@ def _explain(error: UnibusError, token: InviteToken) -> UnibusError:
 
 
 async def _link(
-    api: ControlApi, token: InviteToken, identity: Identity, card: DeviceCard, on_digits: Callable[[str], None] | None
+    api: ControlApi, token: InviteToken, identity: Identity, card: DeviceCard, on_digits: Callable[[str], None]
 ) -> None:
     """Publish the card, and wait until the server says that it was added."""
-    if on_digits is None:
-        raise InvalidInputError("this token links a device, which must show digits to its user: pass on_digits")
 
     async def request() -> JoinView:
         view = await api.get_invite()

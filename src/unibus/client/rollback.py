@@ -6,13 +6,14 @@ A client cannot tell a restore from a server that hides a removal, so only a per
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from unibus._util.tasks import for_each
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
 from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
+from unibus.client.client import Client, connect
 from unibus.client.identities.identity_file import load_identity
 from unibus.client.profiles import Profile, resolve_profile
 from unibus.crypto.nkeys import DeviceId
@@ -60,6 +61,8 @@ class RolledBackLog:
             later ones.
         forgotten: The names of this user's devices that are not in the server's log, and so no longer work. Their
             recovery code is listed as "recovery code".
+        rotated: The room got a new key when the rollback was accepted.
+        not_rotated: Why it did not. None for the directory, for a room that is gone, and before the acceptance.
     """
 
     room: str | None
@@ -69,6 +72,8 @@ class RolledBackLog:
     undone: tuple[UndoneChange, ...]
     could_return: tuple[str, ...]
     forgotten: tuple[str, ...] = ()
+    rotated: bool = False
+    not_rotated: str | None = None
 
 
 async def accept_rollback(
@@ -79,7 +84,9 @@ async def accept_rollback(
 ) -> list[RolledBackLog]:
     """Trust the server's current logs after a restore. All programs that share the state file then continue.
 
-    The bus id, durable cursors and replay protection are kept.
+    The bus id, durable cursors and replay protection are kept. A restored room is back at an earlier key, which later
+    members may have, so it is rotated if this identity may do that. It is not if the new key would go to a user or
+    device whose removal was undone: repeating the removal rotates it.
 
     Args:
         confirm: Called with the affected logs, if there are any. Nothing changes unless it returns True. It should ask
@@ -88,7 +95,7 @@ async def accept_rollback(
         timeout: Seconds per request, including retries.
 
     Returns:
-        The logs whose rollback was accepted.
+        The logs whose rollback was accepted. A failed rotation is reported here, and not raised.
 
     Raises:
         UnreachableError: No node responded in time.
@@ -132,7 +139,29 @@ async def accept_rollback(
     trusted.reload()
     trusted.accept_rollback(logs, current)
     await trusted.save()
+    removed = [change for change in logs[DIRECTORY].undone if not change.previous_role] if DIRECTORY in logs else []
+    rooms = {log: item for log, item in logs.items() if item.room in current.joined_rooms()}
+    try:
+        if rooms:
+            async with connect(profile=profile, timeout=timeout) as client:
+                for log, item in rooms.items():
+                    logs[log] = await _rotate(client, item, removed)
+    except UnibusError as error:
+        logs |= {log: replace(item, not_rotated=error.message) for log, item in rooms.items() if logs[log] is item}
     return list(logs.values())
+
+
+async def _rotate(client: Client, log: RolledBackLog, revoked: Sequence[UndoneChange]) -> RolledBackLog:
+    removed = [*revoked, *(change for change in log.undone if change.previous_role is None)]
+    try:
+        room = await client.room(str(log.room))
+        recipients = room.state.key_recipients(client.directory)
+        if names := {f"{it.handle}/{it.device}" if it.device else it.handle for it in removed if it.user in recipients}:
+            return replace(log, not_rotated=f"{', '.join(sorted(names))} would get the new key: repeat the removal")
+        await room.rotate()
+    except UnibusError as error:
+        return replace(log, not_rotated=error.message)
+    return replace(log, rotated=True)
 
 
 def _find_rolled_back(trusted: TrustStore, replica: LogReplica) -> Iterator[tuple[str, RolledBackLog]]:

@@ -3,12 +3,14 @@
 An invite is an nkey. Its token contains the secret key, the bus ID and the daemon's URL, so the server can neither
 redeem the invite nor redirect the invitee to another bus.
 
-    token = "unibus1." base64url(bus id | secret [| user]) "." base64url(URLs) *("." base64url(CA, DER))
-    URLs  = URL *(LF fallback URL)
+    invite     = "unibus1." base64url(bus id | secret) address
+    link token = "unibus-link1." base64url(bus id | secret | user | handle) address
+    address    = "." base64url(URL *(LF fallback URL)) *("." base64url(CA, DER))
 
-The first part's fields have 32 bytes each. A token that links a device names the user, so the server cannot choose one.
+The bus id, secret and user have 32 bytes each. A link token names the user, so the server cannot choose one.
 """
 
+import re
 from dataclasses import dataclass
 
 from unibus._util.versions import check_prefix
@@ -17,13 +19,14 @@ from unibus.crypto.encoding import b64u, transcript, unb64u
 from unibus.errors import InvalidInputError
 
 PREFIX = "unibus1"
+LINK_PREFIX = "unibus-link1"
 MAX_INVITE_CAS = 4
 _DAMAGED = "invalid invite token: it is mistyped or truncated"
 
 
 @dataclass(frozen=True, slots=True)
 class InviteToken:
-    """A decoded invite token.
+    """A decoded invite or link token.
 
     Attributes:
         bus: The ID of the bus to join.
@@ -31,7 +34,8 @@ class InviteToken:
         url: The daemon's URL.
         ca: The certificates (DER) of the only CAs to trust for this bus. Empty means the system's CAs.
         fallback: Other nodes to try while those in `url` are down. They come from the server, so no profile keeps them.
-        user: For a token that links a new device, the id of its user. Otherwise None.
+        user: For a link token, the id of the user who gets a new device. Otherwise None.
+        handle: For a link token, the handle that it claims for that user. Linking verifies it.
     """
 
     bus: str
@@ -40,14 +44,26 @@ class InviteToken:
     ca: tuple[bytes, ...] = ()
     fallback: tuple[str, ...] = ()
     user: str | None = None
+    handle: str = ""
 
     @property
     def text(self) -> str:
         """The encoded token. Keep it secret until it has been redeemed."""
-        user = nkeys.decode_public(self.user) if self.user else b""
+        user = nkeys.decode_public(self.user) + self.handle.encode() if self.user else b""
         urls = "\n".join((self.url, *self.fallback))
         parts = (unb64u(self.bus, size=32) + self.key.seed + user, urls.encode(), *self.ca)
-        return ".".join((PREFIX, *map(b64u, parts)))
+        return ".".join((LINK_PREFIX if self.user else PREFIX, *map(b64u, parts)))
+
+    def check_kind(self, *, link: bool) -> None:
+        """Raise `InvalidInputError` unless this is a link token if `link` is set, and an invite otherwise."""
+        if link and not self.user:
+            raise InvalidInputError("this is an invite for a new user, not a link token: join with it instead")
+        if self.user and not link:
+            raise InvalidInputError(
+                f"this is a link token, not an invite: it would make this machine a device of {self.handle}, and "
+                "whoever created it could read all your messages. if someone sent it to you, ask for an invite; "
+                "if you created it yourself, use unibus device link"
+            )
 
     def prove(self, device: nkeys.DeviceId) -> str:
         """Sign the proof that lets a device redeem this invite.
@@ -62,10 +78,10 @@ class InviteToken:
 
 
 def read_token(text: str) -> InviteToken:
-    """Parse an invite token.
+    """Parse an invite or a link token.
 
     Args:
-        text: The encoded token. Surrounding whitespace and a leading `unibus join` are ignored.
+        text: The encoded token. Surrounding whitespace and a leading `unibus join` or `unibus device link` are ignored.
 
     Returns:
         The decoded token.
@@ -74,20 +90,25 @@ def read_token(text: str) -> InviteToken:
         InvalidInputError: The token is malformed. The message never quotes it.
         UpgradeRequiredError: A newer unibus wrote it.
     """
-    text = text.strip().removeprefix("unibus join ")
+    text = text.strip().removeprefix("unibus join ").removeprefix("unibus device link ")
     check_prefix("this token", text, "unibus")
+    check_prefix("this token", text, "unibus-link")
     parts = text.split(".")
-    if not 3 <= len(parts) <= 3 + MAX_INVITE_CAS or not all(parts[3:]) or parts[0] != PREFIX:
-        raise InvalidInputError(f"this is not an invite token: expected dot-separated parts, starting with {PREFIX}")
+    if not 3 <= len(parts) <= 3 + MAX_INVITE_CAS or not all(parts[3:]) or parts[0] not in {PREFIX, LINK_PREFIX}:
+        raise InvalidInputError(
+            f"this is not an invite token: expected dot-separated parts, starting with {PREFIX} or {LINK_PREFIX}"
+        )
     try:
         secret, (url, *fallback) = unb64u(parts[1]), unb64u(parts[2]).decode().split("\n")
         ca = tuple(unb64u(part) for part in parts[3:])
     except (InvalidInputError, UnicodeDecodeError) as error:
         raise InvalidInputError(_DAMAGED) from error
-    if len(secret) not in {64, 96}:
+    is_link, handle = parts[0] == LINK_PREFIX, secret[96:].decode(errors="replace")
+    if not (re.fullmatch(r"[a-z0-9._-]{1,32}", handle) if is_link else len(secret) == 64):
         raise InvalidInputError(_DAMAGED)
-    user = nkeys.encode_public("U", secret[64:]) if secret[64:] else None
-    return InviteToken(b64u(secret[:32]), nkeys.SigningKey.from_seed(secret[32:64]), url, ca, tuple(fallback), user)
+    user = nkeys.encode_public("U", secret[64:96]) if is_link else None
+    key = nkeys.SigningKey.from_seed(secret[32:64])
+    return InviteToken(b64u(secret[:32]), key, url, ca, tuple(fallback), user, handle)
 
 
 def verify_invite_proof(bus: str, invite: str, device: nkeys.DeviceId, proof: str) -> bool:

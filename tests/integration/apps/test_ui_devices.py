@@ -97,7 +97,7 @@ async def test_admin_changes_accept_the_code(http: ClientSession, bus: BusEndpoi
     assert (await call(http, "directory/revoke_user", handle="dan", recovery_code=CODE))["handle"] == "dan"
 
 
-async def test_notice_outlasts_restarts_until_dismissed(bus: BusEndpoint, tmp_path: Path) -> None:
+async def test_notice_outlasts_restarts_until_confirmed(bus: BusEndpoint, tmp_path: Path) -> None:
     account = account_of("carol", bus.url, tmp_path)
     async with open_ui(account) as http:
         assert (await wait_phase(http, "ready"))["new_devices"] == []
@@ -108,10 +108,23 @@ async def test_notice_outlasts_restarts_until_dismissed(bus: BusEndpoint, tmp_pa
     async with open_ui(account) as http:
         [notice] = (await wait_phase(http, "ready"))["new_devices"]
         assert notice["name"] == "spare"
-        await call(http, "devices/acknowledge", id=notice["id"])
+        await call(http, "devices/confirm", id=notice["id"])
     async with open_ui(account) as http:
         assert (await wait_phase(http, "ready"))["new_devices"] == []
     assert not any(OTHER_CODE[:11].encode() in content for content in read_tree(tmp_path).values())
+
+
+async def test_link_token_needs_its_own_form_and_an_answer(
+    http: ClientSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    token = (await call(http, "devices/invite", name="tablet"))["token"]
+    invite = await call(http, "invites", role="member", ttl=60)
+    async with open_ui(account := Account.load(None, {}), "setup") as new:
+        assert "a link token, not an invite" in await fail(new, "setup/join", invite=token, handle="")
+        assert "not a link token" in await fail(new, "setup/link", token=invite, created_by_me=True)
+        assert (await call(new, "setup/link", token=token))["handle"] == "ada"
+        assert account.linking is None
 
 
 async def test_failed_recovery_leaves_no_account(

@@ -253,6 +253,17 @@ async def test_running_process_does_not_undo_an_accepted_rollback(path: Path) ->
     assert running.heads == TrustStore(path).heads == {"directory": head(3)}
 
 
+async def test_known_devices_are_merged_and_outlast_a_rollback(path: Path) -> None:
+    running = await asyncio.to_thread(create_store, path, directory=head(5))
+    accepting = TrustStore(path)
+    accepting.record_known_devices(["a"])
+    accepting.accept_rollback({"directory"}, TrustStore())
+    await accepting.save()
+    running.record_known_devices(["b"])
+    await running.save()
+    assert running.known_devices == TrustStore(path).known_devices == {"a", "b"}
+
+
 def test_replay_state_is_persisted(path: Path) -> None:
     trust_store = create_store(path)
     trust_store.get_replay_state("a" * 26).last_sequence = 7

@@ -46,8 +46,12 @@ testEach("devices", "recovery_codes_invalid", ({ code, error }) =>
 );
 
 test("devices: a link token", () => {
-  const { token, bus, user, seed_hex, url } = vectors.link_token;
-  assert.deepEqual(readToken(token), { bus, seed: identitySeed(hex(seed_hex)), url, user });
+  const { token, bus, user, handle, seed_hex, url, refused } = vectors.link_token;
+  assert.deepEqual(readToken(token, { link: true }), { bus, seed: identitySeed(hex(seed_hex)), url, user, handle });
+  assert.throws(() => readToken(token), /invalid invite token/);
+  for (const text of refused) {
+    for (const link of [true, false]) assert.throws(() => readToken(text, { link }), /invalid (link|invite) token/);
+  }
 });
 
 testEach("devices", "user_keys", async (vector) => {

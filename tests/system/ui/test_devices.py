@@ -1,7 +1,7 @@
 """Linking, revoking, recovering and locking devices, from the page, on one node and on three."""
 
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -50,7 +50,9 @@ async def start_linking(old: Page, new: Page, name: str) -> None:
     await press(old, "Add a device")
     await old.get_by_role("textbox", name="Name").fill(name)
     await press(old, "Continue")
-    await new.get_by_label("Invite").fill(await old.get_by_label("Join command").input_value())
+    await press(new, "Link a device")
+    await new.get_by_label("Link token").fill(await old.get_by_label("Link command").input_value())
+    await press(new, "Continue")
 
 
 async def write_down_code(page: Page) -> str:
@@ -68,8 +70,14 @@ async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Pat
     await say(first, "before linking")
     await expect(bodies(first)).to_have_text(["before linking"])
     await visit(first, "Devices")
+    await press(first, "Add a device")
+    await check_variants(first, "add-device", "You have no recovery code, so")
+    await press(first, "Create one first")
+    await check_variants(first, "create-code", "You are the only admin")
+    await submit(first, "Cancel")
     await start_linking(first, laptop, "laptop")
-    await press(laptop, "Join")
+    await check_variants(laptop, "link-question", "would become a device of ada")
+    await press(laptop, "Yes, I created it")
     await expect(dialog(first, "Approve laptop")).to_be_visible()
     await submit(first, "Cancel")
     await check_variants(laptop, "link-failed", "This token was withdrawn")
@@ -78,7 +86,7 @@ async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Pat
     await start_linking(first, laptop, "laptop")
     await expect(first.get_by_alt_text("QR code")).not_to_have_js_property("naturalWidth", 0)
     await check_variants(first, "link-token", "Waiting for the new machine")
-    await press(laptop, "Join")
+    await press(laptop, "Yes, I created it")
     await see(laptop, "Waiting for approval")
     await laptop.reload()
     await check_variants(laptop, "link-digits", "Waiting for approval")
@@ -91,14 +99,14 @@ async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Pat
     await expect(first.locator(".banner")).to_have_count(0)
 
     # A thief with a copy of the first device adds a spare through a device that the user keeps, and a recovery code.
-    async with connect(profile=profile) as thief:
+    async with connect(profile=replace(profile, state=tmp_path / "thief.state")) as thief:
         await thief.devices.add("phone", phone := new_identity(tmp_path / "phone.nk"))
         await thief.devices.set_recovery_code(new_recovery_code())
     async with connect(bus.other_url, phone, ca=bus.ca) as client:
         await client.devices.add("spare", new_identity(tmp_path / "spare.nk"))
     await see(first, "The device phone was added")
     await check_variants(laptop, "device-notices", "The device spare was added")
-    await press(laptop.get_by_role("alert").filter(has_text="device phone"), "Dismiss")
+    await press(laptop.get_by_role("alert").filter(has_text="device phone"), "That was me")
     await visit(laptop, "Devices")
     await press(laptop, "Revoke first")
     await laptop.get_by_label("Keep phone").check()
@@ -112,7 +120,7 @@ async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Pat
     await check_variants(laptop, "device-review", "ada/phone added the device spare")
     await submit(laptop, "Close")
     await expect(laptop.get_by_role("alert")).to_contain_text(["A recovery code was created"])
-    await press(laptop, "Dismiss")
+    await press(laptop, "That was me")
     await expect(laptop.get_by_role("alert")).to_have_count(0)
     await expect(device_row(laptop, "phone")).to_contain_text("Active")
     await check_variants(laptop, "devices", "This device")
@@ -132,14 +140,14 @@ async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Pat
     await check_variants(laptop, "audit-devices", "ada/spare")
 
 
-async def test_recovery_code_and_lock(bus: EmptyBus, open_page: OpenPage) -> None:
+async def test_recovery_code_and_lock(bus: EmptyBus, open_page: OpenPage, tmp_path: Path) -> None:
     profile = (await init_profile(bus.token, "ada", name="ada", url=bus.url, ca=bus.ca)).profile
     async with connect(profile=profile) as admin:
         bobs_profile = (await join_profile(await admin.invite(), "bob", name="bob")).profile
         room = await admin.create_room("ops")
         await room.add("bob")
         await room.send("history")
-    async with connect(profile=bobs_profile) as client:
+    async with connect(profile=replace(bobs_profile, state=tmp_path / "other.state")) as client:
         await client.devices.set_recovery_code(bobs_code := new_recovery_code())
     ada, bob = await open_page(Account(profile)), await open_page(Account.load("bob", {}))
     await see(bob, "A recovery code was created")
@@ -163,6 +171,9 @@ async def test_recovery_code_and_lock(bus: EmptyBus, open_page: OpenPage) -> Non
     assert code[:11] not in await ada.evaluate("JSON.stringify([localStorage, sessionStorage])")
 
     await visit(ada, "People")
+    await press(ada, "Fingerprint of bob")
+    await check_variants(ada, "fingerprint-devices", "Devices: first, recovery code")
+    await submit(ada, "Cancel")
     await press(ada, "Lock bob")
     await check_variants(ada, "lock", "Keep first")
     await press(ada, "Lock")

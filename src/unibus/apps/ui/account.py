@@ -10,7 +10,7 @@ from unibus import (
     Revocation,
     init_profile,
     join_profile,
-    read_token,
+    link_profile,
     recover_profile,
     resolve_profile,
 )
@@ -56,21 +56,24 @@ class Account:
         return self.profile
 
     async def join(self, invite: str, handle: str) -> None:
-        """Join a bus with an invite. With a device token, only start linking, which outlasts a reload of the page."""
-        options, token = self._setup_options(None), read_token(invite)
+        """Join a bus with an invite."""
+        options = self._setup_options(None)
         await self.cancel_linking()
-        if token.user is None:
-            self._use((await join_profile(token, handle or None, **options)).profile)
-        else:
-            self.linking = LinkingView()
-            self._link_tasks.append(asyncio.create_task(self._link(token, options), name="link device"))
+        self._use((await join_profile(invite, handle or None, **options)).profile)
+
+    async def start_linking(self, token: InviteToken) -> None:
+        """Start linking this machine to the token's user, which outlasts a reload of the page."""
+        options = self._setup_options(None)
+        await self.cancel_linking()
+        self.linking = LinkingView()
+        self._link_tasks.append(asyncio.create_task(self._link(token, options), name="link device"))
 
     async def _link(self, token: InviteToken, options: dict[str, Any]) -> None:
         def show_digits(digits: str) -> None:
             self.linking = LinkingView(digits=digits)
 
         try:
-            self._use((await join_profile(token, on_digits=show_digits, **options)).profile)
+            self._use((await link_profile(token, show_digits, **options)).profile)
         except UnibusError as error:
             self.linking = LinkingView(error=error.message)
 

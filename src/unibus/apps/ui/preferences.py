@@ -17,14 +17,13 @@ _log = logging.getLogger(__name__)
 
 
 class Preferences(BaseModel):
-    """The theme, the last room used, the compared fingerprints, the devices that need no notice, and room settings."""
+    """The theme, the last room used, the compared fingerprints, and room settings."""
 
     theme: Theme = "system"
     last_room: str | None = None
     read: dict[str, Position] = {}
     notification_levels: dict[str, NotificationLevel] = {}
     verified: set[str] = set()
-    acknowledged_devices: set[str] = set()
 
     @classmethod
     def load(cls, path: Path) -> Self:

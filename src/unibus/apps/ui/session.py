@@ -14,7 +14,7 @@ from unibus.apps.ui.account import Account
 from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
 from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
-from unibus.apps.ui.views.devices import new_device_views
+from unibus.apps.ui.views.devices import device_view
 from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, RoomView, StateView
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UnreachableError
 
@@ -213,13 +213,15 @@ class Session:
                 handle=directory.handle_of(user),
                 admin=directory.is_admin(user),
                 has_recovery_code=directory.recovery_key(user) is not None,
+                only_admin=directory.is_admin(user) and not directory.has_other_admin(user),
+                url=self.account.profile.url if self.account.profile else "",
             ),
             last_room=self.preferences.last_room,
             directory=directory.head.sequence,
             verified=len(self.preferences.verified),
             transfers=self._transfers,
             rooms=self._room_views(),
-            new_devices=new_device_views(self._client, self.preferences.acknowledged_devices),
+            new_devices=[device_view(self._client, device) for device in self._client.devices.unconfirmed],
             invitations=[
                 InvitationView(
                     id=item.room_id,

@@ -1,7 +1,7 @@
 """`unibus rollback`: continue after the bus was restored to an earlier state."""
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
@@ -9,7 +9,7 @@ import click
 
 import unibus
 from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples, format_table, print_line, print_note, with_global_options
+from unibus.cli.output import examples, format_table, print_line, print_note, sanitize, with_global_options
 from unibus.cli.start import exit_on_interrupt
 from unibus.errors import InvalidInputError
 
@@ -29,7 +29,8 @@ def accept(cli: CliContext, *, yes: bool) -> None:
     """Show which verified records the server has lost, and trust its current state after confirmation.
 
     A malicious server can fake a restore to undo a removal, so first ask the operator over another channel. Run this
-    once for each identity. Its running programs continue without a restart.
+    once for each identity. Its running programs continue without a restart. The restored rooms that you can write to
+    get new keys, unless someone who is listed as having regained access would get them.
     """
     found: list[RolledBackLog] = []
 
@@ -43,14 +44,22 @@ def accept(cli: CliContext, *, yes: bool) -> None:
             return click.confirm("Has the operator confirmed a restore, and do you accept it?", err=True)
 
     accepted = run(unibus.accept_rollback(confirm, cli.profile, timeout=cli.timeout))
-    result = {"accepted": bool(accepted), "logs": [asdict(log) for log in found]}
+    result = {"accepted": bool(accepted), "logs": [asdict(log) for log in accepted or found]}
     if not found:
         cli.print_result(result, "nothing was rolled back")
     elif accepted:
-        cli.print_result(result, "accepted the rollback")
+        cli.print_result(result, "accepted the rollback", *_format_rotations(accepted))
     else:
         cli.print_result(result)
         raise InvalidInputError("the rollback was not accepted; confirm it on a terminal, or pass --yes")
+
+
+def _format_rotations(logs: "Sequence[RolledBackLog]") -> Iterator[str]:
+    for log in logs:
+        if log.rotated:
+            yield f"rotated the key of {sanitize(_label(log))}"
+        elif log.not_rotated:
+            yield sanitize(f"did not rotate the key of {_label(log)}: {log.not_rotated}")
 
 
 def _print_logs(logs: "Sequence[RolledBackLog]") -> None:
@@ -70,7 +79,7 @@ def _print_logs(logs: "Sequence[RolledBackLog]") -> None:
         _print_section(("COULD REGAIN ACCESS", "TO"), could_return)
         print_note(
             "their joining and their removal were both lost, and a malicious server can bring back only the joining; "
-            "the owner of each room that still exists should run `unibus room rotate`"
+            "each room that still exists needs a new key, which accepting creates if it can"
         )
     forgotten = [(name, with_global_options(_add_command(name))) for log in logs for name in log.forgotten]
     if forgotten:

@@ -15,6 +15,7 @@ from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_table, local_time, print_json, print_note
 from unibus.cli.prompts import ask
 from unibus.cli.start import exit_on_interrupt
+from unibus.cli.users import join, recovery
 from unibus.cli.users.invite import address_options, close_stdout, print_invite
 from unibus.cli.users.revocation import finish_review, format_rooms, review_fields, review_options, run_review
 from unibus.errors import (
@@ -24,6 +25,7 @@ from unibus.errors import (
     InviteExpiredError,
     InviteRevokedError,
     LimitReachedError,
+    NotFoundError,
     UnibusError,
 )
 
@@ -39,6 +41,9 @@ def command() -> None:
 
     Each of them can read all your rooms and history. The one that you started with is called `first`.
     """
+
+
+command.add_command(join.link)
 
 
 @command.command(
@@ -63,10 +68,12 @@ def add(cli: CliContext, name: str, path: Path | None, url: str | None, no_ca: b
 
     Run the command that this prints on the new machine within ten minutes, and type the digits that it shows here. A
     script writes them to standard input. The token is useless without them. A NAME can never be used again.
+    On a terminal, it first offers to create a recovery code if you have none.
     """
+    if path is not None and (url or no_ca or qr):
+        raise click.UsageError("--file creates no invite, so it cannot be combined with --at, --no-ca or --qr")
+    recovery.offer_code(cli)
     if path is not None:
-        if url or no_ca or qr:
-            raise click.UsageError("--file creates no invite, so it cannot be combined with --at, --no-ca or --qr")
         _add_file(cli, name, path)
         return
     token = cli.run_with_client(lambda client: client.devices.invite(name, url=url, include_ca=not no_ca))
@@ -136,6 +143,22 @@ def list_devices(cli: CliContext, handle: str | None) -> None:
     cli.run_with_client(show)
 
 
+@command.command("confirm", epilog=examples("unibus device confirm laptop", "unibus device confirm 'recovery code'"))
+@click.argument("name")
+@pass_cli
+def confirm(cli: CliContext, name: str) -> None:
+    """Confirm that you added a device yourself, which ends this machine's warnings about it."""
+
+    async def confirm_device(client: "Client") -> None:
+        devices = [device.id for device in client.directory.devices_of(client.user) if device.name == name]
+        if not devices:
+            raise NotFoundError(f"you have no device called {name!r}: see unibus device list")
+        await client.devices.confirm(*devices)
+
+    cli.run_with_client(confirm_device)
+    cli.print_result({"confirmed": name}, f"confirmed {name}")
+
+
 def _signer(directory: "DirectoryState", device: "Device", signer: "DeviceId") -> str:
     """Name the device that added or revoked `device`, as `handle/name` if it is another user's."""
     other = directory.devices[signer]
@@ -154,6 +177,8 @@ def _format_row(client: "Client", device: "Device") -> list[str]:
     state = "this device" if device == client.devices.current else "active"
     if device.revoked_at is not None and device.revoked_by is not None:
         state = f"revoked {_format_time(device.revoked_at)} by {_signer(client.directory, device, device.revoked_by)}"
+    if device in client.devices.unconfirmed:
+        state += ", not confirmed"
     return [device.name, _format_time(device.added_at), _signer(client.directory, device, device.added_by), state]
 
 
@@ -163,6 +188,7 @@ def _describe(client: "Client", device: "Device") -> dict[str, object]:
         "device": device.id.nkey,
         "current": device == client.devices.current,
         "recovery": device.is_recovery,
+        "unconfirmed": device in client.devices.unconfirmed,
         "added_at": _iso_time(device.added_at),
         "added_by": _signer(client.directory, device, device.added_by),
         "revoked_at": _iso_time(device.revoked_at),

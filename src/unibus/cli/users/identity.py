@@ -85,19 +85,27 @@ def nats_seed(cli: CliContext, token: bool) -> None:
 @click.argument("handle", required=False)
 @pass_cli
 def fingerprint(cli: CliContext, handle: str | None) -> None:
-    """Show your fingerprint, or another user's.
+    """Show your fingerprint and devices, or another user's.
 
     Compare fingerprints over another channel, such as a phone call. If they match, nobody has substituted the keys. A
-    fingerprint is the same on all of a user's devices, and never changes.
+    fingerprint is the same on all of a user's devices, and never changes. So also check that the user owns every
+    device listed: each can read their messages.
     """
     from unibus import fingerprint as compute_fingerprint
 
-    async def fetch_keys() -> tuple[str, bytes]:
+    async def fetch_keys() -> tuple[str, bytes, list[str]]:
         async with cli.connect() as client:  # an identity file does not say which user it belongs to
             entry = client.find_user(handle or client.user)
-            return entry.user, entry.card_key
+            devices = client.directory.devices_of(entry.user)
+            return entry.user, entry.card_key, [device.name for device in devices if device.revoked is None]
 
-    user, card_key = run(fetch_keys())
+    user, card_key, devices = run(fetch_keys())
     groups = compute_fingerprint(user, card_key)
     lines = (" ".join(groups[start : start + 4]) for start in range(0, len(groups), 4))
-    cli.print_result({"user": user, "fingerprint": " ".join(groups)}, *lines)
+    cli.print_result(
+        {"user": user, "fingerprint": " ".join(groups), "devices": devices},
+        *lines,
+        "",
+        f"devices: {', '.join(devices)}",
+        "each can read this user's messages, so check that the user owns them all",
+    )

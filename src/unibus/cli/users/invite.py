@@ -149,7 +149,7 @@ def print_invite(token: "InviteToken", *, qr: bool) -> None:
     """Print the command that redeems `token`."""
     from unibus.formats import is_local, parse_urls
 
-    print_line(f"unibus join {token.text}")
+    print_line(f"unibus {'device link' if token.user else 'join'} {token.text}")
     if qr and len(token.text) > _MAX_QR_BYTES:
         print_note("the token is too long for a QR code: send it as text")
     elif qr:

@@ -1,48 +1,80 @@
-"""`unibus join`: join a bus with an invite and locally generated keys."""
+"""`unibus join` and `unibus device link`: redeem a token with locally generated keys."""
 
 import sys
+from typing import Any
 
 import click
 from click.core import ParameterSource
 
 import unibus
 from unibus.cli.context import CliContext, pass_cli, run, timeout_for
-from unibus.cli.output import examples, print_note
+from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.users.profile import print_enrollment
+from unibus.errors import InvalidInputError
+
+_url_option = click.option(
+    "--at", "--url", "url", metavar="URL", help="Use this daemon address instead of the one in the token."
+)
 
 
-def _read_line() -> str:
-    """Read the first line with text. The input may stay open: `sudo` or `ssh` around a waiting inviter holds it."""
-    while (line := sys.stdin.buffer.readline(65536)).isspace():
-        pass
-    return line.decode(errors="replace")
+def _read_token(text: str) -> "unibus.InviteToken":
+    """For `-`, read the first line with text. The input may stay open: `sudo` or `ssh` around an inviter holds it."""
+    if text == "-":
+        while (line := sys.stdin.buffer.readline(65536)).isspace():
+            pass
+        text = line.decode(errors="replace")
+    return unibus.read_token(text)
+
+
+def _build_options(cli: CliContext, token: "unibus.InviteToken", url: str | None) -> dict[str, Any]:
+    if click.get_current_context().find_root().get_parameter_source("url") is ParameterSource.COMMANDLINE:
+        url = url or cli.overrides["url"]  # UNIBUS_URL may belong to another bus, so it does not override the token
+    timeout = timeout_for(url or ",".join((token.url, *token.fallback)))
+    return {**cli.overrides, "url": url, "name": cli.profile_name, "timeout": timeout}
 
 
 @click.command("join", epilog=examples("unibus join unibus1.… --handle cyd"))
 @click.argument("token")
 @click.option("--handle", help="Your user name on the bus, unless the invite sets one.")
-@click.option("--at", "--url", "url", metavar="URL", help="Use this daemon address instead of the one in the invite.")
+@_url_option
 @pass_cli
 def command(cli: CliContext, token: str, handle: str | None, url: str | None) -> None:
-    """Join a bus with an invite, as a new user or as another device of yours.
+    """Join a bus with an invite, as a new user.
 
     TOKEN can be - to read it from standard input. Creates an identity if you have none, and saves a profile. Add
     --profile NAME to join with a separate identity, for a bot or a second bus.
     """
-    text = _read_line() if token == "-" else token  # noqa: S105 - no secret
-    invite = unibus.read_token(text)
-    if invite.user is not None and handle is not None:
-        raise click.UsageError("this token links a device to an existing user, who has a handle: omit --handle")
-    if click.get_current_context().find_root().get_parameter_source("url") is ParameterSource.COMMANDLINE:
-        url = url or cli.overrides["url"]  # UNIBUS_URL may belong to another bus, so it does not override the invite
-    settings, timeout = cli.overrides | {"url": url}, timeout_for(url or ",".join((invite.url, *invite.fallback)))
+    invite = _read_token(token)
+    result = run(unibus.join_profile(invite, handle, **_build_options(cli, invite, url)))
+    print_enrollment(cli, result, f"you are {result.handle} on bus {invite.bus}", "room list")
+
+
+@click.command("link", epilog=examples("unibus device link unibus-link1.…"))
+@click.argument("token")
+@click.option("--created-by-me", is_flag=True, help="Do not ask: you have just created the token yourself.")
+@_url_option
+@pass_cli
+def link(cli: CliContext, token: str, created_by_me: bool, url: str | None) -> None:
+    """Make this machine another device of your user.
+
+    TOKEN is from `unibus device add` on a machine that you already use, or - to read it from standard input. Never use
+    one that someone sent you. Add --profile NAME if this machine has another user, or was revoked.
+    """
+    parsed = _read_token(token)
+    parsed.check_kind(link=True)
+    print_note(
+        f"this machine would become a device of {parsed.handle} at {sanitize(parsed.url)}, "
+        "and whoever created the token could read all your messages"
+    )
+    if not created_by_me:
+        if not sys.stdin.isatty():
+            raise InvalidInputError("nothing was linked: if you created the token yourself, pass --created-by-me")
+        if not click.confirm("Did you just create this token yourself, on another of your machines?", err=True):
+            raise InvalidInputError("nothing was linked: ask whoever sent you this token for an invite instead")
 
     def show_digits(digits: str) -> None:
         cli.print_result({"digits": digits}, f"type these digits on the device that made the token: {digits}")
         print_note("waiting for it; if that command has ended, press Ctrl-C and start again with a new token")
 
-    result = run(
-        unibus.join_profile(invite, handle, name=cli.profile_name, timeout=timeout, on_digits=show_digits, **settings)
-    )
-    subject = "you are" if invite.user is None else "this machine is now a device of"
-    print_enrollment(cli, result, f"{subject} {result.handle} on bus {invite.bus}", "room list")
+    result = run(unibus.link_profile(parsed, show_digits, **_build_options(cli, parsed, url)))
+    print_enrollment(cli, result, f"this machine is now a device of {result.handle} on bus {parsed.bus}", "device list")

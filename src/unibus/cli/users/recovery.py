@@ -1,5 +1,6 @@
-"""`unibus recovery`: create or replace the recovery code."""
+"""`unibus recovery`: create, replace and check the recovery code."""
 
+import sys
 from pathlib import Path
 
 import click
@@ -9,7 +10,7 @@ from unibus._util.files import write_new
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_note, with_global_options
 from unibus.cli.prompts import ask
-from unibus.cli.users.recovery_code import read_code, recovery_file_option, require_code
+from unibus.cli.users.recovery_code import STDIN, read_code, recovery_file_option, require_code
 from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, UnibusError, describe_os_error
 
 _PURPOSE = (
@@ -17,6 +18,11 @@ _PURPOSE = (
     "From now on you also need it to appoint, demote or revoke an admin, and to revoke yourself.",
     "Whoever has it can take over your user, and a lost code cannot be replaced. Keep it away from your devices.",
 )
+_ONLY_ADMIN = (
+    "You are the only admin. Appoint a second one first, with `unibus user role HANDLE admin`: "
+    "if you lose the code, you never can."
+)
+_WRONG_CODE = "this is not your current recovery code: unibus device list shows its date"
 
 
 @click.group("recovery")
@@ -47,11 +53,12 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
     async def check_existing(client: "unibus.Client") -> tuple[bool, bool]:
         _refuse_backup_user(client)  # before a code that would not work is shown or saved
         has_code = client.directory.recovery_key(client.user) is not None
+        _advise_only_admin(client)
         return has_code, saved is not None and client.devices.is_recovery_code(saved)
 
     async def check_current(client: "unibus.Client") -> None:
         if not client.devices.is_recovery_code(str(current)):
-            raise InvalidInputError("this is not your current recovery code: unibus device list shows its date")
+            raise InvalidInputError(_WRONG_CODE)
 
     has_code, is_done = cli.run_with_client(check_existing)
     if is_done:
@@ -73,7 +80,48 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
     _register(cli, code, current)
     outcome = "replaced" if has_code else "created"
     location = f", which is in {path}: move that file off this machine" if path else ""
-    cli.print_result({"recovery_code": outcome}, f"{outcome} your recovery code{location}")
+    address = [f"keep the bus's address with it: {cli.url}"] if path else []
+    cli.print_result({"recovery_code": outcome}, f"{outcome} your recovery code{location}", *address)
+
+
+@command.command("check", epilog=examples("unibus recovery check", "unibus recovery check --recovery-file code.txt"))
+@recovery_file_option
+@pass_cli
+def check(cli: CliContext, recovery_file: Path | None) -> None:
+    """Check that your copy of the recovery code is the current one.
+
+    It changes nothing on the bus, and exits with status 1 if the code is wrong. If you created the code on another
+    machine, this ends the warnings about it here.
+    """
+    code = read_code(recovery_file or STDIN)
+
+    async def check_code(client: "unibus.Client") -> None:
+        if (key := client.directory.recovery_key(client.user)) is None:
+            raise InvalidInputError("you have no recovery code on this bus: unibus recovery new creates one")
+        if not client.devices.is_recovery_code(code):
+            raise InvalidInputError(_WRONG_CODE)
+        await client.devices.confirm(key.id)
+
+    cli.run_with_client(check_code)
+    cli.print_result({"recovery_code": "valid"}, "this is your current recovery code")
+
+
+def offer_code(cli: CliContext) -> None:
+    """On a terminal, offer to create a recovery code if the user has none."""
+
+    async def needs_code(client: "unibus.Client") -> bool:
+        return not (client.directory.recovery_key(client.user) or client.directory.is_backup_user(client.user))
+
+    if sys.stdin.isatty() and sys.stdout.isatty() and not cli.json and cli.run_with_client(needs_code):
+        print_note("you have no recovery code, so whoever steals one of your devices can take over your user")
+        if click.confirm("Create one first?", default=True, err=True):
+            click.get_current_context().invoke(new)
+
+
+def _advise_only_admin(client: "unibus.Client") -> None:
+    directory, user = client.directory, client.user
+    if directory.is_admin(user) and not directory.has_other_admin(user) and not directory.recovery_key(user):
+        print_note(with_global_options(_ONLY_ADMIN))
 
 
 def _refuse_backup_user(client: "unibus.Client") -> None:
@@ -88,9 +136,9 @@ def _show_and_confirm(cli: CliContext, code: str) -> None:
         if read_recovery_code(answer) != read_recovery_code(code):
             raise InvalidInputError("this is not the new code: type the one shown above")
 
-    cli.print_result({"code": code}, "", f"  {code}", "")
+    cli.print_result({"code": code, "url": cli.url}, "", f"  code     {code}", f"  address  {cli.url}", "")
     try:
-        ask("Write it down, then type it from your copy", compare)
+        ask("Write it down with the address, then type the code from your copy", compare)
     except InvalidInputError as error:
         raise InvalidInputError(
             "the code was not typed back correctly, so it is not valid: run unibus recovery new again, or pass --file"

@@ -39,6 +39,7 @@ from yarl import URL
 from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._http.api import ControlApi
 from unibus.client._http.pages import read_pages
+from unibus.client._logs.unknown_devices import describe_unknown_device, find_unknown_devices
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.crypto.nkeys import DeviceId
@@ -73,7 +74,7 @@ _ROLLBACK_ADVICE = (
 )
 
 
-logger = logging.getLogger("unibus.client")
+logger = logging.getLogger("unibus.client.devices")
 
 
 class _Checkpoint(NamedTuple):
@@ -112,6 +113,7 @@ class LogReplica:
         self._generations: dict[str, int] = {}
         """The trust store's generation in which each log's state was verified."""
         self._syncs_before_outage = (0, 0)
+        self._reported_devices: set[DeviceId] = set()
         self.on_room_replaced: Callable[[str], None] = lambda _: None
         """Called with the id of a room whose state was replaced after a rollback."""
         self.observers: set[Callable[[Directory | VerifiedRoom, Sequence[Record]], None]] = set()
@@ -456,11 +458,11 @@ class LogReplica:
     async def _save_checkpoint(
         self, log: str, state: Directory | VerifiedRoom, settled_revocation: int, previous: _Checkpoint
     ) -> None:
+        if isinstance(state, Directory):
+            self._warn_about_unknown_devices(state)
         if previous.generation != self._trust_store.generation:
             return  # a rollback was accepted during this sync
         if isinstance(state, Directory):
-            if known := self._trust_store.heads.get(log):
-                _warn_about_new_devices(state, self.device, known.sequence)
             changed_roles = {**state.changed_roles, **_list_devices(state, self.device)}
             self._trust_store.record_head(log, state.head, changed_roles, state.level)
             self._trust_store.record_revocation(state.last_revocation, time.time())
@@ -472,24 +474,23 @@ class LogReplica:
             self._trust_store.record_room(state.id, state.head.sequence, state.name if is_member else None)
         await self._trust_store.save()
 
+    def _warn_about_unknown_devices(self, directory: Directory) -> None:
+        """Log each once per connection. Without a state file nothing can be confirmed, so log only new arrivals."""
+        store = self._trust_store
+        after = 0 if store.path else store.heads.get(DIRECTORY, directory.head).sequence
+        for device in find_unknown_devices(directory, self.device, store.known_devices):
+            if device.added > after and device.id not in self._reported_devices:
+                self._reported_devices.add(device.id)
+                store.reload()  # another process may have added it during this sync
+                if device.id.nkey not in store.known_devices:
+                    logger.warning("%s", describe_unknown_device(directory, device))
+
 
 def _list_devices(directory: Directory, device: DeviceId) -> dict[str, str | None]:
     """Return the entries of `TrustStore.changed_roles` for devices."""
     own = directory.devices.get(device)
     names: dict[DeviceId, str | None] = {item.id: item.name for item in directory.devices_of(own.user)} if own else {}
     return {DEVICE_PREFIX + key.nkey: name for key, name in (names | dict.fromkeys(directory.revoked_devices)).items()}
-
-
-def _warn_about_new_devices(directory: Directory, device: DeviceId, after: int) -> None:
-    """Log the devices that another one added to this device's user after record `after`. A thief would add one."""
-    own = directory.devices.get(device)
-    for new in directory.devices_of(own.user) if own else ():
-        if own and new.added > max(after, own.added) and new.added_by != device and new.revoked is None:
-            logger.warning(
-                "%s was added to your user by %s: if that was not you, see unibus device list",
-                "a recovery code" if new.is_recovery else f"the device {new.name!r}",
-                repr(directory.devices[new.added_by].name),
-            )
 
 
 def not_accepted_error(name: str, room: str, inviter: str) -> NotFoundError:

@@ -1,4 +1,4 @@
-"""The client's state file: the pinned bus, verified log heads, replay state, fork evidence and room names.
+"""The state file: the pinned bus, verified log heads, replay state, fork evidence, room names and known devices.
 
 It lets a client detect rollbacks, forks and replays across runs, and contains no secrets. The file is replaced
 atomically under a lock, so processes with the same identity can share it. Their changes are merged by keeping the
@@ -13,7 +13,7 @@ import contextlib
 import json
 import os
 import secrets
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -70,6 +70,7 @@ class _State:
     generation: int = 0
     changed_roles: dict[str, Mapping[str, str | None]] = field(default_factory=dict)
     levels: dict[str, int] = field(default_factory=dict)
+    known_devices: set[str] = field(default_factory=set)
     unknown: dict[str, object] = field(default_factory=dict)
 
 
@@ -99,6 +100,8 @@ class TrustStore:
         self._peers = state.peers
         self._unknown = state.unknown
         self.generation = state.generation
+        self.known_devices = state.known_devices
+        """The nkeys of the devices and recovery keys that were added, revoked or confirmed here. It only grows."""
         self.levels = state.levels
         """By log: its level as of its head. No entry means 1."""
         self.changed_roles = state.changed_roles
@@ -224,6 +227,11 @@ class TrustStore:
             if urls != recorded:
                 self._peers[url], self._dirty = (max(now, recorded_at + 1), urls), True
 
+    def record_known_devices(self, nkeys: Iterable[str]) -> None:
+        """Add to `known_devices`."""
+        self.known_devices.update(nkeys)
+        self._dirty = True
+
     def mark_dirty(self) -> None:
         """Make the next `save` write the file."""
         self._dirty = True
@@ -280,6 +288,7 @@ class TrustStore:
             "rooms": self._rooms,
             "fallback": self._fallback,
             "peers": self._peers,
+            "known_devices": sorted(self.known_devices),
             "fork_evidence": self.fork_evidence.dump(),
         }
         return json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
@@ -303,6 +312,7 @@ class TrustStore:
             if other.generation < self.generation:
                 replay_state.clear_heads()
             self.get_replay_state(room).merge(replay_state)
+        self.known_devices |= other.known_devices
         self._fallback = max(self._fallback, other.fallback)
         self._peers |= {url: max(entry, self._peers.get(url, entry)) for url, entry in other.peers.items()}
         if other.generation < self.generation:
@@ -397,6 +407,7 @@ def _parse_members(members: dict[str, Any]) -> _State:
             for log, roles in pop_object("changed_roles").items()
         },
         levels={log: int(str(level)) for log, level in pop_object("levels").items()},
+        known_devices=_parse_strings(members.pop("known_devices", [])),
         unknown=members,
     )
 
@@ -405,6 +416,12 @@ def _parse_object(data: object) -> dict[str, object]:
     if not isinstance(data, dict):
         raise InvalidInputError("malformed state: expected an object")
     return data
+
+
+def _parse_strings(data: object) -> set[str]:
+    if not isinstance(data, list):
+        raise InvalidInputError("malformed state: expected an array")
+    return set(map(str, data))
 
 
 def _parse_revocation(data: object) -> KnownRevocation:

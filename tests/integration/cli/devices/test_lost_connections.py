@@ -9,7 +9,7 @@ from yarl import URL
 
 from tests.integration.cli.devices.conftest import Machine, MachineFactory
 from tests.support.cli import CommandResult
-from tests.support.cli_devices import active_devices, history, link, succeed, waiting
+from tests.support.cli_devices import LINK, active_devices, history, link, succeed, waiting
 from tests.support.proxies import Proxy, StreamPair
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300), pytest.mark.parametrize("stored", [False, True])]
@@ -114,7 +114,7 @@ def test_approval(machine: MachineFactory, stored: bool) -> None:
     def attempt(proxy_url: str) -> None:
         with (
             waiting(old, "token", "--url", proxy_url, "device", "add", "laptop", "--at", url) as (adding, token),
-            waiting(new, "digits", "join", token) as (joining, digits),
+            waiting(new, "digits", *LINK, token) as (joining, digits),
         ):
             result = old.finish(adding, digits.encode())
             assert (result.status, proxy_url in result.err) == (1, True), result
@@ -135,9 +135,9 @@ def test_join_request(machine: MachineFactory, stored: bool) -> None:
 
     async def run(token: str) -> CommandResult:
         async with CuttingProxy(old.environment["UNIBUS_URL"], 1, stored=stored) as proxy:
-            return await asyncio.to_thread(new.run, "join", token, "--at", proxy.url)
+            return await asyncio.to_thread(new.run, *LINK, token, "--at", proxy.url)
 
     with waiting(old, "token", "device", "add", "laptop") as (adding, token):
         assert asyncio.run(run(token)).status == 1
-        with waiting(new, "digits", "join", token) as (joining, digits):
+        with waiting(new, "digits", *LINK, token) as (joining, digits):
             assert (old.finish(adding, digits.encode()).status, new.finish(joining).status) == (0, 0)

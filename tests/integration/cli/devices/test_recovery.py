@@ -1,6 +1,7 @@
 """Tests for `unibus recovery new`, `unibus recover` and the commands that ask for the code."""
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -37,13 +38,16 @@ def test_code_is_valid_only_once_it_is_typed_back(machine: MachineFactory) -> No
         pass  # killed at the prompt
     assert recovery_check(ada) == "warn"
 
-    with on_terminal(ada, "recovery", "new") as screen:
+    with on_terminal(ada, "device", "add", "spare", "--file", "spare.nk") as screen:
+        screen.answer("Create one first?", "")
         screen.answer("Write it down", unibus.new_recovery_code())
         (code,) = CODE.findall(screen.screen)
         screen.answer("Write it down", mistype(code))
         screen.answer("Write it down", code.lower().replace("-", " "))
         assert screen.finish() == 0
     assert "need it to appoint" in screen.screen
+    assert f"address  {ada.environment['UNIBUS_URL']}" in screen.screen
+    assert ("only admin" in screen.screen, "added the device spare" in screen.screen) == (False, True)
     assert recovery_check(ada) == "ok"
 
     with on_terminal(ada, "recovery", "new", "--file", "code") as screen:
@@ -52,6 +56,29 @@ def test_code_is_valid_only_once_it_is_typed_back(machine: MachineFactory) -> No
         assert screen.finish() == 0
     assert not CODE.search(screen.screen)
     assert "does not accept this recovery code" in fail(machine(), "recover", stdin=code.encode())
+
+
+@pytest.mark.system
+def test_copied_identity_file_is_reported_until_confirmed(machine: MachineFactory) -> None:
+    ada, thief = machine("admin"), machine()
+    thief.identity.parent.mkdir(parents=True, exist_ok=True)
+    shutil.copy(ada.identity, thief.identity)
+    assert "you have no recovery code" in fail(ada, "recovery", "check", stdin=unibus.new_recovery_code().encode())
+    thief.run_ok("device", "add", "spare", "--file", "spare.nk")
+    code = create_code(thief)
+
+    assert [row["check"] for row in succeed(ada, "--json", "doctor").json if "not confirmed" in row["detail"]] == [
+        "identity",
+        "recovery",
+    ]
+    listed = succeed(ada, "device", "list")
+    assert (listed.out.count("active, not confirmed"), listed.err.count("is not confirmed")) == (2, 2)
+    assert "no device called 'other'" in fail(ada, "device", "confirm", "other")
+    succeed(ada, "device", "confirm", "spare")
+    wrong = ada.run("recovery", "check", stdin=unibus.new_recovery_code().encode())
+    assert (wrong.status, "a recovery code was added" in wrong.err, "spare" in wrong.err) == (1, True, False)
+    succeed(ada, "recovery", "check", stdin=code.encode())
+    assert recovery_check(ada) == "ok"
 
 
 def test_file_is_repeatable_and_never_overwritten(machine: MachineFactory) -> None:
@@ -106,6 +133,8 @@ def test_only_admin_recovers_with_a_private_ca(tmp_path: Path) -> None:
         old.run_ok(*url, *ca, "init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
         old.run_ok("room", "create", "ops")
         old.run_ok("send", "ops", "before")
+        created = succeed(old, "recovery", "new", "--file", "code")
+        assert ("You are the only admin" in created.err, url[1] in created.out) == (True, True)
         code = create_code(old)
         old.run_ok("device", "add", "spare", "--file", "spare.nk")
         old.run_ok("--identity", "spare.nk", "device", "revoke", "first")

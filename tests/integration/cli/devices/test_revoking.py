@@ -33,7 +33,7 @@ def test_stolen_device_is_cut_off_and_its_changes_are_listed(root: CliUser, mach
         try:
             assert stolen.stdout is not None
             assert b"before" in stolen.stdout.readline()
-            output = ada.run_ok(*DESKTOP, "device", "revoke", "first", "--yes")
+            output = succeed(ada, *DESKTOP, "device", "revoke", "first", "--yes").out
             assert ada.finish(stolen).status == 1
         finally:
             stolen.kill()
@@ -68,7 +68,7 @@ def test_script_never_drops_an_unnamed_device(machine: MachineFactory) -> None:
     ada = machine("member")
     add_devices(ada, "desktop", "phone")
     assert "nothing was revoked, because a lost device added phone" in fail(ada, *DESKTOP, "device", "revoke", "first")
-    (result,) = ada.run_json(*DESKTOP, "device", "revoke", "first", "--keep", "phone")
+    (result,) = succeed(ada, *DESKTOP, "--json", "device", "revoke", "first", "--keep", "phone").json
     assert (result["revoked"], result["suspect_recovery_code"]) == (["first"], None)
     assert ada.run_json(*DESKTOP, "device", "revoke", "first") == [result]
 

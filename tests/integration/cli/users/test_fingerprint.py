@@ -12,9 +12,11 @@ def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -
     screen = grace.run_ok("identity", "fingerprint")
     assert ada.run_ok("identity", "fingerprint", "grace-f") == screen
     assert ada.run_ok("identity", "fingerprint") != screen
-    groups = screen.split()
-    assert screen.splitlines() == [" ".join(groups[start : start + 4]) for start in (0, 4, 8)]
-    assert grace.run_json("identity", "fingerprint") == [{"user": entry["user"], "fingerprint": " ".join(groups)}]
+    groups = screen.split()[:12]
+    assert screen.splitlines()[:3] == [" ".join(groups[start : start + 4]) for start in (0, 4, 8)]
+    assert grace.run_json("identity", "fingerprint") == [
+        {"user": entry["user"], "fingerprint": " ".join(groups), "devices": ["second"]}
+    ]
 
 
 def test_first_device_has_the_fingerprint_of_its_card(ada: CliUser, outsider: CliUser) -> None:
@@ -22,7 +24,7 @@ def test_first_device_has_the_fingerprint_of_its_card(ada: CliUser, outsider: Cl
     identity = Identity.from_seed(outsider.identity.read_text().strip())
     groups = fingerprint(identity.device.nkey, identity.sealing.public)
     (shown,) = outsider.run_json("identity", "fingerprint")
-    assert shown == {"user": identity.device.nkey, "fingerprint": " ".join(groups)}
+    assert shown == {"user": identity.device.nkey, "fingerprint": " ".join(groups), "devices": ["first"]}
 
 
 def test_device_that_has_never_connected_has_its_users_fingerprint(add_user: UserFactory) -> None:
@@ -30,6 +32,7 @@ def test_device_that_has_never_connected_has_its_users_fingerprint(add_user: Use
     hedy.run_ok("device", "add", "spare", "--file", "spare.nk")
     result = hedy.run("--identity", "spare.nk", "identity", "fingerprint")
     assert (result.status, result.out) == (0, hedy.run_ok("identity", "fingerprint"))
+    assert "\ndevices: second, spare\n" in result.out
 
 
 def test_fingerprint_of_unknown_user(ada: CliUser) -> None:

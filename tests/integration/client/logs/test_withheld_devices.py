@@ -11,9 +11,10 @@ from tests.integration.client.logs.test_revoked_signers import age_revocation
 from tests.support.builders import ANY_DIGEST, SIGNED_AT
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
-from unibus import InviteToken, connect, join_bus, new_recovery_code, recover_profile
+from unibus import InviteToken, connect, new_recovery_code, recover_profile
 from unibus.client._logs.changes import SignedChange
 from unibus.client._state.trust_store import REVOCATION_GRACE_PERIOD
+from unibus.client.join import redeem_token
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.recovery import recovery_identity
 from unibus.errors import LogInvalidError, LogRolledBackError, UnknownUserError, VerificationError
@@ -89,7 +90,7 @@ async def test_new_device_rejects_being_linked_to_another_user() -> None:
         view = {"head": {"sequence": 1, "hash": ANY_DIGEST}, "handle": None, "requested_by": new.id.nkey}
         server.handlers["/v1/join"] = respond_with(200, dump_json(view | {"linked": True}))
         with pytest.raises(VerificationError, match="did not record it"):
-            await join_bus(token, new.identity, None, on_digits=pytest.fail)
+            await redeem_token(token, new.identity, None, on_digits=pytest.fail)
 
 
 @pytest.mark.parametrize("first", [True, False], ids=["first", "later"])

@@ -234,6 +234,7 @@ async def test_running_programs_continue_after_acceptance(bus: Scenario, caplog:
             log["name"]: [(item["handle"], item["role"], item["previous_role"]) for item in log["undone"]]
             for log in result["logs"]
         } == {None: [("eve", "member", None)], "ops": [], "dev": [("eve", "member", "reader")], "new": []}
+        assert [log["not_rotated"][:4] for log in result["logs"] if log["name"] == "dev"] == ["eve "]  # a revocation
 
         assert (await publish("from the gateway"))[0] == 200
         assert not (await agent.call_tool("send_message", {"room": "ops", "text": "from the agent"})).is_error
@@ -304,6 +305,32 @@ async def test_a_removal_is_shown_even_if_the_server_also_hides_the_joining(bus:
         (dan, "room ops"),
         ("eve", "room new"),
     }
+
+
+async def test_restored_rooms_are_rotated_unless_a_removed_user_would_get_the_key(bus: Scenario) -> None:
+    dev, news = await bus.ada.room("dev"), await bus.ada.create_room("news")
+    await news.add("app", "reader")
+    await add_users(bus.ada, "dan")
+    await bus.take_snapshot()
+    epochs = [len(room.state.epochs) for room in (bus.ops, dev, news)]
+    await dev.remove("eve")
+    for room in (bus.ops, news):
+        await room.add("dan")  # who then has the key that the restored room uses
+        await room.remove("dan")
+    await asyncio.to_thread(bus.app.run_ok, "room", "list")
+    await bus.restore_snapshot()
+
+    result = await asyncio.to_thread(bus.app.run, "rollback", "accept", "--yes")
+    assert sorted(result.out.split("accepted the rollback\n")[1].splitlines()) == [
+        "did not rotate the key of room dev: eve would get the new key: repeat the removal",
+        "did not rotate the key of room news: only a member with write access can rotate the room key",
+        "rotated the key of room ops",
+    ]
+    async with bus.node.bus.connect_as("ada") as ada:
+        assert [len((await ada.room(name)).state.epochs) for name in ("ops", "dev", "news")] == [
+            epochs[0] + 1,
+            *epochs[1:],
+        ]
 
 
 async def test_a_revoked_device_that_a_restore_brought_back_is_listed(bus: Scenario) -> None:

@@ -8,6 +8,7 @@ import pytest
 import unibus
 from tests.support.builders import first_identity
 from tests.support.clients import BusEndpoint, tail
+from unibus.client.join import redeem_token
 from unibus.errors import InvalidInputError, RecoveryCodeRequiredError, UnknownUserError
 
 
@@ -26,12 +27,12 @@ async def test_linked_device_reads_history_and_outlives_the_first(endpoint: BusE
 
         token = unibus.read_token((await laptop.devices.invite("phone")).text)
         digits: asyncio.Queue[str] = asyncio.Queue()
-        joining = asyncio.create_task(unibus.join_bus(token, phone, None, on_digits=digits.put_nowait))
+        joining = asyncio.create_task(redeem_token(token, phone, None, on_digits=digits.put_nowait))
         shown = await digits.get()
         with pytest.raises(InvalidInputError, match="not the digits"):
             await laptop.devices.approve(token, "phone", "0" * 20)
         await laptop.devices.approve(token, "phone", shown)
-        assert await joining == "ada"
+        assert (await joining).user_of(phone.device) == laptop.user
 
         async with unibus.connect(endpoint.url, phone) as ada, tail(room) as stolen:
             assert (ada.user, await texts(ada, "plans")) == (laptop.user, ["before"])

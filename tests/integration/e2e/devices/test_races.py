@@ -14,6 +14,7 @@ from tests.support.internals import context_of
 from tests.support.node_options import node_options
 from unibus import Client, InviteToken, connect, join_bus, new_recovery_code
 from unibus.client._http.api import JSON_HEADERS
+from unibus.client.join import redeem_token
 from unibus.crypto.devices import create_device_card
 from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import Identity
@@ -21,6 +22,7 @@ from unibus.crypto.recovery import recovery_identity
 from unibus.crypto.sealing import SEALED_BYTES
 from unibus.errors import (
     ConstraintError,
+    ForbiddenError,
     InvalidInputError,
     InviteRevokedError,
     InviteUsedError,
@@ -28,6 +30,7 @@ from unibus.errors import (
     RateLimitedError,
     RecoveryCodeRequiredError,
     UnknownUserError,
+    VerificationError,
 )
 from unibus.model.bodies import MAX_DEVICES, LogNote, UserRevoke
 from unibus.server.daemon.node import open_node
@@ -46,10 +49,10 @@ async def create_recovery_key(client: Client) -> Identity:
     return recovery_identity(code, client.id)
 
 
-async def request_link(token: InviteToken, identity: Identity) -> tuple[str, asyncio.Task[str]]:
+async def request_link(token: InviteToken, identity: Identity) -> tuple[str, asyncio.Task[object]]:
     """Use a token, and return the digits and the task that waits for approval."""
     digits: asyncio.Queue[str] = asyncio.Queue()
-    task = asyncio.create_task(join_bus(token, identity, None, on_digits=digits.put_nowait))
+    task = asyncio.create_task(redeem_token(token, identity, None, on_digits=digits.put_nowait))
     return await asyncio.wait_for(digits.get(), TIMEOUT), task
 
 
@@ -58,7 +61,7 @@ async def test_substituted_request_is_not_approved(theft: Theft) -> None:
     token = await owner.devices.invite("phone")
     _, attacker = await request_link(token, random_identity())
     with pytest.raises(InviteUsedError, match="do not approve it"):
-        await join_bus(token, phone, None, on_digits=pytest.fail)
+        await redeem_token(token, phone, None, on_digits=pytest.fail)
     with pytest.raises(InvalidInputError, match="someone else has the token"):
         await owner.devices.approve(token, "phone", create_device_card(phone, owner.id, owner.user).digits)
     await owner.withdraw_invite(token)
@@ -67,13 +70,34 @@ async def test_substituted_request_is_not_approved(theft: Theft) -> None:
     assert device_names(owner) == ["first", "second"]
 
 
+async def test_token_cannot_be_used_as_the_other_kind(bus: SharedBus, theft: Theft) -> None:
+    token, invite, new = await theft.owner.devices.invite("phone"), await bus.admin.invite(), random_identity()
+    with pytest.raises(InvalidInputError, match="a link token, not an invite"):
+        await join_bus(token, new, None)
+    with pytest.raises(InvalidInputError, match="not a link token"):
+        await redeem_token(invite, new, None, on_digits=pytest.fail)
+    # Encoded again as the other kind, they are well-formed, and the log refuses them.
+    with pytest.raises(ForbiddenError):
+        await join_bus(replace(token, user=None), new, "carol")
+    with pytest.raises(ForbiddenError):
+        await redeem_token(replace(invite, user=bus.admin.user, handle="ada"), new, None, on_digits=pytest.fail)
+
+
+async def test_token_that_claims_another_handle_is_detected(theft: Theft) -> None:
+    token = await theft.owner.devices.invite("phone")
+    digits, joining = await request_link(replace(token, handle="carol"), random_identity())
+    await theft.owner.devices.approve(token, "phone", digits)
+    with pytest.raises(VerificationError, match=f"claims to be from carol, but is from {theft.handle}"):
+        await joining
+
+
 async def test_used_token_gives_nothing(bus: SharedBus, theft: Theft) -> None:
     token = await theft.owner.devices.invite("phone")
     digits, joining = await request_link(token, random_identity())
     await theft.owner.devices.approve(token, "phone", digits)
     await joining
     with pytest.raises(InviteUsedError):
-        await join_bus(token, random_identity(), None, on_digits=pytest.fail)
+        await redeem_token(token, random_identity(), None, on_digits=pytest.fail)
     with pytest.raises(UnknownUserError):
         async with connect(bus.url, Identity.from_secret(token.key.seed)):
             pass

@@ -8,14 +8,15 @@ import pytest
 
 from tests.integration.e2e.signals.listeners import listen_for_signals, serve_requests
 from tests.support.clients import TIMEOUT, tail
-from tests.support.devices import SharedBus, Theft, random_identity
+from tests.support.devices import SharedBus, Theft, before_each_append, random_identity
 from unibus import connect, new_recovery_code
+from unibus.client._state.trust_store import TrustStore
 from unibus.errors import ReplyTimeoutError, RequestDeclinedError
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
-async def test_new_devices_are_reported_once_at_the_next_start(
+async def test_new_devices_are_reported_until_confirmed_or_revoked(
     bus: SharedBus, theft: Theft, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     identity, state = theft.owner.identity, tmp_path / "state"
@@ -23,11 +24,36 @@ async def test_new_devices_are_reported_once_at_the_next_start(
         await owner.devices.add("own", random_identity())
     await theft.thief.devices.add("spare", random_identity())
     await theft.thief.devices.set_recovery_code(new_recovery_code())
-    for expected in (["the device 'spare'", "a recovery code"], []):
+
+    async def read_warnings() -> list[str]:
         caplog.clear()
-        async with connect(bus.url, identity, state=state):
-            pass
-        assert [text.partition(" was added to your user by 'first'")[0] for text in caplog.messages] == expected
+        async with connect(bus.url, identity, state=state) as client:
+            await client.devices.list()
+        return [text.partition(" was added to your user by ")[0] for text in caplog.messages]
+
+    assert await read_warnings() == await read_warnings() == ["the device 'spare'", "a recovery code"]
+    async with connect(bus.url, identity, state=state) as owner:
+        await owner.devices.confirm(owner.devices.unconfirmed[1].id)
+        await owner.devices.revoke(["spare"])
+    assert await read_warnings() == []
+    state.unlink()
+    assert await read_warnings() == ["the device 'own'", "the device 'spare'", "a recovery code"]
+
+
+async def test_device_is_known_to_other_processes_before_it_is_added(
+    bus: SharedBus, theft: Theft, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So a crash after sending the record causes no false alarm."""
+    new, state = random_identity(), tmp_path / "state"
+    known: list[bool] = []
+
+    async def read_state_file() -> None:
+        known.append(new.device.nkey in TrustStore(state).known_devices)
+
+    async with connect(bus.url, theft.owner.identity, state=state) as owner:
+        before_each_append(owner, read_state_file, monkeypatch)
+        await owner.devices.add("own", new)
+    assert known == [True]
 
 
 async def test_events_report_only_the_users_own_devices(bus: SharedBus, theft: Theft) -> None:

@@ -16,14 +16,14 @@ const POLL_INTERVAL = 100; // milliseconds
 
 /** Create an identity, save it in `file`, and ask to be linked. Returns the digits to show. */
 export async function requestLink(file, token) {
-  const { bus, user } = readToken(token);
+  const { bus, user } = readToken(token, { link: true });
   const body = async (identity) => ({ card: await deviceCardOf(identity, bus, user) });
   return digitsOf((await redeem(file, token, "device.request", body)).identity);
 }
 
 /** Wait until the request is approved, and verify that in the directory. */
 export async function waitUntilLinked(file, token) {
-  const { bus, seed, url, user } = readToken(token);
+  const { bus, seed, url, user, handle } = readToken(token, { link: true });
   const invite = await identityOf(seed);
   const requests = new HttpClient(url, invite, bus);
   while (!(await requests.get("/v1/join")).linked) await sleep(POLL_INTERVAL);
@@ -32,6 +32,7 @@ export async function waitUntilLinked(file, token) {
   const { device } = member.identity;
   const isLinked = directory.isActiveDevice(device) && directory.userOf(device) === user;
   check(isLinked && directory.invites.get(invite.device)?.creator === user, "not linked", "verification-failed");
+  check(directory.users.get(user).handle === handle, "the token names another handle", "verification-failed");
   return member;
 }
 

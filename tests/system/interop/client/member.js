@@ -19,15 +19,17 @@ import { HttpClient } from "./requests.js";
 import { rotate } from "./rotation.js";
 import { sign } from "./signing.js";
 
-/** Parse an invite token into `{bus, seed, url, user}`. Only a link token has a user. */
-export function readToken(token) {
+/** Parse an invite into `{bus, seed, url}`, or with `link`, a link token, which also has `user` and `handle`. */
+export function readToken(token, { link = false } = {}) {
+  const invalid = new ProtocolError("invalid-input", link ? "invalid link token" : "invalid invite token");
   const [version, keys, url] = token.split("."); // any further parts are CA certificates
-  if (version !== "unibus1" || url === undefined) throw new ProtocolError("invalid-input", "invalid invite token");
+  if (version !== (link ? "unibus-link1" : "unibus1") || url === undefined) throw invalid;
   const keyBytes = unb64u(keys);
-  if (![64, 96].includes(keyBytes.length)) throw new ProtocolError("invalid-input", "invalid invite token");
-  const user = keyBytes.length === 96 ? userOf(keyBytes.subarray(64)) : null;
+  const handle = keyBytes.subarray(96).toString("utf-8");
+  if (!(link ? /^[a-z0-9._-]{1,32}$/.test(handle) : keyBytes.length === 64)) throw invalid;
   const address = unb64u(url).toString("utf-8").split(/[,\n]/)[0].replace(/\/$/, "");
-  return { bus: b64u(keyBytes.subarray(0, 32)), seed: identitySeed(keyBytes.subarray(32, 64)), url: address, user };
+  const common = { bus: b64u(keyBytes.subarray(0, 32)), seed: identitySeed(keyBytes.subarray(32, 64)), url: address };
+  return link ? { ...common, user: userOf(keyBytes.subarray(64, 96)), handle } : common;
 }
 
 /** Sign the proof that the invite's holder authorizes `device` to use it. */
@@ -47,7 +49,7 @@ export async function join(file, token, handle) {
 
 /** Create an identity, save it in `file`, and use the invite for a record with `fields(identity, JoinView)`. */
 export async function redeem(file, token, type, fields) {
-  const { bus, seed, url, user } = readToken(token);
+  const { bus, seed, url, user } = readToken(token, { link: type === "device.request" });
   const invite = await identityOf(seed);
   const identity = await identityOf(identitySeed(randomBytes(32)));
   const stateFile = new StateFile(file, { bus, url, user: user ?? identity.device, seed: identity.seed, heads: {} });

@@ -38,9 +38,11 @@ class _Notice(Params):
     id: str
 
 
-@routes.post("/api/devices/acknowledge")
-async def _acknowledge(call: Call, params: _Notice) -> None:
-    call.session.preferences.acknowledged_devices.add(params.id)
+@routes.post("/api/devices/confirm")
+async def _confirm(call: Call, params: _Notice) -> None:
+    await call.client.devices.confirm(
+        *(item.id for item in call.client.devices.unconfirmed if item.id.nkey == params.id)
+    )
 
 
 class _Device(Params):
@@ -81,8 +83,7 @@ class _Approval(_Device, _Token):
 
 @routes.post("/api/devices/approve")
 async def _approve(call: Call, params: _Approval) -> None:
-    device = await call.client.devices.approve(read_token(params.token), params.name, params.digits)
-    call.session.preferences.acknowledged_devices.add(device.id.nkey)
+    await call.client.devices.approve(read_token(params.token), params.name, params.digits)
 
 
 @routes.get("/api/devices/suspects")
@@ -102,8 +103,6 @@ class _Revocation(Params):
 async def _revoke(call: Call, params: _Revocation) -> DeviceRevocationView:
     client = call.client
     revocation = await client.devices.revoke(params.names, keep=params.keep)
-    revoked = (device for device in client.directory.devices_of(client.user) if device.name in params.names)
-    call.session.preferences.acknowledged_devices.update(device.id.nkey for device in revoked)
     suspect = client.devices.suspect_recovery_key(revocation.devices)
     return DeviceRevocationView(revocation=revocation, suspect_code_at=suspect.added_at if suspect else None)
 
@@ -152,5 +151,3 @@ async def _register_code(call: Call, params: _NewCode) -> None:
     if read_recovery_code(params.retyped) != read_recovery_code(params.code):
         raise InvalidInputError("this is not the new code: type the one that you have just written down")
     await call.client.devices.set_recovery_code(params.code, current=params.current)
-    if key := call.client.directory.recovery_key(call.client.user):
-        call.session.preferences.acknowledged_devices.add(key.id.nkey)

@@ -5,7 +5,7 @@ from contextlib import aclosing
 
 from aiohttp import web
 
-from unibus import Revocation
+from unibus import Revocation, read_token
 from unibus.apps._web import ServerSentEvent, stream_events
 from unibus.apps.ui.preferences import Theme
 from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, Call, Params, RouteTable
@@ -41,6 +41,21 @@ class _Join(Params):
 @routes.post("/api/setup/join")
 async def _join(call: Call, params: _Join) -> None:
     await call.session.account.join(params.invite, params.handle)
+
+
+class _Link(Params):
+    token: str
+    created_by_me: bool = False
+
+
+@routes.post("/api/setup/link")
+async def _link(call: Call, params: _Link) -> dict[str, str]:
+    """Say whose device this machine would become. Start linking only once the user has answered the question."""
+    token = read_token(params.token)
+    token.check_kind(link=True)
+    if params.created_by_me:
+        await call.session.account.start_linking(token)
+    return {"handle": token.handle, "url": token.url}
 
 
 @routes.post("/api/setup/cancel")

@@ -34,7 +34,9 @@ export const compareFingerprint = (user) =>
         ? "Read these numbers to others, in person or on a call, so that they can verify you."
         : `Ask ${user.handle} to read you their fingerprint, in person or on a call. If it differs, share nothing and tell an admin.`
     }</p>
-    <${Groups} groups=${user.fingerprint.split(" ")} />`,
+    <${Groups} groups=${user.fingerprint.split(" ")} />
+    <p>Devices: <strong>${user.devices.join(", ") || "none"}</strong></p>
+    <p>Each can read ${user.me ? "your messages, so check that you own" : `the messages of ${user.handle}, so ask whether they own`} them all.</p>`,
     action: () => post("preferences/set_verified", { fingerprint: user.fingerprint, verified: !user.verified }),
   });
 

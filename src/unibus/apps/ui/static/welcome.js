@@ -7,13 +7,31 @@ import { capitalize } from "./format.js";
 
 const HANDLE_HINT = "Lower-case letters, digits, dots and dashes.";
 
-const INVITE_HINT = "Paste the line that an admin sent you, or the one from Add a device on your other machine.";
+const INVITE_HINT = "Paste the line that an admin sent you.";
 
 const Join = () => html`
   <${Form} submit="Join" action=${(values) => post("setup/join", values)}>
     <${Field} label="Invite" name="invite" placeholder="unibus join …" hint=${INVITE_HINT} required />
-    <${Field} label="Your handle (new users only)" name="handle" placeholder="alice" hint=${HANDLE_HINT} />
+    <${Field} label="Your handle" name="handle" placeholder="alice" hint=${HANDLE_HINT} />
   <//>`;
+
+function Link() {
+  const [request, setRequest] = useState(null);
+  const describe = async ({ token }) => setRequest({ token, ...(await post("setup/link", { token })) });
+  if (!request)
+    return html`
+      <${Form} submit="Continue" action=${describe}>
+        <${Field} label="Link token" name="token" placeholder="unibus device link …" required
+          hint="Choose Add a device on a machine that you already use, and paste the line." />
+      <//>`;
+  const link = () => post("setup/link", { token: request.token, created_by_me: true });
+  return html`
+    <${Form} key="question" submit="Yes, I created it" action=${link} onCancel=${() => setRequest(null)}>
+      <p>This machine would become a device of <strong>${request.handle}</strong> at ${request.url}.</p>
+      <p class="notice warn">Whoever created the token could read all your messages. If someone sent it to you, cancel and ask for an invite.</p>
+      <p><strong>Did you just create this token yourself, on another of your machines?</strong></p>
+    <//>`;
+}
 
 const Digits = ({ digits }) => html`
   <p>Type these digits on the device that showed you the token. Never read them to anyone else.</p>
@@ -35,7 +53,7 @@ const Create = () => html`
     <${Field} label="Your handle" name="handle" placeholder="alice" hint=${HANDLE_HINT} required />
   <//>`;
 
-const TABS = { "I have an invite": Join, "Set up a new bus": Create, Recover };
+const TABS = { "I have an invite": Join, "Link a device": Link, "Set up a new bus": Create, Recover };
 
 function Setup({ linking }) {
   const [selected, select] = useState("I have an invite");
@@ -64,7 +82,7 @@ const Impostor = () => html`
 
 const Revoked = () => html`
   <${Empty} icon="user-x" title="This device was revoked">
-    <p>It can no longer read or send. If you have another device, choose Add a device there, and paste the line into
+    <p>It can no longer read or send. If you have another device, choose Add a device there, and Link a device in
       <code>unibus ui --profile NAME</code>. If an admin revoked your whole user, ask for a new invite.</p>
   <//>
   <${Recover} hasAddress />`;

@@ -16,6 +16,7 @@ class DeviceView(View):
     name: str
     current: bool
     recovery: bool
+    unconfirmed: bool
     added_at: float
     added_by: str
     revoked_at: float | None
@@ -49,6 +50,7 @@ def device_view(client: Client, device: Device) -> DeviceView:
         name=device.name,
         current=device == client.devices.current,
         recovery=device.is_recovery,
+        unconfirmed=device in client.devices.unconfirmed,
         added_at=device.added_at,
         added_by=_signer_name(client.directory, device, device.added_by),
         revoked_at=device.revoked_at,
@@ -59,15 +61,6 @@ def device_view(client: Client, device: Device) -> DeviceView:
 def _signer_name(directory: DirectoryState, device: Device, signer_id: DeviceId) -> str:
     signer = directory.devices[signer_id]
     return signer.name if signer.user == device.user else f"{directory.handle_of(signer.user)}/{signer.name}"
-
-
-def new_device_views(client: Client, acknowledged: set[str]) -> list[DeviceView]:
-    """Describe the user's devices that are newer than this one, except those whose ids are in `acknowledged`.
-
-    That includes the ones that this device added, because a thief may have a copy of its key.
-    """
-    since, devices = client.devices.current.added, client.directory.devices_of(client.user)
-    return [device_view(client, item) for item in devices if item.added > since and item.id.nkey not in acknowledged]
 
 
 def device_token_view(token: InviteToken) -> DeviceTokenView:

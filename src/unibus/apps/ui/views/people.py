@@ -8,6 +8,7 @@ class UserView(View):
     """A user of the bus.
 
     Attributes:
+        devices: The names of their active devices and recovery code.
         verified: Their fingerprint has been compared.
         exposed: A device that an admin has locked knows their current key.
     """
@@ -19,6 +20,7 @@ class UserView(View):
     revoked: bool
     exposed: bool
     fingerprint: str
+    devices: list[str]
     verified: bool
 
 
@@ -45,6 +47,7 @@ def user_views(client: Client, verified: set[str]) -> list[UserView]:
             revoked=user.revoked is not None,
             exposed=user.revoked is None and user.user in client.directory.exposed,
             fingerprint=user.fingerprint,
+            devices=[device.name for device in client.directory.devices_of(user.user) if device.revoked is None],
             verified=user.fingerprint in verified,
         )
         for user in users

@@ -76,6 +76,8 @@ class AccountView(View):
     handle: str
     admin: bool
     has_recovery_code: bool
+    only_admin: bool
+    url: str
 
 
 class LinkingView(View):
@@ -103,7 +105,7 @@ class ReadyView(StateView):
         directory: The length of the directory's log.
         verified: The number of compared fingerprints.
         transfers: Progress from 0 to 1, by blob id or outbox entry.
-        new_devices: The user's devices and recovery codes whose notice has not been dismissed.
+        new_devices: The user's devices and recovery codes that are not confirmed on this machine.
     """
 
     bus: str

@@ -11,6 +11,7 @@ const describeChange = (at, by) => `${formatDateTime(at)} by ${by}`;
 
 function Status({ device }) {
   if (device.current) return html`<${Badge} tone="info">This device<//>`;
+  if (device.unconfirmed && !device.revoked_at) return html`<${Badge} tone="warn">Not confirmed<//>`;
   if (!device.revoked_at) return html`<${Badge} tone="good">Active<//>`;
   return html`<${Badge}>${device.recovery ? "Replaced" : "Revoked"}<//>`;
 }
@@ -43,25 +44,25 @@ function DeviceList(devices) {
     <small>A device cannot revoke itself. To revoke this one, use another.</small>`;
 }
 
-const MissingCode = ({ admin }) => html`
+const MissingCode = ({ me }) => html`
   <p class="notice warn">
     You have none. If you lose your devices, you lose your user and its history.
-    ${admin && " If you are the only admin, nobody can manage the bus after that."}
+    ${me.admin && " If you are the only admin, nobody can manage the bus after that."}
   </p>
-  <button onClick=${createRecoveryCode}>Create a recovery code</button>`;
+  <button onClick=${() => createRecoveryCode(me)}>Create a recovery code</button>`;
 
-const ReplaceButton = () =>
-  html`<button class="quiet" onClick=${replaceRecoveryCode}>Replace the recovery code</button>`;
+const ReplaceButton = ({ me }) =>
+  html`<button class="quiet" onClick=${() => replaceRecoveryCode(me)}>Replace the recovery code</button>`;
 
 export const Devices = ({ state }) => html`
   <${Header} title="Devices" subtitle="Each can read all your rooms and history">
-    <button onClick=${addDevice}><${Icon} icon="plus" />Add a device</button>
+    <button onClick=${() => addDevice(state.me)}><${Icon} icon="plus" />Add a device</button>
   <//>
   <div class="page">
-    <${Loaded} resource=${useResource("devices", state.directory)}>${DeviceList}<//>
+    <${Loaded} resource=${useResource("devices", `${state.directory} ${state.new_devices.length}`)}>${DeviceList}<//>
     <section class="card recovery">
       <h2>Recovery code</h2>
       <p>${RECOVERY_PURPOSE}</p>
-      <${state.me.has_recovery_code ? ReplaceButton : MissingCode} admin=${state.me.admin} />
+      <${state.me.has_recovery_code ? ReplaceButton : MissingCode} me=${state.me} />
     </section>
   </div>`;

@@ -2,6 +2,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { post, sleep } from "../api.js";
 import { Command, ErrorText, Field, html, openDialog } from "../components.js";
+import { createRecoveryCode } from "./recovery-code.js";
 
 const RETRY_MS = 1000;
 
@@ -50,10 +51,10 @@ function showToken(name, { token, qr_code, local_url }) {
   const finish = openDialog({
     title: `Link ${name}`,
     body: html`
-    <p>Run this on the new machine within ten minutes, or paste it into <code>unibus ui</code> there. Keep this open.</p>
+    <p>Run this on the new machine within ten minutes, or paste it under Link a device in <code>unibus ui</code> there. Keep this open.</p>
     ${local_url && html`<${LocalAddressWarning} url=${local_url} />`}
     ${qr_code && html`<img class="qr-code" alt="The token as a QR code" src=${qr_code} />`}
-    <${Command} label="Join command" command="unibus join ${token}" />
+    <${Command} label="Link command" command="unibus device link ${token}" />
     <${Waiting} token=${token} onRequest=${onRequest} />`,
     onDismiss: () => withdraw(token),
   });
@@ -64,12 +65,20 @@ function showToken(name, { token, qr_code, local_url }) {
   }
 }
 
-export const addDevice = () =>
-  openDialog({
+export function addDevice(me) {
+  function createCode() {
+    finish();
+    createRecoveryCode(me);
+  }
+  const offer = html`
+    <p class="notice warn">You have no recovery code, so whoever steals one of your devices can take over your user.</p>
+    <p><button type="button" class="quiet" onClick=${createCode}>Create one first</button></p>`;
+  const finish = openDialog({
     title: "Add a device",
     submit: "Continue",
     body: html`
-    <p>It will be able to read all your rooms and history. Give a bot its own user instead.</p>
+    ${!me.has_recovery_code && offer}
+    <p>The new device will be able to read all your rooms and history. Give a bot its own user instead.</p>
     <${Field} label="Name" name="name" placeholder="laptop" required
       hint="Lower-case letters, digits, dots and dashes. Others can see it, and it can never be used again." />
     <${Field} label="Server address (optional)" name="url" placeholder="https://bus.example:8470"
@@ -78,3 +87,4 @@ export const addDevice = () =>
       showToken(name, await post("devices/invite", { name, url: url || null }));
     },
   });
+}

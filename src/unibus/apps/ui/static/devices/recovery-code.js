@@ -24,36 +24,38 @@ const confirmCode = (code, current) =>
     action: ({ retyped }) => post("recovery-code/register", { code, retyped, current }),
   });
 
-async function showNewCode({ current }) {
+async function showNewCode(me, current) {
   const code = await post("recovery-code/generate", { current });
   openDialog({
     title: "Write down your recovery code",
     submit: "I have written it down",
     body: html`
     <${Code} code=${code} />
-    <p>Keep it away from your devices. It is stored nowhere, and works only after you have typed it back.</p>`,
+    <p>Also write down the bus’s address: <code>${me.url}</code></p>
+    <p>Keep the code away from your devices. It is stored nowhere, and works only after you have typed it back.</p>`,
     action: () => confirmCode(code, current),
   });
 }
 
-export const createRecoveryCode = () =>
+export const createRecoveryCode = (me) =>
   openDialog({
     title: "Create a recovery code",
     submit: "Show the code",
     body: html`
     <p>${RECOVERY_PURPOSE}</p>
-    <p class="notice warn">Whoever has the code can take over your user, and a lost code cannot be replaced.</p>`,
-    action: showNewCode,
+    <p class="notice warn">Whoever has the code can take over your user, and a lost code cannot be replaced.</p>
+    ${me.only_admin && html`<p>You are the only admin. Appoint a second one first, under People: if you lose the code, you never can.</p>`}`,
+    action: () => showNewCode(me),
   });
 
-export const replaceRecoveryCode = () =>
+export const replaceRecoveryCode = (me) =>
   openDialog({
     title: "Replace the recovery code",
     submit: "Show the new code",
     body: html`
     <p>Do this if someone may have seen your code. It stops working once you have typed back the new one.</p>
     <${CodeField} label="Current recovery code" name="current" />`,
-    action: showNewCode,
+    action: ({ current }) => showNewCode(me, current),
   });
 
 const retryWithCode = (path, body, refusal) =>

@@ -181,6 +181,7 @@ class Reviewer:
 
     def _summarize(self, selected: Sequence[Record], add_undo: Callable[[Record, Change], Change]) -> list[Change]:
         """Merge repeated records, so that they cannot bury the others."""
+        selected = [part for record in selected for part in self._split(record)]
         if not self.is_own:
             grants = (record for record in selected if record.type in _GRANTS and self._subject(record) != self.user)
             selected = [record for record in grants if self._signer(record) in self.suspects]
@@ -195,11 +196,20 @@ class Reviewer:
             changes.append(add_undo(origins[key], change) if key in origins else change)
         return changes if self.is_own else [change for change in changes if change.undo]
 
+    def _split(self, record: Record) -> list[Record]:
+        """Naming a successor is a role change, which needs a line and a command of its own."""
+        if isinstance(record.body, bodies.RoomLeave) and (user := record.body.successor) and user != self.user:
+            return [record, record._replace(type="room.role", body=bodies.RoomSetRole(user=user, role="owner"))]
+        return [record]
+
     def _group(self, record: Record) -> object:
         return self._signer(record), record.type, self._subject(record), getattr(record.body, "role", None)
 
     def _find_origins(self, selected: Sequence[Record]) -> list[Record]:
-        """Return the records to undo: per subject, the first by a suspect, and the first by others before that."""
+        """Return the records to undo: per subject, the first, and after another's also a suspect's first promotion.
+
+        Undoing a suspect's later removal or demotion would restore what a go-between had granted.
+        """
         origins: dict[str, dict[bool, Record]] = {}
         for record in selected:
             signer, subject = self._signer(record), self._subject(record)
@@ -208,7 +218,7 @@ class Reviewer:
                 origins.pop(subject, None)  # the user has decided, or a member has left of their own accord
             elif subject not in origins or record.type == ("room.accept" if subject == self.user else "room.add"):
                 origins[subject] = {is_suspect: record}
-            elif is_suspect and subject != self.user:
+            elif is_suspect and subject != self.user and getattr(record.body, "role", None) in {"owner", "admin"}:
                 origins[subject].setdefault(is_suspect, record)
         return [record for records in origins.values() for record in records.values()]
 
@@ -218,8 +228,6 @@ class Reviewer:
                 return "created a recovery code"
             case bodies.DeviceRevoke(devices=keys):
                 return f"revoked {', '.join(self.directory.devices[DeviceId(key)].name for key in keys)}"
-            case bodies.RoomLeave(successor=str(successor)):
-                return f"left the room and made {self.directory.handle_of(successor)} owner"
             case bodies.RoomRetention() as body:
                 return f"set retention to {' '.join(_retention_options(body)) or 'no limit'}"
         fields = dict(record.body) | {"user": self.directory.handle_of(self._subject(record))}

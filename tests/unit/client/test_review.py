@@ -134,7 +134,8 @@ def test_replacement_that_an_admin_adds_the_user_to_is_listed(world: Theft) -> N
     fake = world.create_room("ops", by="cyd")
     world.add(fake, "ada", by="cyd")
     assert world.review(world.room) == [
-        ("ada left the room and made bob owner", f"unibus room add {world.room} ada --role owner")
+        ("ada left the room", f"unibus room add {world.room} ada --role owner"),
+        ("ada made bob owner", f"unibus room role {world.room} bob member"),
     ]
     assert world.review(fake) == []
     assert world.review(fake, is_namesake=True) == [("cyd added ada as member", f"unibus room leave {fake}")]
@@ -158,3 +159,22 @@ def test_earlier_retention_is_restored(world: Theft, seconds: int, size: int, re
     ((text, undo),) = world.review(world.room)
     *_, age, _, limit = undo.split()
     assert (text, parse_duration(age), parse_size(limit)) == ("ada set retention to --age 1m x2", restored, size)
+
+
+@pytest.mark.parametrize("removes", [False, True])
+def test_undo_never_restores_what_a_go_between_granted(world: Theft, removes: bool) -> None:
+    world.add(world.room, "cyd", "owner")
+    if removes:
+        world.add(world.room, "eve", "owner", by="cyd")
+        world.remove(world.room, "eve")
+    else:
+        world.change(RoomSetRole(user=user("bob"), role="owner"), by="cyd")
+        world.change(RoomSetRole(user=user("bob"), role="member"))
+    assert [undo for _, *undo in world.review(world.room)] == [[], [], [f"unibus room remove {world.room} cyd"]]
+
+
+def test_repeated_leaving_does_not_hide_a_successor(world: Theft) -> None:
+    for successor in (user("bob"), None):
+        world.add(world.room, "cyd", "owner")
+        world.change(RoomLeave(successor=successor), by="cyd")
+    assert ("cyd made bob owner", f"unibus room role {world.room} bob member") in world.review(world.room)

@@ -125,7 +125,10 @@ class AbandonedRoomPurger:
         if state.key_recipients(directory):  # an invitee can still accept
             return None
         revocation = max((directory.users[user].revoked or 0 for user in state.roles), default=0)
-        log_name, sequence = (DIRECTORY, revocation) if revocation else (room_log(room), state.head.sequence)
+        last_change = await self._read_time(room_log(room), state.head.sequence)
+        return max(last_change, await self._read_time(DIRECTORY, revocation)) if revocation else last_change
+
+    async def _read_time(self, log_name: str, sequence: int) -> int:
         entries = await self._store.entries(log_name, sequence - 1, 1)
         if not entries:
             raise StorageUnavailableError(

@@ -10,7 +10,7 @@ from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
 from unibus.crypto.encoding import b64u
 from unibus.errors import BrokerUnavailableError, ForbiddenError, NotFoundError, StorageUnavailableError
-from unibus.model.bodies import RoomAccept
+from unibus.model.bodies import RoomAccept, RoomArchive, RoomLeave
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD, AbandonedRoomPurger
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.migration_log import MIGRATION_LOG
@@ -142,6 +142,18 @@ async def test_grace_period_starts_at_last_revocation(scenario: Scenario) -> Non
     scenario.now += 1
     await scenario.purger().sweep()
     assert scenario.messages.counts == {scenario.shared.id: 7}
+
+
+async def test_earlier_revocation_does_not_shorten_grace_period(scenario: Scenario) -> None:
+    await scenario.revoke("eve")
+    await scenario.revoke("bob")
+    scenario.dir_builder.at = SIGNED_AT + 200
+    for body in (RoomArchive(), RoomLeave()):
+        await scenario.node.commit("ada", scenario.shared, scenario.shared.sign("ada", body))
+    for seconds, counts in ((199, {scenario.shared.id: 7}), (200, {})):
+        scenario.now = SIGNED_AT + GRACE_PERIOD + seconds
+        await scenario.purger().sweep()
+        assert scenario.messages.counts == counts
 
 
 async def test_only_admin_can_purge_immediately(scenario: Scenario) -> None:

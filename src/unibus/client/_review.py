@@ -156,7 +156,8 @@ class Reviewer:
             if self._subject(record) == self.user in room.roles and not room.role_at(self.user, record.sequence - 1):
                 undo = self._leave(room, record)
                 return replace(change, undo=undo, can_leave=len(undo) == 1 and record.type != "room.create")
-            undo = () if room.archived else self._undo_in_room(room, records, record)
+            undo = self._undo_in_room(room, records, record)
+            undo = tuple(command for command in undo if not room.archived or command.startswith("unibus room remove"))
             return replace(change, undo=undo, needs_owner=bool(undo) and room.roles.get(self.user) != "owner")
 
         return [replace(change, room=name, room_id=room.id) for change in self._summarize(selected, add_undo)]

@@ -59,7 +59,7 @@ async def fill(room: Room, disks: list[Path]) -> None:
     await repeat_until_refused(lambda: room.send(os.urandom(50_000)))
     for disk in disks:  # records are too small to fill what the quotas leave
         usage = shutil.disk_usage(disk)
-        assert usage.free > reserve_size(usage.total) * REPAIR
+        assert usage.free > reserve_size(usage.total) * CLEANUP
     leave_free(disks, 1.01)
     assert await repeat_until_refused(lambda: room.set_topic(os.urandom(100).hex())) == [DISK_LOW]
 
@@ -90,16 +90,18 @@ async def check_revocations(connect: Connect, disks: list[Path]) -> None:
         ):
             with pytest.raises(QuotaExceededError, match="low on disk space"):
                 await write()
-        await ops.remove("eve")
-
-        await set_free((REPAIR + CLEANUP) / 2)
-        with pytest.raises(QuotaExceededError, match="low on disk space"):
-            await ops.remove("bob")
         await ops.set_retention(max_age=3600, max_bytes=None)
         with pytest.raises(QuotaExceededError, match="low on disk space"):
             await ops.set_retention(max_age=7200, max_bytes=MIB)
 
-        await set_free(CLEANUP * 0.9)
+        await set_free((REPAIR + CLEANUP) / 2)
+        with pytest.raises(QuotaExceededError, match="low on disk space"):
+            await ops.set_retention(max_age=1800, max_bytes=None)
+        await ops.remove("eve")
+
+        await set_free(REPAIR * 0.9)
+        with pytest.raises(QuotaExceededError, match="low on disk space"):
+            await ops.remove("bob")
         await ada.revoke_user("mallory")
     async with connect("ada") as ada, connect("bob") as bob:
         await bob.devices.revoke(["stolen"])

@@ -129,6 +129,12 @@ def test_role_is_restored_unless_the_room_is_archived(world: Theft) -> None:
     assert world.review(world.room) == [("bob archived the room",), ("ada made bob owner",)]
 
 
+def test_accomplice_is_removed_from_an_archived_room(world: Theft) -> None:
+    world.add(world.room, "eve")
+    world.change(RoomArchive())
+    assert world.review(world.room)[1] == ("ada added eve as member", f"unibus room remove {world.room} eve")
+
+
 def test_replacement_that_an_admin_adds_the_user_to_is_listed(world: Theft) -> None:
     world.change(RoomLeave(successor=user("bob")))
     fake = world.create_room("ops", by="cyd")

@@ -1,7 +1,8 @@
 """Keeps a reserve of free space on the disks that hold the records, so that a revocation can always be stored.
 
-Ordinary writes stop at the reserve. Repairs in rooms, which can be large and many, may use half of it, and a shorter
-retention another quarter. The rest is left to the directory's repairs, which are never refused.
+Ordinary writes stop at the reserve. Those that free space may use half of it. Any member can repeat them, so repairs in
+rooms, which can be large and many, have another quarter. The rest is for the directory's repairs, which are never
+refused.
 """
 
 import contextlib
@@ -21,7 +22,7 @@ from unibus.model.room import VerifiedRoom
 from unibus.model.sizes import format_size
 from unibus.server.services.repairs import is_repair
 
-ORDINARY, REPAIR, CLEANUP, REVOCATION = 1.0, 0.5, 0.25, -math.inf
+ORDINARY, CLEANUP, REPAIR, REVOCATION = 1.0, 0.5, 0.25, -math.inf
 """The fraction of the reserve that each kind of write must leave free."""
 DISK_LOW = "the bus is low on disk space and keeps the rest for revocations: delete blobs, or ask the operator for more"
 _WARNING_RATIO = 1.5
@@ -54,7 +55,7 @@ def fraction_to_keep(record: Record, directory: Directory, room: VerifiedRoom | 
         limits = (body.seconds, room.retention.seconds), (body.bytes, room.retention.bytes)
         changes = {(new or math.inf) < (old or math.inf) for new, old in limits if new != old}
         return CLEANUP if changes == {True} else ORDINARY
-    return REPAIR if isinstance(body, RoomDelete) else ORDINARY
+    return CLEANUP if isinstance(body, RoomDelete) else ORDINARY
 
 
 class SpaceReserve:

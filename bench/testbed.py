@@ -10,8 +10,8 @@ from nats.aio.client import Client as Nats
 
 from bench.support.processes import HttpReference, Server, daemon, nats_client, plain_nats, run_http_reference
 from unibus.client.client import Client, connect
-from unibus.client.identities.bootstrap import create_bus
 from unibus.client.room import Room
+from unibus.client.setup.bootstrap import create_bus
 from unibus.crypto.identity import Identity
 from unibus.server.data_dir import TOKEN_FILE
 

@@ -14,7 +14,7 @@ from bench.support.datasets import build_bus, build_room, write_store
 from bench.support.processes import daemon, make_directory
 from bench.testbed import Testbed
 from unibus import Identity, connect
-from unibus.client.join import redeem_token
+from unibus.client.setup.join import redeem_token
 
 
 async def link_device(url: str, identity: Identity, state: Path) -> Sample:

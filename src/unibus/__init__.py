@@ -12,25 +12,9 @@ from unibus._util.version import __version__
 if TYPE_CHECKING:
     from unibus import errors
     from unibus.client._blobs.manifests import Blob
-    from unibus.client._bot_chain import BotChains
-    from unibus.client._events import Event
-    from unibus.client._http.health import NodeHealth, fetch_health
-    from unibus.client._logs.history import RoomChange
-    from unibus.client._logs.invitations import Invitation
-    from unibus.client._revocation import AffectedRoom, Revocation
-    from unibus.client._sending.batching import PublishFuture
-    from unibus.client._signals.requests import Request
-    from unibus.client._signals.rules import EphemeralMessage
-    from unibus.client.bot import Bot
-    from unibus.client.client import Client, connect
-    from unibus.client.devices import Devices
-    from unibus.client.enrollment import Enrollment, init_profile, join_profile, link_profile, recover_profile
-    from unibus.client.identities.bootstrap import create_bus
-    from unibus.client.identities.identity_file import load_identity, new_identity
-    from unibus.client.join import join_bus
-    from unibus.client.messages import START, Message, Position, Receipt, RejectedFrame, StartPosition, parse_position
-    from unibus.client.outages import is_outage, retry_outages
-    from unibus.client.profiles import (
+    from unibus.client._bots.chains import BotChains
+    from unibus.client._config.identity_file import load_identity, new_identity
+    from unibus.client._config.profiles import (
         Profile,
         current_profile_name,
         list_profiles,
@@ -40,9 +24,25 @@ if TYPE_CHECKING:
         save_profile,
         use_profile,
     )
-    from unibus.client.queue import Job, Queue
-    from unibus.client.rollback import RolledBackLog, UndoneChange, accept_rollback
+    from unibus.client._http.health import NodeHealth, fetch_health
+    from unibus.client._logs.history import RoomChange
+    from unibus.client._logs.invitations import Invitation
+    from unibus.client._membership.devices import Devices
+    from unibus.client._membership.events import Event
+    from unibus.client._membership.revocation import AffectedRoom, Revocation
+    from unibus.client._queues.queue import Job, Queue
+    from unibus.client._sending.batching import PublishFuture
+    from unibus.client._signals.requests import Request
+    from unibus.client._signals.rules import EphemeralMessage
+    from unibus.client.bot import Bot
+    from unibus.client.client import Client, connect
+    from unibus.client.messages import START, Message, Position, Receipt, RejectedFrame, StartPosition, parse_position
+    from unibus.client.outages import is_outage, retry_outages
     from unibus.client.room import Room
+    from unibus.client.setup.bootstrap import create_bus
+    from unibus.client.setup.enrollment import Enrollment, init_profile, join_profile, link_profile, recover_profile
+    from unibus.client.setup.join import join_bus
+    from unibus.client.setup.rollback import RolledBackLog, UndoneChange, accept_rollback
     from unibus.crypto.fingerprint import fingerprint
     from unibus.crypto.identity import Identity
     from unibus.crypto.invites import InviteToken, read_token
@@ -126,19 +126,19 @@ __all__ = [
 ]
 
 _EXPORT_MODULES = {
-    "AffectedRoom": "unibus.client._revocation",
+    "AffectedRoom": "unibus.client._membership.revocation",
     "START": "unibus.client.messages",
     "Attachment": "unibus.model.headers",
     "Blob": "unibus.client._blobs.manifests",
     "Bot": "unibus.client.bot",
-    "BotChains": "unibus.client._bot_chain",
+    "BotChains": "unibus.client._bots.chains",
     "Client": "unibus.client.client",
     "Device": "unibus.model.directory.state",
     "DeviceId": "unibus.crypto.nkeys",
-    "Devices": "unibus.client.devices",
+    "Devices": "unibus.client._membership.devices",
     "DirectoryState": "unibus.model.directory.state",
-    "Enrollment": "unibus.client.enrollment",
-    "Event": "unibus.client._events",
+    "Enrollment": "unibus.client.setup.enrollment",
+    "Event": "unibus.client._membership.events",
     "Invitation": "unibus.client._logs.invitations",
     "History": "unibus.model.bodies",
     "Identity": "unibus.crypto.identity",
@@ -146,15 +146,15 @@ _EXPORT_MODULES = {
     "InviteToken": "unibus.crypto.invites",
     "Message": "unibus.client.messages",
     "Position": "unibus.client.messages",
-    "Profile": "unibus.client.profiles",
+    "Profile": "unibus.client._config.profiles",
     "Request": "unibus.client._signals.requests",
     "Receipt": "unibus.client.messages",
     "RejectedFrame": "unibus.client.messages",
-    "Revocation": "unibus.client._revocation",
+    "Revocation": "unibus.client._membership.revocation",
     "Role": "unibus.model.bodies",
-    "RolledBackLog": "unibus.client.rollback",
-    "UndoneChange": "unibus.client.rollback",
-    "accept_rollback": "unibus.client.rollback",
+    "RolledBackLog": "unibus.client.setup.rollback",
+    "UndoneChange": "unibus.client.setup.rollback",
+    "accept_rollback": "unibus.client.setup.rollback",
     "Room": "unibus.client.room",
     "RoomChange": "unibus.client._logs.history",
     "NodeHealth": "unibus.client._http.health",
@@ -163,34 +163,34 @@ _EXPORT_MODULES = {
     "RoomRole": "unibus.model.bodies",
     "RoomState": "unibus.model.room.state",
     "StartPosition": "unibus.client.messages",
-    "Job": "unibus.client.queue",
-    "Queue": "unibus.client.queue",
+    "Job": "unibus.client._queues.queue",
+    "Queue": "unibus.client._queues.queue",
     "UnibusError": "unibus.errors",
     "User": "unibus.model.directory.state",
     "check_handle": "unibus.model.names",
     "connect": "unibus.client.client",
-    "create_bus": "unibus.client.identities.bootstrap",
-    "current_profile_name": "unibus.client.profiles",
+    "create_bus": "unibus.client.setup.bootstrap",
+    "current_profile_name": "unibus.client._config.profiles",
     "fetch_health": "unibus.client._http.health",
     "fingerprint": "unibus.crypto.fingerprint",
-    "init_profile": "unibus.client.enrollment",
+    "init_profile": "unibus.client.setup.enrollment",
     "is_outage": "unibus.client.outages",
-    "join_bus": "unibus.client.join",
-    "join_profile": "unibus.client.enrollment",
-    "link_profile": "unibus.client.enrollment",
-    "list_profiles": "unibus.client.profiles",
-    "load_identity": "unibus.client.identities.identity_file",
-    "load_profile": "unibus.client.profiles",
-    "new_identity": "unibus.client.identities.identity_file",
+    "join_bus": "unibus.client.setup.join",
+    "join_profile": "unibus.client.setup.enrollment",
+    "link_profile": "unibus.client.setup.enrollment",
+    "list_profiles": "unibus.client._config.profiles",
+    "load_identity": "unibus.client._config.identity_file",
+    "load_profile": "unibus.client._config.profiles",
+    "new_identity": "unibus.client._config.identity_file",
     "new_recovery_code": "unibus.crypto.recovery",
     "parse_position": "unibus.client.messages",
     "read_token": "unibus.crypto.invites",
-    "recover_profile": "unibus.client.enrollment",
-    "remove_profile": "unibus.client.profiles",
-    "resolve_profile": "unibus.client.profiles",
+    "recover_profile": "unibus.client.setup.enrollment",
+    "remove_profile": "unibus.client._config.profiles",
+    "resolve_profile": "unibus.client._config.profiles",
     "retry_outages": "unibus.client.outages",
-    "save_profile": "unibus.client.profiles",
-    "use_profile": "unibus.client.profiles",
+    "save_profile": "unibus.client._config.profiles",
+    "use_profile": "unibus.client._config.profiles",
 }
 
 

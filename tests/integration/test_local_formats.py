@@ -22,11 +22,11 @@ from unibus.apps.gateway.tokens import Token, TokenStore
 from unibus.apps.ui.instance import Instance
 from unibus.apps.ui.preferences import Preferences
 from unibus.client._blobs.resume import FileUploadJournal
+from unibus.client._config.profiles import draft_profile
 from unibus.client._state.cursors import DurableCursor
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.bot import _record_first_run
 from unibus.client.messages import Bookmark
-from unibus.client.profiles import draft_profile
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import CARD_TYP, check_card_version, read_card

@@ -14,7 +14,7 @@ from tests.support.daemon import Daemon, fork
 from tests.support.processes import wait_nats_server_exit
 from unibus import Profile
 from unibus.apps.ui.account import Account
-from unibus.client.identities.identity_file import save_identity
+from unibus.client._config.identity_file import save_identity
 
 
 class RestartableNode:

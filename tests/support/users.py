@@ -8,7 +8,7 @@ from tests.support.builders import first_identity, identity, move_to_device
 from tests.support.internals import context_of
 from unibus import Client
 from unibus.client._http.api import ControlApi
-from unibus.client.identities.bootstrap import create_bus
+from unibus.client.setup.bootstrap import create_bus
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity

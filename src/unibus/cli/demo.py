@@ -100,10 +100,10 @@ async def run_daemon(data_dir: Path) -> AsyncIterator[str]:
 
 
 async def _run_scenario(reporter: StepReporter, url: str, home: Path) -> None:
+    from unibus.client._config.identity_file import new_identity
     from unibus.client._http.health import fetch_health
     from unibus.client.client import connect
-    from unibus.client.identities.bootstrap import create_bus
-    from unibus.client.identities.identity_file import new_identity
+    from unibus.client.setup.bootstrap import create_bus
 
     health = await fetch_health(url, 5)
     reporter.step(

@@ -15,14 +15,14 @@ from typing import Any, TypeVar
 from unibus._util.tasks import BackgroundTasks, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._backoff import backoff_delays
-from unibus.client._bot_chain import DEFAULT_MAX_DEPTH, BotChains
-from unibus.client._bot_policy import AllowList, explain_command_age, explain_earlier
+from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
+from unibus.client._bots.policy import AllowList, explain_command_age, explain_earlier
+from unibus.client._config.profiles import Profile, resolve_profile
+from unibus.client._queues.queue import check_queue_name
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, bookmark_after
 from unibus.client.outages import is_outage, retry_outages
-from unibus.client.profiles import Profile, resolve_profile
-from unibus.client.queue import check_queue_name
 from unibus.client.room import Room
 from unibus.errors import (
     BrokerUnavailableError,

@@ -11,25 +11,25 @@ from typing import get_args
 from yarl import URL
 
 from unibus.client._admin.backup import fetch_backup, verify_node
-from unibus.client._consent import accept_invitation, decline_invitation, open_direct_room
+from unibus.client._config.identity_file import load_identity
+from unibus.client._config.profiles import Profile, resolve_profile
 from unibus.client._context import ClientContext
-from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import claimed_bus_id, uninitialized_node_error
 from unibus.client._http.health import NodeHealth, check_node
 from unibus.client._http.tls import resolve_tls_context, warn_if_unused
-from unibus.client._invites import new_token, wait_until_used
 from unibus.client._logs.invitations import Invitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, MissingRoomHandler
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.replica import LogReplica
-from unibus.client._revocation import Revocation, review, update_rooms
+from unibus.client._membership.consent import accept_invitation, decline_invitation, open_direct_room
+from unibus.client._membership.devices import Devices
+from unibus.client._membership.events import Event, EventStream
+from unibus.client._membership.invites import new_token, wait_until_used
+from unibus.client._membership.revocation import Revocation, review, update_rooms
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.outbox import SEND_TIMEOUT
 from unibus.client._state.trust_store import TrustStore
-from unibus.client.devices import Devices
-from unibus.client.identities.identity_file import load_identity
-from unibus.client.profiles import Profile, resolve_profile
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity, check_card_version, read_card
 from unibus.crypto.invites import InviteToken

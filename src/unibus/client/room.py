@@ -12,12 +12,13 @@ from pydantic import ValidationError
 from unibus.client._blobs.blobs import RoomBlobs, ignore_progress
 from unibus.client._blobs.manifests import Blob
 from unibus.client._blobs.upload import TransferProgress
-from unibus.client._bot_chain import next_mark
+from unibus.client._bots.chains import next_mark
 from unibus.client._context import ClientContext
 from unibus.client._deletion import build_deletion, count_remaining, delete_attachments
 from unibus.client._logs.history import RoomChange, fetch_changes
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.topic import check_topic
+from unibus.client._queues.queue import Queue
 from unibus.client._reading.history import read_page
 from unibus.client._reading.reader import RewindRange, RoomReader
 from unibus.client._room_session import RoomSession
@@ -42,7 +43,6 @@ from unibus.client.messages import (
     to_bytes,
     to_position,
 )
-from unibus.client.queue import Queue
 from unibus.errors import InvalidInputError, NotFoundError, VerificationError, is_rollback
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.room.rules import check_may_delete

@@ -11,7 +11,7 @@ from tests.support.builders import identity
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.users import add_moved_user, create_test_bus
 from unibus import Identity, connect
-from unibus.client.identities.identity_file import load_identity, new_identity, save_identity, state_path
+from unibus.client._config.identity_file import load_identity, new_identity, save_identity, state_path
 
 UserFactory = Callable[[str], CliUser]
 ROOM_COUNT = 70

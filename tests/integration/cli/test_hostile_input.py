@@ -16,10 +16,10 @@ from yarl import URL
 
 import unibus
 from tests.support.builders import identity
+from unibus.client._config.identity_file import save_identity
 from unibus.client._http.nodes import endpoint_url, merge_nodes, shareable_nodes
 from unibus.client._http.proxy import proxy_for
 from unibus.client._nats.dialer import nats_addresses
-from unibus.client.identities.identity_file import save_identity
 from unibus.crypto.invites import InviteToken
 from unibus.errors import UnibusError
 from unibus.model.api.schemas import BusView

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.integration.cli.conftest import UserFactory
-from unibus.client.identities.identity_file import state_path
+from unibus.client._config.identity_file import state_path
 
 
 def test_accept_and_decline(add_user: UserFactory) -> None:

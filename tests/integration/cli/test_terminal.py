@@ -20,8 +20,8 @@ from tests.support.pki import LocalCA
 from tests.support.world import world_with_history
 from unibus import InviteToken, connect, read_token
 from unibus.cli.node.health import summary_rows
+from unibus.client._config.identity_file import load_identity, save_identity, state_path
 from unibus.client._http.api import WAIT_NOTICE_DELAY
-from unibus.client.identities.identity_file import load_identity, save_identity, state_path
 from unibus.model.api.health import BrokerStatus, Health, StoreStatus
 from unibus.model.records import DIRECTORY
 

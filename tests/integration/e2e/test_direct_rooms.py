@@ -13,8 +13,8 @@ from tests.support.direct_rooms import write_at_once
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
 from unibus import Profile
-from unibus.client.identities.identity_file import save_identity, state_path
-from unibus.client.rollback import accept_rollback
+from unibus.client._config.identity_file import save_identity, state_path
+from unibus.client.setup.rollback import accept_rollback
 from unibus.crypto.encoding import b64u
 from unibus.errors import ConstraintError, LimitReachedError, NotFoundError, VerificationError
 from unibus.model.records import room_id

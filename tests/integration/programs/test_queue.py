@@ -544,7 +544,7 @@ def test_replica_keeps_a_command_that_is_too_old(
     bus: TemporaryBus, room: sync.Room, handle: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     calls: list[str] = []
-    monkeypatch.setattr("unibus.client._bot_policy.MAX_CLOCK_SKEW", 0)
+    monkeypatch.setattr("unibus.client._bots.policy.MAX_CLOCK_SKEW", 0)
     bot = replica(calls, max_command_age=0)
 
     @bot.on_message

@@ -9,7 +9,7 @@ from tests.support.builders import identity
 from tests.support.cli import UNIBUS
 from tests.support.cluster import Cluster, open_cluster
 from tests.support.internals import context_of
-from unibus.client.identities.identity_file import save_identity
+from unibus.client._config.identity_file import save_identity
 from unibus.errors import ConstraintError, ForbiddenError, NotFoundError
 
 pytestmark = pytest.mark.slow

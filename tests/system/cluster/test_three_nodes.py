@@ -24,7 +24,7 @@ from tests.support.load import assert_delivered_once_in_order, send_numbered
 from tests.support.processes import nats_server_pids
 from tests.system.cluster.workload import add_users_until
 from unibus.client._http.session import SignedSession
-from unibus.client.identities.bootstrap import create_bus
+from unibus.client.setup.bootstrap import create_bus
 from unibus.crypto.httpsig import NONCE_HEADER
 from unibus.deploy.ports import free_nodes
 from unibus.errors import (

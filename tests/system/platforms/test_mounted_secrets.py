@@ -8,13 +8,13 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from unibus.client.identities.identity_file import new_identity
+from unibus.client._config.identity_file import new_identity
 
 # Privileges are dropped after the imports, because the checkout may be private.
 _PROGRAM = """
 import os, sys, platformdirs
 from pathlib import Path
-from unibus.client.identities.identity_file import state_path
+from unibus.client._config.identity_file import state_path
 from unibus import Identity
 Identity.from_secret(bytes(32))  # cryptography imports lazily
 os.setgid(4321)

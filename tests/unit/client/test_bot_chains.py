@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import pytest
 
 from unibus import BotChains, Message, Position
-from unibus.client._bot_chain import next_mark
+from unibus.client._bots.chains import next_mark
 from unibus.client.messages import BotMark, FrameInfo, encode_message
 from unibus.model.headers import split_headers
 
@@ -87,7 +87,7 @@ def test_relayed_false_marks_do_not_cut_off_results() -> None:
 
 
 def test_old_chains_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("unibus.client._bot_chain.MAX_REMEMBERED", 10)
+    monkeypatch.setattr("unibus.client._bots.chains.MAX_REMEMBERED", 10)
     chains, messages = BotChains(), [make_message("bot", BotMark(3, "old")) for _ in range(4)]
     assert [len(answer(chains, "me", message)) for message in messages] == [1, 1, 1, 0]
     for number in range(10):

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from unibus import Profile, load_profile, remove_profile, resolve_profile, save_profile
-from unibus.client.profiles import draft_profile
+from unibus.client._config.profiles import draft_profile
 from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError
 
 WORK = Profile("work", "https://work", Path("/a.nk"), "bus", Path("/ca.pem"), Path("/me.pem"), Path("/state"))

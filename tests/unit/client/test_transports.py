@@ -5,11 +5,11 @@ import ssl
 import pytest
 from yarl import URL
 
-from unibus.client._doctor import check_clock
 from unibus.client._http.nodes import endpoint_url, parse_url
 from unibus.client._http.proxy import proxy_for
 from unibus.client._nats.dialer import nats_addresses
 from unibus.client._state.trust_store import FALLBACK_TTL, TrustStore
+from unibus.client.setup.doctor import check_clock
 from unibus.errors import InvalidInputError
 from unibus.model.api.schemas import BusView
 

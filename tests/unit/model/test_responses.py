@@ -5,8 +5,8 @@ import json
 import pytest
 
 from unibus import is_outage
-from unibus.client._doctor import _check_http
 from unibus.client._http.nodes import parse_url
+from unibus.client.setup.doctor import _check_http
 from unibus.deploy.health import parse_health
 from unibus.deploy.posture import NodeReport, find_faults
 from unibus.errors import InvalidInputError, NoQuorumError

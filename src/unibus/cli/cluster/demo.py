@@ -52,9 +52,9 @@ async def _run_demo(reporter: StepReporter) -> None:
 
 async def _run_scenario(reporter: StepReporter, cluster: "LocalNodes", home: Path) -> None:
     from unibus.cli.cluster.local_nodes import find_bootstrap_token
+    from unibus.client._config.identity_file import new_identity
     from unibus.client.client import connect
-    from unibus.client.identities.bootstrap import create_bus
-    from unibus.client.identities.identity_file import new_identity
+    from unibus.client.setup.bootstrap import create_bus
 
     print_note(f"starting {len(cluster.nodes)} nodes (about ten seconds)")
     for node in cluster.nodes:

@@ -15,8 +15,8 @@ def command(context: click.Context, cli: CliContext) -> None:
     Checks DNS, TLS, HTTP, the clock, your identity, your state file and both NATS transports of each node, and says
     how to fix what fails. Exits with status 1 if a node cannot be used. One working transport is enough.
     """
-    from unibus.client._doctor import diagnose
     from unibus.client._http.nodes import parse_urls
+    from unibus.client.setup.doctor import diagnose
 
     nodes, failed = parse_urls(cli.url), False
     for node in nodes:

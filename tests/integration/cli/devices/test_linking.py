@@ -10,7 +10,7 @@ import unibus
 from tests.integration.cli.devices.conftest import MachineFactory
 from tests.support.cli import CliUser, interrupt
 from tests.support.cli_devices import LINK, active_devices, fail, history, link, on_terminal, succeed, waiting
-from unibus.client import devices
+from unibus.client._membership import devices
 
 WRONG_DIGITS = "0" * 20
 

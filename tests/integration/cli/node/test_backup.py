@@ -18,7 +18,7 @@ from tests.integration.client.fake_control_plane import serve_control_plane
 from tests.support.builders import identity, with_flipped_bit
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser
 from tests.support.world import world_with_history
-from unibus.client.identities.identity_file import save_identity
+from unibus.client._config.identity_file import save_identity
 from unibus.model.records import DIRECTORY
 from unibus.server.broker.process import binary
 

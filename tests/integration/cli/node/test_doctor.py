@@ -11,8 +11,8 @@ import pytest
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
 from unibus._util.version import full_version
+from unibus.client._config.identity_file import state_path
 from unibus.client._state.trust_store import TrustStore
-from unibus.client.identities.identity_file import state_path
 from unibus.crypto.heads import Head
 from unibus.model.records import DIRECTORY, room_log
 

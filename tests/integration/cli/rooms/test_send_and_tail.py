@@ -12,7 +12,7 @@ import pytest
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser, interrupt
 from tests.support.internals import context_of
 from unibus import connect, load_identity
-from unibus.client.identities.identity_file import state_path
+from unibus.client._config.identity_file import state_path
 from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.model.subjects import room_messages
 

@@ -10,7 +10,7 @@ import pytest
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliDaemon, CliUser
 from unibus import connect
-from unibus.client.identities.identity_file import load_identity, state_path
+from unibus.client._config.identity_file import load_identity, state_path
 
 pytestmark = pytest.mark.slow
 

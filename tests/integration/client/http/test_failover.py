@@ -28,7 +28,7 @@ from unibus import Client, connect
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.changes import SignedChange
 from unibus.client._state.trust_store import TrustStore
-from unibus.client.identities.bootstrap import create_bus
+from unibus.client.setup.bootstrap import create_bus
 from unibus.errors import (
     BootstrapTokenError,
     ForbiddenError,

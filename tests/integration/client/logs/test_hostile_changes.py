@@ -12,8 +12,8 @@ from tests.integration.client.fake_control_plane import FakeControlPlane, Handle
 from tests.support.builders import SIGNED_AT, identity, user, user_key
 from unibus import connect
 from unibus.client._logs.changes import SignedChange
-from unibus.client.join import join_bus
 from unibus.client.room import Room
+from unibus.client.setup.join import join_bus
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey

@@ -13,9 +13,9 @@ from tests.support.internals import context_of
 from tests.support.world import World
 from unibus import Bot, Profile, accept_rollback, connect
 from unibus._util.tasks import cancel_tasks
-from unibus.client._doctor import _check_state
+from unibus.client._config.identity_file import save_identity
 from unibus.client._state.trust_store import TrustStore
-from unibus.client.identities.identity_file import save_identity
+from unibus.client.setup.doctor import _check_state
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.heads import Head, digest
 from unibus.errors import (

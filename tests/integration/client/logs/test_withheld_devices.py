@@ -14,7 +14,7 @@ from tests.support.world import World
 from unibus import InviteToken, connect, new_recovery_code, recover_profile
 from unibus.client._logs.changes import SignedChange
 from unibus.client._state.trust_store import REVOCATION_GRACE_PERIOD
-from unibus.client.join import redeem_token
+from unibus.client.setup.join import redeem_token
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.recovery import recovery_identity
 from unibus.errors import LogInvalidError, LogRolledBackError, UnknownUserError, VerificationError

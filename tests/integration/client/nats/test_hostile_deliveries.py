@@ -16,10 +16,10 @@ from tests.support.internals import context_of, new_sealer, session_of
 from tests.support.world import World
 from unibus import START, Bot, Client, Message, Profile, RejectedFrame, connect
 from unibus._util.tasks import cancel_tasks
+from unibus.client._config.identity_file import save_identity
 from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.client._reading.reader import RoomReader
 from unibus.client._reading.validator import IDLE_GRACE_PERIOD
-from unibus.client.identities.identity_file import save_identity
 from unibus.errors import (
     EpochHiddenError,
     FrameInvalidError,

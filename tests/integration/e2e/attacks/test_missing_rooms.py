@@ -11,7 +11,7 @@ from tests.support.builders import identity
 from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import StartDaemon
-from unibus.client.identities.identity_file import save_identity, state_path
+from unibus.client._config.identity_file import save_identity, state_path
 from unibus.errors import RoomMissingError
 
 

@@ -18,7 +18,7 @@ from tests.support.clients import TIMEOUT, BusEndpoint, nats_url
 from tests.support.proxies import Proxy, StreamPair
 from unibus import Bot, Message, Profile
 from unibus._util.tasks import cancel_tasks
-from unibus.client.identities.identity_file import save_identity
+from unibus.client._config.identity_file import save_identity
 
 
 class RewindingProxy(Proxy):

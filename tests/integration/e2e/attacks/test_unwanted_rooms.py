@@ -13,8 +13,8 @@ from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.proxies import Proxy, StreamPair
 from unibus import Bot, Message, Profile
 from unibus._util.tasks import cancel_tasks, wait_first
+from unibus.client._config.identity_file import save_identity, state_path
 from unibus.client._state.trust_store import TrustStore
-from unibus.client.identities.identity_file import save_identity, state_path
 from unibus.errors import ConstraintError, InvalidInputError, LimitReachedError, LogInvalidError, NotFoundError
 
 

@@ -24,8 +24,8 @@ from tests.support.node_options import StartDaemon, StartNode, node_options
 from tests.support.restore import restore_backdated
 from unibus.client._admin.backup import fetch_backup
 from unibus.client._http.progress import read_progress
-from unibus.client.identities.bootstrap import create_bus
-from unibus.client.join import join_bus
+from unibus.client.setup.bootstrap import create_bus
+from unibus.client.setup.join import join_bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 from unibus.errors import (

@@ -30,7 +30,7 @@ from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus import connect
 from unibus.client._http.health import fetch_health
-from unibus.client.identities.bootstrap import create_bus
+from unibus.client.setup.bootstrap import create_bus
 from unibus.errors import StorageUnavailableError
 from unibus.server.backup.migration_source import export_bus
 from unibus.server.daemon.node import open_node

@@ -24,7 +24,7 @@ from unibus import Bot, Client, Message, Profile, RolledBackLog, Room, accept_ro
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.session import Session
-from unibus.client.identities.identity_file import save_identity
+from unibus.client._config.identity_file import save_identity
 from unibus.errors import FrameMissingError, LogForkedError, UnknownUserError, UnreachableError
 
 pytestmark = pytest.mark.system

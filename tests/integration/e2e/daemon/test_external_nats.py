@@ -22,7 +22,7 @@ from tests.support.restore import restore_backdated
 from unibus import connect
 from unibus.client._admin.backup import fetch_backup
 from unibus.client._http.tls import create_tls_context
-from unibus.client.identities.bootstrap import create_bus
+from unibus.client.setup.bootstrap import create_bus
 from unibus.deploy.ports import free_ports
 from unibus.errors import LogRolledBackError, UnknownUserError
 

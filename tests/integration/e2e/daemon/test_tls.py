@@ -28,8 +28,8 @@ from unibus import Client, connect
 from unibus._util import nats_compat
 from unibus.client._http.health import fetch_health
 from unibus.client._http.tls import create_tls_context
-from unibus.client.identities.bootstrap import create_bus
-from unibus.client.join import join_bus
+from unibus.client.setup.bootstrap import create_bus
+from unibus.client.setup.join import join_bus
 from unibus.errors import CertificateRejectedError, InvalidInputError, UnreachableError
 from unibus.model.subjects import inbox_prefix
 

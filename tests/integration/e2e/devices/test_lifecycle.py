@@ -8,7 +8,7 @@ import pytest
 import unibus
 from tests.support.builders import first_identity
 from tests.support.clients import BusEndpoint, tail
-from unibus.client.join import redeem_token
+from unibus.client.setup.join import redeem_token
 from unibus.errors import InvalidInputError, RecoveryCodeRequiredError, UnknownUserError
 
 

@@ -14,7 +14,7 @@ from tests.support.internals import context_of
 from tests.support.node_options import node_options
 from unibus import Client, InviteToken, connect, join_bus, new_recovery_code
 from unibus.client._http.api import JSON_HEADERS
-from unibus.client.join import redeem_token
+from unibus.client.setup.join import redeem_token
 from unibus.crypto.devices import create_device_card
 from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import Identity

@@ -19,7 +19,7 @@ from tests.support.node_options import StartDaemon
 from tests.support.proxies import ProxiedNode, ProxyState, proxied_nodes
 from unibus import connect
 from unibus.client._blobs.source import PART_SIZE
-from unibus.client.join import join_bus
+from unibus.client.setup.join import join_bus
 from unibus.crypto.invites import read_token
 from unibus.errors import UnreachableError
 

@@ -15,7 +15,7 @@ from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
 from unibus import connect
-from unibus.client.join import join_bus
+from unibus.client.setup.join import join_bus
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import InviteToken, read_token
 from unibus.errors import (

@@ -9,13 +9,13 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from unibus._util.tasks import for_each
+from unibus.client._config.identity_file import load_identity
+from unibus.client._config.profiles import Profile, resolve_profile
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
 from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.client.client import Client, connect
-from unibus.client.identities.identity_file import load_identity
-from unibus.client.profiles import Profile, resolve_profile
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import NodeOutdatedError, NotFoundError, UnibusError, VerificationError
 from unibus.model.directory import Directory

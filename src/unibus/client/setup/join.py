@@ -13,9 +13,9 @@ from pathlib import Path
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.nodes import format_url
 from unibus.client._http.tls import create_tls_context, resolve_tls_context
-from unibus.client._invites import POLL_INTERVAL
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._logs.conflicts import retry_on_conflict
+from unibus.client._membership.invites import POLL_INTERVAL
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.client import connect
 from unibus.crypto.devices import DeviceCard, create_device_card

@@ -14,7 +14,7 @@ from unibus._util.tasks import for_each
 from unibus.client._context import ClientContext
 from unibus.client._logs.history import fetch_records
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, list_rooms
-from unibus.client._review import Change, Reviewer
+from unibus.client._membership.review import Change, Reviewer
 from unibus.errors import NotFoundError, UnibusError
 from unibus.model.directory.state import Device, User
 from unibus.model.room import VerifiedRoom

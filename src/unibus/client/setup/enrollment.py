@@ -11,15 +11,8 @@ from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
-from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
-from unibus.client._http.bus_id import claimed_bus_id
-from unibus.client._http.tls import create_tls_context
-from unibus.client._revocation import Revocation
-from unibus.client.client import connect
-from unibus.client.identities.bootstrap import create_bus
-from unibus.client.identities.identity_file import load_identity, new_identity, replace_identity
-from unibus.client.join import redeem_token
-from unibus.client.profiles import (
+from unibus.client._config.identity_file import load_identity, new_identity, replace_identity
+from unibus.client._config.profiles import (
     Profile,
     default_identity_path,
     draft_profile,
@@ -30,6 +23,13 @@ from unibus.client.profiles import (
     save_profile,
     use_profile,
 )
+from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
+from unibus.client._http.bus_id import claimed_bus_id
+from unibus.client._http.tls import create_tls_context
+from unibus.client._membership.revocation import Revocation
+from unibus.client.client import connect
+from unibus.client.setup.bootstrap import create_bus
+from unibus.client.setup.join import redeem_token
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken, read_token
 from unibus.crypto.nkeys import SigningKey

@@ -19,10 +19,10 @@ import platformdirs
 from unibus._util import files
 from unibus._util.variables import describe_unknown, find_unknown
 from unibus._util.versions import FileFormat
+from unibus.client._config.identity_file import state_path
 from unibus.client._http.nodes import NodePool, format_url, parse_urls
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._state.trust_store import TrustStore
-from unibus.client.identities.identity_file import state_path
 from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UpgradeRequiredError, describe_os_error
 from unibus.model.names import HANDLE
 

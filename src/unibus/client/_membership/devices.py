@@ -9,11 +9,11 @@ from datetime import datetime
 from pathlib import Path
 
 from unibus.client._context import ClientContext
-from unibus.client._invites import new_token, wait_until_used
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.unknown_devices import find_unknown_devices
 from unibus.client._logs.user_keys import UserKeys
-from unibus.client._revocation import Revocation, review, update_rooms
+from unibus.client._membership.invites import new_token, wait_until_used
+from unibus.client._membership.revocation import Revocation, review, update_rooms
 from unibus.crypto.devices import SEED_BYTES, DeviceCard, create_device_card
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Literal, Protocol
 
-from unibus.client._bot_chain import handling
-from unibus.client._bot_policy import AllowList
+from unibus.client._bots.chains import handling
+from unibus.client._bots.policy import AllowList
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import MAX_WAIT, Retry
 from unibus.client._queues.log import QueueLog

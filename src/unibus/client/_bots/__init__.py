@@ -1,0 +1,1 @@
+"""What bots and queue workers share: whose messages they accept, and the limits on chains of replies."""

@@ -1,0 +1,1 @@
+"""Invites, consent, devices and revocation, and the events that report them."""

@@ -1,0 +1,1 @@
+"""Creating, joining and diagnosing a bus, and accepting a rollback. These use `connect`."""

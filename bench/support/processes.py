@@ -100,7 +100,7 @@ def daemon_command(data: Path, *flags: str) -> list[str]:
     """Build a daemon command line with free ports and no HTTP rate limits."""
     script = str(Path(sysconfig.get_path("scripts")) / "unibus-membershipd")
     binds = ("--http-bind", "127.0.0.1:0", "--nats-bind", "127.0.0.1:0")
-    unlimited = ("--rate-per-user", "0", "--appends-per-user", "0", "--record-quota", "1000000")
+    unlimited = ("--http-rate-per-user", "0", "--write-rate-per-user", "0", "--record-quota-count", "1000000")
     return [sys.executable, script, "--data-dir", str(data), *binds, *unlimited, *flags]
 
 

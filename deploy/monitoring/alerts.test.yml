@@ -28,7 +28,7 @@ tests:
           - exp_labels: {severity: critical, job: unibus, instance: n1, control: tls}
             exp_annotations:
               summary: n1 is not enforce+acl+tls (tls is off)
-              description: Run unibus posture and correct the node's flags.
+              description: Run unibus cluster posture and correct the node's flags.
 
   - interval: 1m
     input_series:
@@ -87,7 +87,7 @@ tests:
           - exp_labels: {severity: warning, job: unibus, instance: n1}
             exp_annotations:
               summary: The cluster of n1 is not highly available
-              description: Run unibus posture --require-ha for the reason.
+              description: Run unibus cluster posture --require-ha for the reason.
 
   - interval: 1m
     input_series:
@@ -179,7 +179,7 @@ tests:
           - exp_labels: {severity: warning, job: unibus}
             exp_annotations:
               summary: The blob quota of a user of the bus unibus is over 80% full
-              description: See the blob.store entries of unibus audit. Delete blobs, set age limits, or raise --blob-quota-user.
+              description: See the blob.store entries of unibus audit. Delete blobs, set age limits, or raise --blob-quota-per-user.
 
   - interval: 1m
     input_series:

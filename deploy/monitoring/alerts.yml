@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is not enforce+acl+tls ({{ $labels.control }} is off)"
-          description: Run unibus posture and correct the node's flags.
+          description: Run unibus cluster posture and correct the node's flags.
 
       - alert: UnibusNoQuorum
         expr: unibus_quorum == 0
@@ -49,7 +49,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster of {{ $labels.instance }} is not highly available"
-          description: Run unibus posture --require-ha for the reason.
+          description: Run unibus cluster posture --require-ha for the reason.
 
       - alert: UnibusReplicaDamaged
         expr: max without (instance) (unibus_replica_damaged) == 1
@@ -97,7 +97,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The blob quota of a user of the bus {{ $labels.job }} is over 80% full"
-          description: See the blob.store entries of unibus audit. Delete blobs, set age limits, or raise --blob-quota-user.
+          description: See the blob.store entries of unibus audit. Delete blobs, set age limits, or raise --blob-quota-per-user.
 
       - alert: UnibusFramesRejected
         expr: sum without (reason) (rate(unibus_rejected_frames_total[5m])) > 0.05 * rate(unibus_ingested_frames_total[5m])

@@ -133,7 +133,7 @@ class UnknownUserError(UnibusError):
     code, status, title = "unknown-user", 403, "Unknown User"
     default_message = (
         "this identity is not an active user of the bus; ask an admin to add it, "
-        "or if only this device was revoked, run `unibus recover` or link it again"
+        "or if only this device was revoked, run `unibus recovery use` or link it again"
     )
 
 

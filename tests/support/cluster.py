@@ -52,7 +52,7 @@ class ClusterNode:
     def __init__(self, base: Path, nodes: Sequence[LocalNode], spec: LocalNode) -> None:
         self.name, self.url, self.spec = spec.name, spec.url, spec
         self.data_dir = data_dir(base, spec)
-        self.env: dict[str, str] = {**environment(base, nodes, spec), "UNIBUS_RATE_PER_USER": "0"}
+        self.env: dict[str, str] = {**environment(base, nodes, spec), "UNIBUS_HTTP_RATE_PER_USER": "0"}
         self.command_prefix: tuple[str, ...] = ()
         self.daemon: Daemon | None = None
         self.daemons: list[Daemon] = []

@@ -201,7 +201,7 @@ def run_user_commands(ada: CliUser, cyd: CliUser) -> None:
 
 def run_room_commands(ada: CliUser, cyd: CliUser) -> None:
     room = cyd.run_json("room", "create", "new")[0]["room"]
-    cyd.run_ok("room", "retain", "new", "--age", "30d")
+    cyd.run_ok("room", "retention", "new", "--age", "30d")
     for name in ("ada", "bob"):
         cyd.run_ok("room", "add", "new", name)
     assert "cyd" in ada.run_ok("room", "invitations")
@@ -238,12 +238,12 @@ def run_device_commands(ada: CliUser, bob: CliUser) -> None:
     bob.run_ok("device", "revoke", "spare")
     assert bob.run("recovery", "new", "--file", "code").status == 0
     ada.run_ok("user", "lock", "bob")
-    assert bob.run("recover", "--recovery-file", "code").status == 0
+    assert bob.run("recovery", "use", "--recovery-file", "code").status == 0
 
 
 def run_apps(ada: CliUser) -> None:
     ada.run_json("gateway", "init", "--room", "ops")
-    ada.run_ok("gateway", "push", "add", "phone", "--read", "ops", "--at", "https://alerts.example")
+    ada.run_ok("gateway", "push", "add", "phone", "--read", "ops", "--public-url", "https://alerts.example")
     token = ada.run_ok("gateway", "token", "add", "cron", "--write", "ops").strip()
     with run_gateway(ada) as url:
         assert curl(f"{url}/ops", token, "--data", "from cron")
@@ -294,16 +294,16 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     exchange_file(ada, bob, PART_SIZE + 1000)
     assert "file" in bob.run_ok("blob", "list", "ops")
     ada.run_ok("signal", "ops", "ping")
-    assert "bob is not listening" in ada.run_error("ask", "ops", "bob", "hello?")
+    assert "bob is not listening" in ada.run_error("request", "ops", "bob", "hello?")
     assert ada.run("backup", "bus.tar").status == ada.run("verify").status == 0
-    ada.run_ok("blob", "rm", "ops", "file")
+    ada.run_ok("blob", "remove", "ops", "file")
     for arguments in (("scale", "--replicas", "3"), ("remove", "n3")):
         assert "not part of a cluster" in ada.run_error("cluster", *arguments)
     run_queue_commands(ada)
     run_apps(ada)
     assert "bob" in asyncio.run(list_rooms_over_mcp(ada))
     assert "ends at the proxy; cleartext from there, on loopback" in ada.run_ok("health")
-    assert " proxy " in ada.run_ok("posture", site.url)
+    assert " proxy " in ada.run_ok("cluster", "posture", site.url)
     assert "nothing was rolled back" in ada.run_ok("rollback", "accept")
     assert problems(bob) == {}
 
@@ -338,7 +338,9 @@ def test_example_publishes_only_what_clients_use(site: Site, proxy: str) -> None
 
 @pytest.mark.parametrize("proxy", ["nginx", "caddy"])
 def test_only_users_get_the_full_health_report(site: Site, proxy: str) -> None:
-    site.daemon("--public-url", site.url, "--node-name", "attic", "--blob-quota-user", "1M")  # and no --trusted-proxy
+    site.daemon(
+        "--public-url", site.url, "--node-name", "attic", "--blob-quota-per-user", "1M"
+    )  # and no --trusted-proxy
     getattr(site, proxy)()
     eve = site.user("eve", site.url)
     assert eve.run_ok("health", "--brief") == "ok\n"  # as the installer checks a bus without users
@@ -348,7 +350,7 @@ def test_only_users_get_the_full_health_report(site: Site, proxy: str) -> None:
     assert "reports only its status (ok) through a proxy; use the node's own address" in eve.run_error("health")
     eve.run_ok("identity", "new")
     assert "a signed request failed" in eve.run_error("health")
-    posture = eve.run("--json", "posture")
+    posture = eve.run("--json", "cluster", "posture")
     assert (posture.status, posture.json[0]["health"]) == (1, None)
     assert "reports only its status" in posture.json[0]["error"]
     checks = {row["check"]: row["status"] for row in eve.run("--json", "doctor").json}

@@ -37,6 +37,7 @@ class CliContext:
     def __init__(self, options: dict[str, Any]) -> None:
         self._options = options
         self._timeouts: dict[str, Any] = {}
+        self.is_enrolling = False
 
     @property
     def json(self) -> bool:

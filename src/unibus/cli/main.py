@@ -40,7 +40,7 @@ _SECTIONS = {
         "send": ("unibus.cli.rooms.send", "Send messages to a room."),
         "tail": ("unibus.cli.rooms.tail", "Read a room's messages."),
         "delete": ("unibus.cli.rooms.delete", "Delete a message for everyone."),
-        "ask": ("unibus.cli.rooms.ask", "Send a request to a room member and print the reply."),
+        "request": ("unibus.cli.rooms.request", "Send a request to a room member and print the reply."),
         "signal": ("unibus.cli.rooms.signal", "Send a message that is not stored."),
         "work": ("unibus.cli.rooms.work", "Run a command for each job of a queue."),
         "queue": ("unibus.cli.rooms.queue", "List and retry the jobs of a queue."),
@@ -52,8 +52,7 @@ _SECTIONS = {
     },
     "Devices": {
         "device": ("unibus.cli.users.device", "Link, list and revoke your devices."),
-        "recovery": ("unibus.cli.users.recovery", "Manage your recovery code."),
-        "recover": ("unibus.cli.users.recover", "Restore your user with your recovery code."),
+        "recovery": ("unibus.cli.users.recovery", "Create, check or use your recovery code."),
     },
     "Integrations": {
         "gateway": ("unibus.cli.apps.gateway", "Accept messages from curl, ntfy clients and webhooks."),
@@ -69,8 +68,7 @@ _SECTIONS = {
         "nats-config": ("unibus.cli.node.nats_config", "Print the configuration for an external nats-server."),
     },
     "Clusters": {
-        "cluster": ("unibus.cli.cluster.group", "Configure, deploy and restart a cluster."),
-        "posture": ("unibus.cli.cluster.posture", "Compare the health and security settings of all nodes."),
+        "cluster": ("unibus.cli.cluster.group", "Configure, deploy, check and restart a cluster."),
         "migrate-to-kv": ("unibus.cli.node.migrate", "Migrate a stopped node to the KV store."),
     },
 }
@@ -95,11 +93,11 @@ class LazyGroup(click.Group):
         try:
             return super().invoke(ctx)
         except UnknownUserError as error:
-            if ctx.invoked_subcommand in {"join", "recover"}:  # these know the cause
+            if ctx.obj.is_enrolling:  # the command knows the cause
                 raise
             advice = with_global_options(
                 "a new user gives the output of unibus identity show --card to an admin; "
-                "on a revoked device, link it again from another one, or run unibus recover"
+                "on a revoked device, link it again from another one, or run unibus recovery use"
             )
             raise UnknownUserError(f"this identity is unknown to the bus or was revoked: {advice}") from error
         except UnibusError as error:

@@ -33,7 +33,7 @@ class Site:
         return run_gateway(user, "--push-service", self.service.url)
 
     def add(self, *flags: str) -> str:
-        command = ("gateway", "push", "add", "phone", "--read", "ops", "--at", "https://alerts.example", *flags)
+        command = ("gateway", "push", "add", "phone", "--read", "ops", "--public-url", "https://alerts.example", *flags)
         return str(self.bus.app.run_json(*command)[0]["code"])
 
     async def subscribe(self, url: str) -> Subscriber:

@@ -36,7 +36,7 @@ def test_follower_keeps_running_on_read_write_pipe(ada: CliUser, room: str) -> N
     os.mkfifo(ada.home / "pipe")
     pipe = os.open(ada.home / "pipe", os.O_RDWR)
     ada.run_ok("send", room, "the first")
-    process = ada.start("tail", room, "--since", "start", "--count", "2", stdout=pipe)
+    process = ada.start("tail", room, "--since", "start", "--limit", "2", stdout=pipe)
     try:
         with os.fdopen(pipe, "rb", buffering=0) as reader:
             while not select.select([reader], [], [], 0.1)[0]:
@@ -98,7 +98,7 @@ def test_closed_stdin_reads_as_empty(cli_user: CliUser) -> None:
 
 
 def test_loopback_invite_warns(ada: CliUser) -> None:
-    local, remote = ada.run("user", "invite"), ada.run("user", "invite", "--at", "http://bus.example:8470")
+    local, remote = ada.run("user", "invite"), ada.run("user", "invite", "--public-url", "http://bus.example:8470")
     assert (local.status, remote.status) == (0, 0)
     assert local.err.startswith(
         f"the invite points to {ada.environment['UNIBUS_URL']}, which works only on this machine"

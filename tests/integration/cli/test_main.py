@@ -107,7 +107,7 @@ def _parse_command(arguments: list[str]) -> tuple[str, ...]:
         ["--nonsense"],
         ["room", "nonsense"],
         ["send"],
-        ["tail", "ops", "--count", "0"],
+        ["tail", "ops", "--limit", "0"],
         ["user", "add", "x"],
         ["user", "ad"],
     ],

@@ -63,7 +63,7 @@ def test_join_suggestion_resists_shell_injection(ada: CliUser, outsider: CliUser
     honest = read_token(invite["token"])
     hostile = InviteToken(honest.bus, honest.key, f"{honest.url},http://x;touch$IFS'here'")
     assert outsider.run_error("join", hostile.text).startswith("invalid node URL ")
-    *_, suggestion = outsider.run_ok("join", invite["token"], "--at", f"{honest.url}, {honest.url}").splitlines()
+    *_, suggestion = outsider.run_ok("join", invite["token"], "--url", f"{honest.url}, {honest.url}").splitlines()
     label, program, *arguments = shlex.split(suggestion)
     assert (label, program) == ("next", "unibus")
     assert outsider.run_ok(*arguments).startswith("name ")
@@ -133,8 +133,8 @@ def test_ask_prints_reply(ada: CliUser, add_user: UserFactory, room: str) -> Non
     responder = threading.Thread(target=lambda: asyncio.run(respond()))
     responder.start()
     listening.wait(COMMAND_TIMEOUT)
-    assert ada.run_ok("ask", room, "hal", "what", "time?", "--timeout", "20") == "it is \\x1b[2J noon\n"
-    (output,) = ada.run_json("ask", room, "hal", "and raw?")
+    assert ada.run_ok("request", room, "hal", "what", "time?", "--timeout", "20") == "it is \\x1b[2J noon\n"
+    (output,) = ada.run_json("request", room, "hal", "and raw?")
     assert output == {"handle": "hal", "base64": "//4="}
     responder.join(COMMAND_TIMEOUT)
 

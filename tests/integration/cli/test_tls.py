@@ -25,7 +25,7 @@ def mtls_daemon(tmp_path: Path, authority: LocalCA) -> Iterator[CliDaemon]:
     chain, key = authority.server()
     home = tmp_path / "daemon"
     home.mkdir()
-    daemon = CliDaemon(home, f"--tls-cert={chain}", f"--tls-key={key}", f"--tls-ca={authority.ca}")
+    daemon = CliDaemon(home, f"--tls-cert={chain}", f"--tls-key={key}", f"--tls-client-ca={authority.ca}")
     try:
         yield daemon
     finally:
@@ -38,12 +38,12 @@ def test_tls_environment_applies_to_all_commands(mtls_daemon: CliDaemon, authori
     cli_user.run_ok("init", "ada", "--token-file", str(mtls_daemon.data_dir / "bootstrap-token"))
     cli_user.run_ok("room", "create", "ops")
     cli_user.run_ok("send", "ops", "over tls")
-    assert "over tls" in cli_user.run_ok("tail", "ops", "--since", "start", "--count", "1")
-    assert "missing https://" in cli_user.run("user", "invite", "--at", "http://bus.example:8470").err
+    assert "over tls" in cli_user.run_ok("tail", "ops", "--since", "start", "--limit", "1")
+    assert "missing https://" in cli_user.run("user", "invite", "--public-url", "http://bus.example:8470").err
     assert cli_user.run("--json", "health").json[0]["tls"] is True
     assert "not highly available" in cli_user.run_ok("health")
-    assert "not highly available" in cli_user.run_ok("posture")
-    required = cli_user.run("posture", "--require-ha")
+    assert "not highly available" in cli_user.run_ok("cluster", "posture")
+    required = cli_user.run("cluster", "posture", "--require-ha")
     assert (required.status, required.err.startswith("not highly available")) == (1, True)
 
 
@@ -102,8 +102,8 @@ def test_nats_port_is_detected(tmp_path: Path) -> None:
     try:
         (nats,) = (line.split()[1] for line in daemon.banner if line.startswith("  nats"))
         cli_user = CliUser(tmp_path / "eve", f"http://{nats}")
-        for command in ("health", "posture"):
-            output = cli_user.run(command).err
+        for command in (["health"], ["cluster", "posture"]):
+            output = cli_user.run(*command).err
             assert output.endswith("the response is not HTTP; use the daemon's HTTP port, not the NATS port\n")
             assert output.count("\n") == 1
     finally:

@@ -38,7 +38,7 @@ def test_unknown_user_gets_instructions(outsider: CliUser) -> None:
     outsider.run_ok("identity", "new")
     assert outsider.run_error("room", "list") == (
         "this identity is unknown to the bus or was revoked: a new user gives the output of unibus identity "
-        "show --card to an admin; on a revoked device, link it again from another one, or run unibus recover"
+        "show --card to an admin; on a revoked device, link it again from another one, or run unibus recovery use"
     )
 
 
@@ -92,7 +92,7 @@ def test_revocation_is_immediate(ada: CliUser, add_user: UserFactory) -> None:
     output = ada.run_ok("user", "revoke", "grace-r")
     assert output.startswith("revoked grace-r; ")
     assert "graces  read-only  ask a member who can write to run this command; no owner is left" in output
-    assert grace.run_error("room", "list").endswith("or run unibus recover")
+    assert grace.run_error("room", "list").endswith("or run unibus recovery use")
     assert ada.run_ok("user", "revoke", "grace-r") == output
     assert ada.run_error("user", "revoke", "nobody") == "there is no user 'nobody': see unibus user list"
 
@@ -166,7 +166,7 @@ def test_ambiguous_name_requires_id(ada: CliUser, add_user: UserFactory) -> None
     assert output.startswith("several of your rooms are called 'twins': use an id")
     assert all(room in output for room in ids)
     assert grace.run_ok("send", ids[1], "this one").startswith("sent ")
-    assert ada.run_ok("tail", "twins", "--since", "start", "--count", "1").endswith("  grace-twin  this one\n")
+    assert ada.run_ok("tail", "twins", "--since", "start", "--limit", "1").endswith("  grace-twin  this one\n")
 
 
 @pytest.mark.system
@@ -204,7 +204,7 @@ def test_json_output_is_structured(ada: CliUser, add_user: UserFactory, room: st
     changes: dict[tuple[str, ...], dict[str, object]] = {
         ("rotate", room): {},
         ("role", room, "json-fay", "owner"): {"handle": "json-fay", "role": "owner"},
-        ("retain", room, "--age", "1h"): {"retention": {"seconds": 3600, "bytes": None}},
+        ("retention", room, "--age", "1h"): {"retention": {"seconds": 3600, "bytes": None}},
     }
     for arguments, fields in changes.items():
         assert ada.run_json("room", *arguments) == [{"room": room, **fields}]

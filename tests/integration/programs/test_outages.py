@@ -49,7 +49,7 @@ async def test_programs_wait_and_miss_nothing(bus: TemporaryBus, room: sync.Room
     room.send("too early")
     bus.stop()
     with ExitStack() as stack:
-        tail, audit = user.start("tail", room.name, "--count", "1"), admin.start("audit", "--follow")
+        tail, audit = user.start("tail", room.name, "--limit", "1"), admin.start("audit", "--follow")
         gateway, ui = user.start("--json", "gateway", "--port", "0"), user.start("--json", "ui", "--no-browser")
         for process in (tail, audit, gateway, ui):
             stack.enter_context(process)

@@ -19,11 +19,11 @@ async def test_link_revoke_lock_and_recover(tmp_path: Path) -> None:
         succeed(laptop, "--url", urls[0], *ca, "init", "ada", "--token-file", str(nodes.token_path("n1")))
         succeed(laptop, "recovery", "new", "--file", "code")
         token = succeed(laptop, "--json", "user", "invite", "--handle", "bob").json[0]["token"]
-        succeed(bob, "join", token, "--at", urls[2])
+        succeed(bob, "join", token, "--url", urls[2])
         succeed(laptop, "room", "create", "ops")
         succeed(laptop, "room", "add", "ops", "bob")
         succeed(laptop, "send", "ops", "before")
-        link(laptop, desktop, "desktop", "--at", urls[1])
+        link(laptop, desktop, "desktop", "--url", urls[1])
         assert history(desktop, "ops") == ["before"]
 
         succeed(desktop, "device", "revoke", "first")
@@ -36,9 +36,9 @@ async def test_link_revoke_lock_and_recover(tmp_path: Path) -> None:
 
     def lose_everything() -> None:
         code = (laptop.home / "code").read_bytes()
-        succeed(spare, "recover", "--url", ",".join(urls), *ca, stdin=code)
+        succeed(spare, "recovery", "use", "--url", ",".join(urls), *ca, stdin=code)
         assert "revoked" in fail(desktop, "whoami")
-        succeed(bob, "recover", "--url", ",".join(urls), "--recovery-file", "code")
+        succeed(bob, "recovery", "use", "--url", ",".join(urls), "--recovery-file", "code")
         succeed(bob, "send", "ops", "recovered")
         assert history(spare, "ops") == ["before", "after", "recovered"]
         assert active_devices(bob, "ada") == ["recovery code", "recovered"]

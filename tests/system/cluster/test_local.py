@@ -54,7 +54,7 @@ def test_start_stop_and_resume(tmp_path: Path, port: int) -> None:
         assert command[:2] == ["unibus", "init"]
         assert person.run("init", "ada", "--token-file", command[-1]).status == 0
         assert not person.identity.exists(), "the default identity may belong to another bus and must not be used"
-        assert person.run("posture", *export["UNIBUS_URL"].split(",")).status == 0
+        assert person.run("cluster", "posture", *export["UNIBUS_URL"].split(",")).status == 0
         process.send_signal(signal.SIGTERM)
         assert process.wait(WAIT) == 0
     assert all_exited(base)

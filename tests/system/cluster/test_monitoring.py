@@ -81,7 +81,14 @@ async def test_dashboard_and_alerts_follow_the_cluster(shared_cluster: Cluster, 
         async with shared_cluster.connect_as("ada") as ada:
             await (await ada.create_room("ops")).send("hello")
         await shared_cluster.wait_healthy()
-        posture = ("--ca", str(shared_cluster.ca), "posture", "--require-ha", *shared_cluster.urls().split(","))
+        posture = (
+            "--ca",
+            str(shared_cluster.ca),
+            "cluster",
+            "posture",
+            "--require-ha",
+            *shared_cluster.urls().split(","),
+        )
         assert "not highly available" not in await asyncio.to_thread(CliUser(tmp_path).run_ok, *posture)
 
         for panel in json.loads(DASHBOARD)["panels"]:

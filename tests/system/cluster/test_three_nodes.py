@@ -173,7 +173,7 @@ async def test_a_blob_is_fetched_from_another_node(shared_cluster: Cluster, tmp_
 
 
 def run_posture(shared_cluster: Cluster, *urls: str) -> subprocess.CompletedProcess[str]:
-    command = [str(UNIBUS), "--ca", str(shared_cluster.ca), "posture", *urls]
+    command = [str(UNIBUS), "--ca", str(shared_cluster.ca), "cluster", "posture", *urls]
     return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
 
 

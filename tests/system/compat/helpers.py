@@ -29,7 +29,7 @@ class Node:
         self.data_dir, self.trace = base / "data", base / "trace"
         http, nats = (f"127.0.0.1:{port}" for port in free_ports(2))
         self.url = f"http://{http}"
-        self._env = {"UNIBUS_HTTP_BIND": http, "UNIBUS_NATS_BIND": nats, "UNIBUS_RATE_PER_USER": "0"}
+        self._env = {"UNIBUS_HTTP_BIND": http, "UNIBUS_NATS_BIND": nats, "UNIBUS_HTTP_RATE_PER_USER": "0"}
         self._process = process
         self.daemon: Daemon | None = None
 

@@ -116,10 +116,10 @@ class Operator:
 
     def read_first_message(self, url: str) -> str:
         """Return the first message in `ops`, as the node at `url` serves it."""
-        return self.run_ok(f".venv/bin/unibus --url {url} tail ops --since start --count 1").stdout
+        return self.run_ok(f".venv/bin/unibus --url {url} tail ops --since start --limit 1").stdout
 
     def wait_healthy(self) -> bool:
-        """Wait up to a minute for `unibus posture` to pass."""
+        """Wait up to a minute for `unibus cluster posture` to pass."""
         deadline = time.monotonic() + 60
         while (result := self.run(POSTURE)).returncode:
             assert time.monotonic() < deadline, result.stdout + result.stderr + self._logs()
@@ -131,4 +131,4 @@ class Operator:
         return "".join(f"\n{name}:\n{self.hosts.run_on(name, journal)}" for name in self.hosts.running)
 
 
-POSTURE = ".venv/bin/unibus --ca deploy/tls/ca.crt posture deploy/cluster/nodes.env"
+POSTURE = ".venv/bin/unibus --ca deploy/tls/ca.crt cluster posture deploy/cluster/nodes.env"

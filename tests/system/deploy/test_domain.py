@@ -135,7 +135,7 @@ def test_three_commands_then_upgrade_reboot_and_uninstall(server: Server) -> Non
 
     server.hosts.reboot("vps")  # and nobody logs in
     wait_until(lambda: server.status(f"https://{DOMAIN}/healthz") == "200", "the node after a reboot", 120)
-    assert "hello" in server.as_friend("unibus tail ops --since start --count 1").stdout
+    assert "hello" in server.as_friend("unibus tail ops --since start --limit 1").stdout
     assert "bus-auth enforce" in server.as_root("journalctl --boot --identifier unibus-membershipd")
 
     server.as_alice("deploy/install.sh --uninstall")
@@ -190,7 +190,7 @@ def test_restore_on_a_new_machine_with_a_domain(two_hosts: Hosts, files: Path, t
 def test_restore_on_a_new_machine_with_and_without_the_ca(two_hosts: Hosts, files: Path, tmp_path: Path) -> None:
     restore, copy_ca, same_ca, new_ca = RESTORE[:2], RESTORE[3], RESTORE[6:8], RESTORE[8:]
     install = " && ".join(RESTORE[4:6])
-    invite = f"{GUIDE[2]} --at https://{ADDRESS}:8470"
+    invite = f"{GUIDE[2]} --public-url https://{ADDRESS}:8470"
     server = replace_server(two_hosts, files, tmp_path, install, invite)
     server.as_alice(" && ".join([*restore, copy_ca, install]))
     assert "rollback accept" in server.as_friend(same_ca[1].replace("192.168.1.20", NEW_ADDRESS)).stderr

@@ -122,7 +122,7 @@ def test_create_cluster(operator: Operator) -> None:
 
 def test_verify(operator: Operator) -> None:
     with section(operator, "Verify") as run:
-        assert run("unibus posture --require-ha deploy/cluster/nodes.local.env").count("enforce") == 3
+        assert run("unibus cluster posture --require-ha deploy/cluster/nodes.local.env").count("enforce") == 3
         run("unibus cluster certs --check")
         status = run("ssh root@51.91.100.142 systemctl status membershipd-cluster")
     assert "active (running)" in status
@@ -203,7 +203,7 @@ def test_replace_dead_node(operator: Operator) -> None:
         run("$EDITOR deploy/cluster/nodes.local.env")
         steps = host_steps(run("unibus cluster up --yes"))
     assert [step for step in steps if "start" in step] == ["homer start", "magnus restart", "datardos restart"]
-    read = operator.run_ok(f"unibus --url https://{new.public}:8470 tail ops --since start --count 3").stdout
+    read = operator.run_ok(f"unibus --url https://{new.public}:8470 tail ops --since start --limit 3").stdout
     assert "before the backup" in read
     assert "two of three" in read
 
@@ -219,15 +219,17 @@ def test_restore_backup(operator: Operator) -> None:
         wait_until(lambda: "the bus was just restored" in operator.run("unibus --json health").stdout, "the import", 90)
         wait_until(lambda: operator.run("unibus user list").returncode == 0, "the minute after a restore", 90)
         operator.wait_healthy()
-        run("unibus posture --require-ha deploy/cluster/nodes.local.env")
+        run("unibus cluster posture --require-ha deploy/cluster/nodes.local.env")
         run("ssh root@51.91.100.142 rm /opt/unibus/import.env /var/lib/unibus/bus.backup")
-    assert "before the backup" in operator.run_ok("unibus tail ops --since start --count 1").stdout
+    assert "before the backup" in operator.run_ok("unibus tail ops --since start --limit 1").stdout
 
 
 def test_failure_drill(operator: Operator) -> None:
     with section(operator, "Test failover") as run:
         run("ssh root@51.91.100.142 systemctl stop membershipd-cluster")
-        assert ADDRESSES["datardos"].public in run("unibus posture --require-ha deploy/cluster/nodes.local.env", 1)
+        assert ADDRESSES["datardos"].public in run(
+            "unibus cluster posture --require-ha deploy/cluster/nodes.local.env", 1
+        )
         run("unibus send ROOM 'two of three'", ROOM="ops")
         assert host_steps(run("unibus cluster up --yes")) == ["datardos start"]
 
@@ -255,7 +257,7 @@ def test_scale_replicas(operator: Operator) -> None:
         operator.environment["EDITOR"] = "sed -i s/KV_REPLICAS=1/KV_REPLICAS=3/"
         run("$EDITOR deploy/cluster/nodes.local.env")
         run("unibus cluster up --yes")
-        run("unibus posture --require-ha deploy/cluster/nodes.local.env")
+        run("unibus cluster posture --require-ha deploy/cluster/nodes.local.env")
     health = operator.run_ok("unibus --json health").stdout.replace(" ", "")
     assert '"ha":true' in health
     assert '"replicas":3' in health

@@ -59,7 +59,7 @@ def test_first_run_can_be_repeated_after_failures(operator: Operator) -> None:
 
 
 def test_full_quota_does_not_block_a_new_setting(operator: Operator) -> None:
-    operator.write_nodes_file("BLOB_QUOTA_USER=2M", "BLOB_MAX=2M")
+    operator.write_nodes_file("BLOB_QUOTA_PER_USER=2M", "BLOB_MAX_SIZE=2M")
     operator.run_ok(UP)
     (operator.home / "file").write_bytes(bytes(1_900_000))
     operator.run_ok(f"{UNIBUS} blob put ops ~/file")
@@ -151,4 +151,4 @@ def test_migration_guide(operator: Operator) -> None:
     run(clean_up)
     run(update_profile)
     operator.hosts.run_on("n1", "systemctl stop membershipd-cluster")
-    assert "moved" in operator.run_ok("unibus tail ops --since start --count 1").stdout
+    assert "moved" in operator.run_ok("unibus tail ops --since start --limit 1").stdout

@@ -135,4 +135,4 @@ def test_arbitrary_user_survives_an_fs_group_remount(image: Image, tmp_path: Pat
         execute("sh", "-ec", "unibus init ada; unibus room create ops; unibus send ops before the restart")
     mount_like_kubelet()
     with image.run("1000680000:2000", tmp_path) as execute:
-        assert "before the restart" in execute("unibus", "tail", "ops", "--since", "start", "--count", "1")
+        assert "before the restart" in execute("unibus", "tail", "ops", "--since", "start", "--limit", "1")

@@ -97,7 +97,7 @@ def test_send_and_tail(ada: CliUser, win: WindowsUser) -> None:
     win.run("send", "ops", "~", "%PATH%", "café")
     win.run("send", "ops", stdin=b"one\r\ntwo\x1a\r\n")
     expected = ["from Linux 漢字", "~ %PATH% café", "one", "two\x1a"]
-    tail = ("tail", "ops", "--since", "start", "--count", "4")
+    tail = ("tail", "ops", "--since", "start", "--limit", "4")
     assert [message["text"] for message in ada.run_json(*tail)] == expected
     assert [json.loads(line)["text"] for line in win.run("--json", *tail).splitlines()] == expected
 

@@ -203,7 +203,7 @@ def test_external_nats_steps(host: ServiceHost) -> None:
     assert "ada" in host.unibus("user", "list").stdout
     host.unibus("room", "create", "ops")
     host.unibus("send", "ops", "over the other server")
-    assert "over the other server" in host.unibus("tail", "ops", "--since", "start", "--count", "1").stdout
+    assert "over the other server" in host.unibus("tail", "ops", "--since", "start", "--limit", "1").stdout
 
 
 def test_install_without_sandbox(host: ServiceHost) -> None:
@@ -358,7 +358,9 @@ def test_enable_tls_then_upgrade_and_restore(host: ServiceHost) -> None:
     output = host.install("--tls", "auto").stdout
     assert "warning" not in output
     host.shell(advice(output, "profile save"))
-    host.shell(f"unibus user invite --handle bob --at https://{HOST_ADDRESS}:8470 | unibus join - --profile bob")
+    host.shell(
+        f"unibus user invite --handle bob --public-url https://{HOST_ADDRESS}:8470 | unibus join - --profile bob"
+    )
     assert host.install().stdout.startswith("nothing to change\n")
 
     guide = parse_commands((ROOT / "docs/how-to/backup-and-restore.md").read_text())

@@ -1,4 +1,4 @@
-"""Tests for the faults that `unibus posture` reports."""
+"""Tests for the faults that `unibus cluster posture` reports."""
 
 from typing import Any
 

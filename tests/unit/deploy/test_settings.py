@@ -84,7 +84,7 @@ def test_daemon_accepts_operators_and_public_routes(tmp_path: Path, monkeypatch:
 def test_daemon_settings_reach_the_daemon() -> None:
     assert {name.lower() for name in DAEMON_SETTINGS} <= set(Flags.model_fields)
     assert all(f"`{name}`" in (ROOT / "deploy/cluster/README.md").read_text() for name in DAEMON_SETTINGS)
-    cluster = parse(NODES + "BLOB_QUOTA_USER=50G\n")
-    assert "\nUNIBUS_BLOB_QUOTA_USER=50G\n" in render(cluster, cluster.nodes[0])
+    cluster = parse(NODES + "BLOB_QUOTA_PER_USER=50G\n")
+    assert "\nUNIBUS_BLOB_QUOTA_PER_USER=50G\n" in render(cluster, cluster.nodes[0])
     with pytest.raises(InvalidInputError, match="without quotes"):
-        parse(NODES + 'BLOB_QUOTA_USER="50G"\n')
+        parse(NODES + 'BLOB_QUOTA_PER_USER="50G"\n')

@@ -28,8 +28,8 @@ DEFAULT_PORT = 8471
 FIRST_TOKEN = "default"  # noqa: S105 - a name
 _FILE = click.Path(path_type=Path, dir_okay=False)
 _NTFY_TOPIC = re.compile(r"[-_A-Za-z0-9]{1,64}")
-_at_option = click.option(
-    "--at", "url", metavar="URL", help="The gateway's address for the phone.  [default: as it was last started]"
+_phone_url_option = click.option(
+    "--public-url", "url", metavar="URL", help="The gateway's address for the phone.  [default: as it was last started]"
 )
 
 
@@ -107,7 +107,7 @@ def command(
         print_note(f"warning: tokens and messages sent to {host} are not encrypted: use --tls-cert and --tls-key")
 
     def on_ready(url: str) -> None:
-        with suppress(OSError):  # it is only the default of --at
+        with suppress(OSError):  # it is only the default of --public-url
             _url_path(cli).write_text(public_url or url)
         cli.print_result({"url": url}, f"listening on {url}")
 
@@ -192,7 +192,7 @@ def token_group() -> None:
 @click.option("--read", metavar="ROOM", multiple=True, help="A room that the token may subscribe to. Repeatable.")
 @click.option("--write", metavar="ROOM", multiple=True, help="A room that the token may publish to. Repeatable.")
 @click.option("--qr", is_flag=True, help="Also show QR codes for the ntfy Android app.")
-@_at_option
+@_phone_url_option
 @pass_cli
 def add_token(
     cli: CliContext, name: str, read: tuple[str, ...], write: tuple[str, ...], qr: bool, url: str | None
@@ -256,7 +256,7 @@ def push_group() -> None:
 @click.option(
     "--min-priority", metavar="PRIORITY", default="1", help="Push only from this priority: 1 to 5, or a name."
 )
-@_at_option
+@_phone_url_option
 @pass_cli
 def add_device(cli: CliContext, name: str, read: tuple[str, ...], min_priority: str, url: str | None) -> None:
     """Show a QR code and a one-time code that pair a device."""
@@ -369,11 +369,9 @@ def _phone_url(cli: CliContext, given: str | None) -> "URL":
     last = f"http://127.0.0.1:{DEFAULT_PORT}"
     with suppress(OSError, ValueError):
         last = _url_path(cli).read_text()
-    url = _parse_url(given or last, "--at")
+    url = _parse_url(given or last, "--public-url")
     if url.scheme != "https" or is_local(url):
-        print_note(
-            f"a phone needs a reachable https address, not {url}: start the gateway with --public-url, or use --at"
-        )
+        print_note(f"a phone needs a reachable https address, not {url}: pass --public-url here or to the gateway")
     return url
 
 

@@ -12,8 +12,8 @@ from unibus.cli.output import examples, sanitize
 def scale(cli: CliContext, replicas: str) -> None:
     """Raise the replica count (admins only).
 
-    Applies to records, messages and blobs, without downtime. The count cannot be lowered. Run `unibus posture` to see
-    when all replicas have caught up.
+    Applies to records, messages and blobs, without downtime. The count cannot be lowered. Run `unibus cluster posture`
+    to see when all replicas have caught up.
     """
     cli.run_with_client(lambda client: client.set_replicas(int(replicas)))
     cli.print_result({"replicas": int(replicas)}, f"replica count set to {replicas}; copying may still be in progress")

@@ -10,6 +10,7 @@ from unibus.cli.cluster.demo import demo
 from unibus.cli.cluster.generate import certs, env, nodes
 from unibus.cli.cluster.hosts import bundle, deploy, roll
 from unibus.cli.cluster.local import local
+from unibus.cli.cluster.posture import posture
 from unibus.cli.cluster.up import up
 from unibus.cli.output import repeat_in_advice
 
@@ -26,15 +27,15 @@ from unibus.cli.output import repeat_in_advice
 )
 @click.pass_context
 def command(context: click.Context, deploy_dir: Path) -> None:
-    """Configure, deploy and restart the cluster described by cluster/nodes.env, or try one on this machine.
+    """Configure, deploy, check and restart the cluster described by cluster/nodes.env, or try one on this machine.
 
     If cluster/nodes.local.env exists, it is used instead. Git ignores it.
     """
     name = context.invoked_subcommand
-    if name in {"local", "demo"} or (WINDOWS and name not in {"scale", "remove"}):
+    if name in {"local", "demo"} or (WINDOWS and name not in {"posture", "scale", "remove"}):
         require_server_support()
     context.meta["unibus.deploy"] = deploy_dir
 
 
-for subcommand in (up, nodes, certs, env, bundle, deploy, roll, scale, remove, local, demo):
+for subcommand in (up, nodes, certs, env, bundle, deploy, roll, posture, scale, remove, local, demo):
     command.add_command(subcommand)

@@ -1,4 +1,4 @@
-"""`unibus posture`: compare the health and security settings of all nodes."""
+"""`unibus cluster posture`: compare the health and security settings of all nodes."""
 
 from pathlib import Path
 
@@ -12,15 +12,15 @@ from unibus.errors import InvalidInputError, describe_os_error
 @click.command(
     "posture",
     epilog=examples(
-        "unibus posture https://n1.example:8470 https://n2.example:8470",
-        "unibus --ca deploy/tls/ca.crt posture deploy/cluster/nodes.env",
+        "unibus cluster posture https://n1.example:8470 https://n2.example:8470",
+        "unibus --ca deploy/tls/ca.crt cluster posture deploy/cluster/nodes.env",
     ),
 )
 @click.argument("nodes", nargs=-1, metavar="URL...|NODES.ENV")
 @click.option("--require-ha", is_flag=True, help="Also exit with status 1 if the bus is not highly available.")
 @pass_cli
 @click.pass_context
-def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...], require_ha: bool) -> None:
+def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], require_ha: bool) -> None:
     """Compare the health and security settings of all nodes.
 
     Takes node URLs or a nodes.env file; the default is --url. Exits with status 1 if a node is unreachable or degraded,

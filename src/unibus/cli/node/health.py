@@ -85,7 +85,7 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
         routes = "mutual TLS" if health.route_tls else "no TLS"
         yield (
             "cluster",
-            f"{cluster.name}, routes with {routes}; {with_global_options('unibus posture')} shows all nodes",
+            f"{cluster.name}, routes with {routes}; {with_global_options('unibus cluster posture')} shows all nodes",
         )
 
 

@@ -126,7 +126,7 @@ def list_blobs(cli: CliContext, room: str) -> None:
     cli.print_table(map(_to_json, blobs), ["name", "size", "from", "stored", "id"], rows)
 
 
-@command.command("rm", cls=BlobIdCommand)
+@command.command("remove", cls=BlobIdCommand)
 @click.argument("room")
 @click.argument("blob")
 @pass_cli

@@ -80,8 +80,8 @@ def rotate(cli: CliContext, room: str) -> None:
 
 
 @click.command(
-    "retain",
-    epilog=examples("unibus room retain ops --age 30d --size 2g", "unibus room retain ops"),
+    "retention",
+    epilog=examples("unibus room retention ops --age 30d --size 2g", "unibus room retention ops"),
 )
 @click.argument("room")
 @click.option("--age", metavar="DURATION", help="Delete messages and files older than this, such as 12h or 30d.")

@@ -44,7 +44,7 @@ _WATCH_INTERVAL = 0.5  # seconds
         "unibus tail ops -n 20 --no-follow",
         "unibus tail ops --since 1h",
         "unibus tail ops --durable archiver >> ops.log",
-        "unibus --json tail ops --since 17.0 --count 100",
+        "unibus --json tail ops --since 17.0 --limit 100",
     ),
 )
 @click.argument("room")
@@ -57,7 +57,9 @@ _WATCH_INTERVAL = 0.5  # seconds
 @click.option(
     "--durable", metavar="NAME", help="Resume where the last tail with this name stopped. The first begins at --since."
 )
-@click.option("--count", type=click.IntRange(min=1), help="Exit after this many messages.")
+@click.option(
+    "--limit", type=click.IntRange(min=1), metavar="N", help="Exit after printing N messages. For the last N, use -n."
+)
 @click.option("--no-follow", is_flag=True, help="Exit after the last stored message.")
 @click.option("--positions", is_flag=True, help="Begin each line with the position, for `unibus delete` and --since.")
 @click.option("--signals", is_flag=True, help="Show signals (see `unibus signal`) instead of stored messages.")
@@ -69,7 +71,7 @@ def command(
     last: int | None,
     since: str | None,
     durable: str | None,
-    count: int | None,
+    limit: int | None,
     no_follow: bool,
     positions: bool,
     signals: bool,
@@ -108,7 +110,7 @@ def command(
                     start,
                     follow=not no_follow,
                     durable=durable,
-                    limit=count,
+                    limit=limit,
                     on_rejected=_report_rejected,
                     on_rollback=None if no_follow else _report_rollback,
                 )
@@ -121,7 +123,7 @@ def command(
                     watcher.add(message)
                     printed_count += 1
                     # A durable cursor records a message only when the iterator resumes, so it must not be abandoned.
-                    if printed_count == count and durable is None:
+                    if printed_count == limit and durable is None:
                         return
 
     run(run_until_stdout_closes(print_messages))

@@ -49,7 +49,7 @@ command.add_command(join.link)
 @command.command(
     "add",
     epilog=examples(
-        "unibus device add laptop --at https://bus.example:8470",
+        "unibus device add laptop --public-url https://bus.example:8470",
         "unibus --profile echo device add second --file second.nk",
     ),
 )
@@ -71,7 +71,7 @@ def add(cli: CliContext, name: str, path: Path | None, url: str | None, no_ca: b
     On a terminal, it first offers to create a recovery code if you have none.
     """
     if path is not None and (url or no_ca or qr):
-        raise click.UsageError("--file creates no invite, so it cannot be combined with --at, --no-ca or --qr")
+        raise click.UsageError("--file creates no invite, so it cannot be combined with --public-url, --no-ca or --qr")
     recovery.offer_code(cli)
     if path is not None:
         _add_file(cli, name, path)

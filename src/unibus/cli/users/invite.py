@@ -56,8 +56,12 @@ role_option = click.option(
 
 def address_options(function: Callable[..., None]) -> Callable[..., None]:
     """Add the options that say how an invite reaches the bus."""
-    at = click.option("--at", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]")
-    ca = click.option("--no-ca", is_flag=True, help="Omit your CA, because the --at address has a public certificate.")
+    at = click.option(
+        "--public-url", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]"
+    )
+    ca = click.option(
+        "--no-ca", is_flag=True, help="Omit your CA, because the --public-url address has a public certificate."
+    )
     return at(ca(function))
 
 
@@ -65,7 +69,7 @@ def address_options(function: Callable[..., None]) -> Callable[..., None]:
     "invite",
     epilog=examples(
         "unibus user invite --handle cyd --expires 7d",
-        "unibus user invite --at https://bus.example:8470 --qr",
+        "unibus user invite --public-url https://bus.example:8470 --qr",
         "unibus user invite --handle echo --room ops",
     ),
 )
@@ -156,7 +160,9 @@ def print_invite(token: "InviteToken", *, qr: bool) -> None:
         print_qr(token.text)
     if all(map(is_local, parse_urls(token.url))):
         scheme = token.url.partition(":")[0]
-        print_note(f"the invite points to {token.url}, which works only on this machine: use --at {scheme}://HOST:PORT")
+        print_note(
+            f"the invite points to {token.url}, which works only on this machine: use --public-url {scheme}://HOST:PORT"
+        )
 
 
 @click.command("invites")

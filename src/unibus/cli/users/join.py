@@ -12,10 +12,6 @@ from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.users.profile import print_enrollment
 from unibus.errors import InvalidInputError
 
-_url_option = click.option(
-    "--at", "--url", "url", metavar="URL", help="Use this daemon address instead of the one in the token."
-)
-
 
 def _read_token(text: str) -> "unibus.InviteToken":
     """For `-`, read the first line with text. The input may stay open: `sudo` or `ssh` around an inviter holds it."""
@@ -26,9 +22,10 @@ def _read_token(text: str) -> "unibus.InviteToken":
     return unibus.read_token(text)
 
 
-def _build_options(cli: CliContext, token: "unibus.InviteToken", url: str | None) -> dict[str, Any]:
-    if click.get_current_context().find_root().get_parameter_source("url") is ParameterSource.COMMANDLINE:
-        url = url or cli.overrides["url"]  # UNIBUS_URL may belong to another bus, so it does not override the token
+def _build_options(cli: CliContext, token: "unibus.InviteToken") -> dict[str, Any]:
+    # UNIBUS_URL may belong to another bus, so only the option overrides the token.
+    source = click.get_current_context().find_root().get_parameter_source("url")
+    url = cli.overrides["url"] if source is ParameterSource.COMMANDLINE else None
     timeout = timeout_for(url or ",".join((token.url, *token.fallback)))
     return {**cli.overrides, "url": url, "name": cli.profile_name, "timeout": timeout}
 
@@ -36,29 +33,28 @@ def _build_options(cli: CliContext, token: "unibus.InviteToken", url: str | None
 @click.command("join", epilog=examples("unibus join unibus1.… --handle cyd"))
 @click.argument("token")
 @click.option("--handle", help="Your user name on the bus, unless the invite sets one.")
-@_url_option
 @pass_cli
-def command(cli: CliContext, token: str, handle: str | None, url: str | None) -> None:
+def command(cli: CliContext, token: str, handle: str | None) -> None:
     """Join a bus with an invite, as a new user.
 
     TOKEN can be - to read it from standard input. Creates an identity if you have none, and saves a profile. Add
-    --profile NAME to join with a separate identity, for a bot or a second bus.
+    --profile NAME to join with a separate identity, for a bot or a second bus. --url replaces the token's address.
     """
-    invite = _read_token(token)
-    result = run(unibus.join_profile(invite, handle, **_build_options(cli, invite, url)))
+    invite, cli.is_enrolling = _read_token(token), True
+    result = run(unibus.join_profile(invite, handle, **_build_options(cli, invite)))
     print_enrollment(cli, result, f"you are {result.handle} on bus {invite.bus}", "room list")
 
 
 @click.command("link", epilog=examples("unibus device link unibus-link1.…"))
 @click.argument("token")
 @click.option("--created-by-me", is_flag=True, help="Do not ask: you have just created the token yourself.")
-@_url_option
 @pass_cli
-def link(cli: CliContext, token: str, created_by_me: bool, url: str | None) -> None:
+def link(cli: CliContext, token: str, created_by_me: bool) -> None:
     """Make this machine another device of your user.
 
     TOKEN is from `unibus device add` on a machine that you already use, or - to read it from standard input. Never use
-    one that someone sent you. Add --profile NAME if this machine has another user, or was revoked.
+    one that someone sent you. Add --profile NAME if this machine has another user, or was revoked. --url replaces
+    the token's address.
     """
     parsed = _read_token(token)
     parsed.check_kind(link=True)
@@ -76,5 +72,5 @@ def link(cli: CliContext, token: str, created_by_me: bool, url: str | None) -> N
         cli.print_result({"digits": digits}, f"type these digits on the device that made the token: {digits}")
         print_note("waiting for it; if that command has ended, press Ctrl-C and start again with a new token")
 
-    result = run(unibus.link_profile(parsed, show_digits, **_build_options(cli, parsed, url)))
+    result = run(unibus.link_profile(parsed, show_digits, **_build_options(cli, parsed)))
     print_enrollment(cli, result, f"this machine is now a device of {result.handle} on bus {parsed.bus}", "device list")

@@ -1,4 +1,4 @@
-"""`unibus recover`: restore a user on this machine with their recovery code."""
+"""`unibus recovery use`: restore a user on this machine with their recovery code."""
 
 import sys
 from datetime import datetime
@@ -15,17 +15,17 @@ from unibus.cli.users.revocation import finish_review, format_rooms, review_fiel
 
 
 @click.command(
-    "recover",
+    "use",
     epilog=examples(
-        "unibus recover --url https://bus.example:8470 --device laptop2",
-        "unibus recover --url https://bus.example:8470 --ca ca.pem --recovery-file code.txt",
+        "unibus recovery use --url https://bus.example:8470 --device laptop2",
+        "unibus recovery use --url https://bus.example:8470 --ca ca.pem --recovery-file code.txt",
     ),
 )
 @click.option("--device", metavar="NAME", help="A new name for this machine.  [default: recovered]")
 @recovery_file_option
 @review_options
 @pass_cli
-def command(
+def use(
     cli: CliContext, device: str | None, recovery_file: Path | None, since: datetime | None, everything: bool
 ) -> None:
     """Restore your user with your recovery code, and revoke all your other devices.
@@ -35,6 +35,7 @@ def command(
 
     Afterwards it reviews what the revoked devices did, as `unibus device revoke` does.
     """
+    cli.is_enrolling = True
     print_note("this revokes all your other devices permanently, and makes this machine your only one")
     code, timeout = read_code(recovery_file or STDIN), timeout_for(cli.overrides["url"] or "")
     result = run(unibus.recover_profile(code, device, name=cli.profile_name, timeout=timeout, **cli.overrides))

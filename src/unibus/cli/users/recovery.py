@@ -1,4 +1,4 @@
-"""`unibus recovery`: create, replace and check the recovery code."""
+"""`unibus recovery`: create, replace, check and use the recovery code."""
 
 import sys
 from pathlib import Path
@@ -10,11 +10,12 @@ from unibus._util.files import write_new
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_note, with_global_options
 from unibus.cli.prompts import ask
+from unibus.cli.users.recover import use
 from unibus.cli.users.recovery_code import STDIN, read_code, recovery_file_option, require_code
 from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, UnibusError, describe_os_error
 
 _PURPOSE = (
-    "With this code, `unibus recover` restores your user if your devices are lost or stolen.",
+    "With this code, `unibus recovery use` restores your user if your devices are lost or stolen.",
     "From now on you also need it to appoint, demote or revoke an admin, and to revoke yourself.",
     "Whoever has it can take over your user, and a lost code cannot be replaced. Keep it away from your devices.",
 )
@@ -25,9 +26,9 @@ _ONLY_ADMIN = (
 _WRONG_CODE = "this is not your current recovery code: unibus device list shows its date"
 
 
-@click.group("recovery")
+@click.group("recovery", commands=[use])
 def command() -> None:
-    """Manage your recovery code."""
+    """Create, check or use your recovery code."""
 
 
 @command.command(

@@ -118,7 +118,7 @@ def lock(cli: CliContext, handle: str, keep: tuple[str, ...], recovery_file: Pat
         cli, recovery_file, lambda client, code: client.devices.lock(handle, keep=keep, recovery_code=code)
     )
     names = [device.name for device in locked]
-    step = f"connects from {' or '.join(keep)}" if keep else "runs `unibus recover`"
+    step = f"connects from {' or '.join(keep)}" if keep else "runs `unibus recovery use`"
     outcome = f"revoked {', '.join(names)}; their key is exposed until {handle} {step}"
     cli.print_result(
         {"locked": handle, "revoked": names}, f"locked {handle}: {outcome if names else 'no device was left to revoke'}"

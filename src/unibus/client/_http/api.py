@@ -195,7 +195,7 @@ class ControlApi:
             log.warning(
                 "the change is stored, but node %s did not confirm it. If that node is running, whoever lost access "
                 "can send through it for 5 s and stay connected for about 20 s, or for as long as it hangs: "
-                "run `unibus posture`",
+                "run `unibus cluster posture`",
                 printable(" and node ".join(view.unconfirmed)),
             )
         return view

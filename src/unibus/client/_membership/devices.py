@@ -243,7 +243,7 @@ class Devices:
         """
         context = self._context
         if not self.current.is_recovery:
-            raise ForbiddenError("only a recovery code can revoke all devices: run unibus recover")
+            raise ForbiddenError("only a recovery code can revoke all devices: run unibus recovery use")
         require_new_name(context.directory, context.user, check_device_name(name))
         require_new_key(context.directory, identity.device)
         await context.writer.replace_user_key(keep=())

@@ -253,7 +253,7 @@ class Reviewer:
         if isinstance(record.body, bodies.RoomRetention):
             earlier = (item.body for item in reversed(records[: record.sequence - 1]))
             limits = next((body for body in earlier if isinstance(body, bodies.RoomRetention)), UNLIMITED_RETENTION)
-            command = " ".join(["unibus room retain", room.id, *_retention_options(limits)])
+            command = " ".join(["unibus room retention", room.id, *_retention_options(limits)])
             return (command,) if limits != room.retention else ()
         user = self._subject(record)
         before, invitation = room.role_at(user, record.sequence - 1), room.open_invitations(self.directory).get(user)
@@ -276,7 +276,7 @@ class Reviewer:
 
 
 def _retention_options(limits: bodies.RoomRetention) -> list[str]:
-    """Return the options of `unibus room retain`."""
+    """Return the options of `unibus room retention`."""
     age = [f"--age {_with_unit(limits.seconds, _AGE_UNITS, 6)}"] if limits.seconds else []
     return age + ([f"--size {_with_unit(limits.bytes, _SIZE_UNITS, 12)}"] if limits.bytes else [])
 

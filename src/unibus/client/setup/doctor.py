@@ -99,7 +99,7 @@ async def _run_checks(
         finally:
             await api.close()
     except UnknownUserError:
-        advice = "ask for an invite, link it from another of your devices, or if you have none, run unibus recover"
+        advice = "ask for an invite, link it from another of your devices, or if you have none, run unibus recovery use"
         yield Check("identity", "fail", f"unknown to this bus, or revoked; {advice}")
     except UnibusError as error:
         yield Check("identity", "fail", error.message)

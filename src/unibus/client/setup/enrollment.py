@@ -1,4 +1,4 @@
-"""What `unibus init`, `join`, `device link` and `recover` do: create an identity, enroll it and save a profile."""
+"""What `unibus init`, `join`, `device link` and `recovery use` do: create an identity, enroll it and save a profile."""
 
 import asyncio
 import logging

@@ -74,7 +74,7 @@ class QuotaLedger:
         if size > self._limits.max_blob_bytes:
             raise TooLargeError(
                 f"the blob exceeds this bus's limit of {self._limits.max_blob_bytes} bytes: "
-                "split it, or ask the operator to raise --blob-max",
+                "split it, or ask the operator to raise --blob-max-size",
                 limit=self._limits.max_blob_bytes,
             )
         cost = size + BLOB_OVERHEAD

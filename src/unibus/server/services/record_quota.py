@@ -20,7 +20,7 @@ from unibus.model.sizes import format_size, pluralize
 from unibus.server.services.repairs import DAY, is_repair
 
 ALLOWANCE = 0.2  # of each limit
-_RECORDS, _BYTES, _DIRECTORY = "--record-quota", "--record-quota-bytes", "--directory-quota-bytes"
+_RECORDS, _BYTES, _DIRECTORY = "--record-quota-count", "--record-quota-size", "--directory-quota-size"
 
 
 @dataclass(frozen=True, slots=True)

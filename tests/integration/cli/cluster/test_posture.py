@@ -1,4 +1,4 @@
-"""Tests for the output and exit status of `unibus posture`."""
+"""Tests for the output and exit status of `unibus cluster posture`."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ from tests.support.cli import CliDaemon, CliUser
 
 
 def test_reports_missing_tls_and_unreachable_node(outsider: CliUser, daemon: CliDaemon) -> None:
-    result = outsider.run("posture", daemon.url, "http://127.0.0.1:9")
+    result = outsider.run("cluster", "posture", daemon.url, "http://127.0.0.1:9")
     assert result.status == 1
     header, reachable, unreachable, availability = result.out.splitlines()
     assert availability.startswith("not highly available: there is only one replica")
@@ -20,7 +20,7 @@ def test_reports_missing_tls_and_unreachable_node(outsider: CliUser, daemon: Cli
 
 
 def test_json_output(outsider: CliUser, daemon: CliDaemon) -> None:
-    result = outsider.run("--json", "posture")
+    result = outsider.run("--json", "cluster", "posture")
     assert result.status == 1
     node, summary = result.json
     assert (node["url"], node["health"]["bus_auth"], node["error"]) == (daemon.url, "enforce", None)
@@ -36,6 +36,6 @@ def test_rejects_invalid_argument(outsider: CliUser, tmp_path: Path) -> None:
             f"{tmp_path / 'nodes.env'}: replace these placeholders with real values: <A_PUBLIC>",
         ),
     ):
-        result = outsider.run("posture", argument)
+        result = outsider.run("cluster", "posture", argument)
         assert (result.status, result.out) == (1, "")
         assert result.err.splitlines() == [f"unibus: {expected}"]

@@ -78,7 +78,7 @@ def with_room(user: Machine) -> Machine:
 
 def test_recovery_new(machine: MachineFactory, stored: bool) -> None:
     def check(user: Machine) -> None:
-        succeed(user, "recover", "--recovery-file", "code")
+        succeed(user, "recovery", "use", "--recovery-file", "code")
 
     cut_each_post(lambda: machine("member"), check, "recovery", "new", "--file", "code", stored=stored)
 
@@ -104,7 +104,7 @@ def test_recover(machine: MachineFactory, stored: bool) -> None:
     def check(user: Machine) -> None:
         assert (len(active_devices(user)), history(user, "ops")) == (2, ["before"])
 
-    cut_each_post(prepare, check, "recover", "--recovery-file", "code", stored=stored)
+    cut_each_post(prepare, check, "recovery", "use", "--recovery-file", "code", stored=stored)
 
 
 def test_approval(machine: MachineFactory, stored: bool) -> None:
@@ -113,7 +113,10 @@ def test_approval(machine: MachineFactory, stored: bool) -> None:
 
     def attempt(proxy_url: str) -> None:
         with (
-            waiting(old, "token", "--url", proxy_url, "device", "add", "laptop", "--at", url) as (adding, token),
+            waiting(old, "token", "--url", proxy_url, "device", "add", "laptop", "--public-url", url) as (
+                adding,
+                token,
+            ),
             waiting(new, "digits", *LINK, token) as (joining, digits),
         ):
             result = old.finish(adding, digits.encode())
@@ -135,7 +138,7 @@ def test_join_request(machine: MachineFactory, stored: bool) -> None:
 
     async def run(token: str) -> CommandResult:
         async with CuttingProxy(old.environment["UNIBUS_URL"], 1, stored=stored) as proxy:
-            return await asyncio.to_thread(new.run, *LINK, token, "--at", proxy.url)
+            return await asyncio.to_thread(new.run, *LINK, token, "--public-url", proxy.url)
 
     with waiting(old, "token", "device", "add", "laptop") as (adding, token):
         assert asyncio.run(run(token)).status == 1

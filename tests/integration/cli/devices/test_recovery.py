@@ -1,4 +1,4 @@
-"""Tests for `unibus recovery new`, `unibus recover` and the commands that ask for the code."""
+"""Tests for `unibus recovery new`, `unibus recovery use` and the commands that ask for the code."""
 
 import re
 import shutil
@@ -55,7 +55,7 @@ def test_code_is_valid_only_once_it_is_typed_back(machine: MachineFactory) -> No
         screen.answer("Recovery code", code)
         assert screen.finish() == 0
     assert not CODE.search(screen.screen)
-    assert "does not accept this recovery code" in fail(machine(), "recover", stdin=code.encode())
+    assert "does not accept this recovery code" in fail(machine(), "recovery", "use", stdin=code.encode())
 
 
 @pytest.mark.system
@@ -139,16 +139,16 @@ def test_only_admin_recovers_with_a_private_ca(tmp_path: Path) -> None:
         old.run_ok("device", "add", "spare", "--file", "spare.nk")
         old.run_ok("--identity", "spare.nk", "device", "revoke", "first")
 
-        assert "mistyped" in fail(new, "recover", *url, *ca, stdin=mistype(code).encode())
-        assert "--ca" in fail(new, "recover", *url, stdin=code.encode())
-        result = succeed(new, "recover", *url, *ca, "--device", "laptop", stdin=code.encode())
+        assert "mistyped" in fail(new, "recovery", "use", *url, *ca, stdin=mistype(code).encode())
+        assert "--ca" in fail(new, "recovery", "use", *url, stdin=code.encode())
+        result = succeed(new, "recovery", "use", *url, *ca, "--device", "laptop", stdin=code.encode())
         assert "revokes all your other devices" in result.err
         assert result.out.startswith("you are ada again; your revoked devices are first, spare\n")
         assert history(new, "ops") == ["before"]
 
         # On the revoked machine, the profile supplies the CA.
         for options, name in (((), "recovered"), (url, "recovered-2"), (("--profile", "again"), "recovered-3")):
-            succeed(old, "recover", *FROM_FILE, *options)
+            succeed(old, "recovery", "use", *FROM_FILE, *options)
             assert active_devices(old, *options) == ["recovery code", name]
     finally:
         assert daemon.stop() == 0
@@ -160,7 +160,7 @@ def test_recovering_another_user_keeps_this_machines_profile(machine: MachineFac
     ada.run_ok("profile", "save", "default")
     del ada.environment["UNIBUS_URL"]
     code = create_code(bob).encode()
-    assert fail(ada, "recover", stdin=code).endswith("add --profile NAME")
+    assert fail(ada, "recovery", "use", stdin=code).endswith("add --profile NAME")
     for options in (("--profile", "bob"), ("--identity", "other.nk")):
-        succeed(ada, "recover", *options, stdin=code)
+        succeed(ada, "recovery", "use", *options, stdin=code)
         assert [ada.run_json(*given, "whoami")[0]["handle"] for given in (options, ())] == [bob.handle, ada.handle]

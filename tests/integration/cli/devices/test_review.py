@@ -80,7 +80,7 @@ def test_recovered_machine_finds_the_swapped_room(machine: MachineFactory) -> No
     act(swap_ops, ada, bob, eve)
     (new.home / "code").write_text(code)
     (new.home / "code").chmod(0o600)
-    with on_terminal(new, "recover", "--recovery-file", "code") as screen:
+    with on_terminal(new, "recovery", "use", "--recovery-file", "code") as screen:
         screen.wait_for("your revoked devices are first")
         screen.answer("When did you last have", "soon")
         screen.answer("When did you last have", "2h")

@@ -106,8 +106,8 @@ def test_locked_user_is_flagged_until_they_return(root: CliUser, machine: Machin
     succeed(bob, *DESKTOP, "recovery", "new", "--file", "code")
     assert not is_flagged()
 
-    assert "runs `unibus recover`" in root.run_ok("user", "lock", bob.handle)
+    assert "runs `unibus recovery use`" in root.run_ok("user", "lock", bob.handle)
     assert is_flagged()
-    succeed(bob, "recover", "--recovery-file", "code")
+    succeed(bob, "recovery", "use", "--recovery-file", "code")
     assert not is_flagged()
     assert active_devices(root, bob.handle) == ["recovery code", "recovered"]

@@ -34,8 +34,8 @@ def test_put_list_get_and_remove(ada: CliUser, bob: CliUser, room: str) -> None:
     assert bob.run_json("blob", "get", room, blob, "again")[0]["path"] == "again"
     assert (bob.home / "again").read_bytes() == data
     assert "already" in bob.run_error("blob", "get", room, blob)
-    assert "only the uploader" in bob.run_error("blob", "rm", room, blob)
-    assert ada.run_ok("blob", "rm", room, "report.pdf") == f"deleted {blob}\n"
+    assert "only the uploader" in bob.run_error("blob", "remove", room, blob)
+    assert ada.run_ok("blob", "remove", room, "report.pdf") == f"deleted {blob}\n"
     assert "no such blob" in bob.run_error("blob", "get", room, blob, "third")
     assert not list(ada.home.glob(".config/unibus/*.uploads/*"))
 
@@ -77,8 +77,8 @@ def test_ambiguous_name_requires_id(ada: CliUser, room: str) -> None:
     assert output.startswith("several blobs are named 'twice': ")
     assert output.endswith(f"; see unibus blob list {room}")
     newest = output.partition("the newest, ")[2].partition(";")[0]
-    ada.run_ok("blob", "rm", room, newest)
-    ada.run_ok("blob", "rm", room, "twice")
+    ada.run_ok("blob", "remove", room, newest)
+    ada.run_ok("blob", "remove", room, "twice")
     missing = ada.run_error("blob", "get", room, "nothing")
     assert missing == f"no blob named 'nothing' in this room: see unibus blob list {room}"
 
@@ -99,7 +99,12 @@ def test_get_into_directory(ada: CliUser, bob: CliUser, room: str) -> None:
 
 def test_id_may_start_with_dash(ada: CliUser, room: str) -> None:
     blob = "-" + "h" * 41 + "A"
-    for arguments in (["get", room, blob], ["get", room, blob, "here"], ["rm", room, blob], ["rm", room, "id:" + blob]):
+    for arguments in (
+        ["get", room, blob],
+        ["get", room, blob, "here"],
+        ["remove", room, blob],
+        ["remove", room, "id:" + blob],
+    ):
         assert "no such blob" in ada.run_error("blob", *arguments)
 
 

@@ -80,7 +80,7 @@ def test_attachment_is_a_temporary_file(
     for job in (["file", "--file", "my photo.png"], ["file"], ["flood", "--file", "my photo.png"]):
         ada.run_ok("send", room, *job)
     ada.run_ok("send", room, "file", "--file", "deleted.png")
-    ada.run_ok("blob", "rm", room, "deleted.png")
+    ada.run_ok("blob", "remove", room, "deleted.png")
     monkeypatch.setitem(ada.environment, "UNIBUS_JOB_FILE", "inherited")
     with worker(ada, room, "--attempts", "2", "--backoff", "0"):
         wait_for_summary(ada, room, "0 waiting, 0 running, 2 failed")

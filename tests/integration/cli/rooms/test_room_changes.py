@@ -21,7 +21,7 @@ def dee(add_user: UserFactory, ada: CliUser, room: str) -> CliUser:
 def test_reader_cannot_send(ada: CliUser, dee: CliUser, room: str) -> None:
     assert ada.run_ok("room", "role", room, f"dee-{room}", "reader") == f"dee-{room} is now reader in {room}\n"
     ada.run_ok("send", room, "for readers")
-    assert "for readers" in dee.run_ok("tail", room, "--since", "start", "--count", "1")
+    assert "for readers" in dee.run_ok("tail", room, "--since", "start", "--limit", "1")
     assert "may not" in dee.run_error("send", room, "no") or "reader" in dee.run_error("send", room, "no")
     assert ada.run_json("room", "role", room, f"dee-{room}", "owner")[0]["room"] == room
     assert dee.run_json("room", "show", room)[0]["members"] == {"ada": "owner", f"dee-{room}": "owner"}
@@ -38,18 +38,20 @@ def test_rotate(ada: CliUser, dee: CliUser, room: str) -> None:
 def test_retention(ada: CliUser, dee: CliUser, room: str) -> None:
     for number in range(3):
         ada.run_ok("send", room, f"{number}" * 50_000)
-    output = ada.run_ok("room", "retain", room, "--age", "30d", "--size", "64k")
+    output = ada.run_ok("room", "retention", room, "--age", "30d", "--size", "64k")
     assert output == f"{room} retains messages and files of the last 30 days, messages up to 64 KiB\n"
     assert "retains  messages and files of the last 30 days, messages up to 64 KiB\n" in dee.run_ok(
         "room", "show", room
     )
-    (line,) = dee.run_ok("tail", room, "--since", "start", "--count", "1").splitlines()
+    (line,) = dee.run_ok("tail", room, "--since", "start", "--limit", "1").splitlines()
     assert line.endswith("2" * 50_000)
-    assert ada.run_ok("room", "retain", room) == f"{room} retains all messages\n"
-    assert "invalid duration" in ada.run_error("room", "retain", room, "--age", "long")
-    assert "invalid duration" in ada.run_error("room", "retain", room, "--age", "")  # such as an unset shell variable
-    assert "invalid size" in ada.run_error("room", "retain", room, "--size", "large")
-    assert "64K to 1024T" in ada.run_error("room", "retain", room, "--size", "50k")
+    assert ada.run_ok("room", "retention", room) == f"{room} retains all messages\n"
+    assert "invalid duration" in ada.run_error("room", "retention", room, "--age", "long")
+    assert "invalid duration" in ada.run_error(
+        "room", "retention", room, "--age", ""
+    )  # such as an unset shell variable
+    assert "invalid size" in ada.run_error("room", "retention", room, "--size", "large")
+    assert "64K to 1024T" in ada.run_error("room", "retention", room, "--size", "50k")
 
 
 def test_last_owner_needs_successor_to_leave(ada: CliUser, dee: CliUser, room: str) -> None:
@@ -79,7 +81,7 @@ def test_archived_room_is_read_only(ada: CliUser, dee: CliUser, room: str) -> No
     assert "state    archived\n" in dee.run_ok("room", "show", room)
     assert "archived" in dee.run_error("send", room, "one more")
     assert "archived" in ada.run_error("room", "add", room, "ada")
-    assert "the last word" in dee.run_ok("tail", room, "--since", "start", "--count", "1")
+    assert "the last word" in dee.run_ok("tail", room, "--since", "start", "--limit", "1")
 
 
 def test_admin_purges_abandoned_room(ada: CliUser, add_user: UserFactory, room: str) -> None:

@@ -20,9 +20,9 @@ from unibus.model.subjects import room_messages
 def test_round_trip(ada: CliUser, room: str) -> None:
     sent = re.fullmatch(r"sent ([0-9]+\.0)\n", ada.run_ok("send", room, "hello", "there"))
     assert sent
-    (line,) = ada.run_ok("tail", room, "--since", "start", "--count", "1").splitlines()
+    (line,) = ada.run_ok("tail", room, "--since", "start", "--limit", "1").splitlines()
     assert line[8:] == "  ada  hello there"
-    (message,) = ada.run_json("tail", room, "--since", "start", "--count", "1")
+    (message,) = ada.run_json("tail", room, "--since", "start", "--limit", "1")
     assert message["position"] == sent[1]
     assert message["text"] == "hello there"
     assert message["handle"] == "ada"
@@ -35,12 +35,12 @@ def test_text_may_start_with_dash(ada: CliUser, room: str) -> None:
         ada.run_ok("send", room, text)
     ada.run_ok("send", room, "--", "--force")
     ada.run_ok("signal", room, "-5.2")
-    assert ada.run_error("ask", room, "zoe", "-5.2", "--timeout", "9").startswith("'zoe' is not in this room")
+    assert ada.run_error("request", room, "zoe", "-5.2", "--timeout", "9").startswith("'zoe' is not in this room")
     messages = ada.run_json("tail", room, "--since", "start", "--no-follow")
     assert [message["text"] for message in messages] == [*texts, "--force"]
     assert ada.run_error("send", room, "--force", status=2).startswith("no such option '--force'")
     assert ada.run_error("send", room, "-m", "a text", status=2).startswith("no such option '-m'")
-    assert "-1.0 is not in the range" in ada.run_error("ask", room, "zoe", "hi", "--timeout", "-1", status=2)
+    assert "-1.0 is not in the range" in ada.run_error("request", room, "zoe", "hi", "--timeout", "-1", status=2)
     assert ada.run_ok("send", room, "-h").startswith("Usage: ")
 
 
@@ -48,17 +48,17 @@ def test_lines_arrive_in_order(ada: CliUser, room: str) -> None:
     lines = [f"line {number} é" for number in range(1000)]
     (sent,) = ada.run_json("send", room, stdin="\n".join(lines).encode())
     assert (sent["room"], sent["sent"]) == (room, 1000)
-    messages = ada.run_json("tail", room, "--since", "start", "--count", "1000")
+    messages = ada.run_json("tail", room, "--since", "start", "--limit", "1000")
     assert [message["text"] for message in messages] == lines
     middle = messages[499]["position"]
-    rest = ada.run_json("tail", room, "--since", middle, "--count", "500")
+    rest = ada.run_json("tail", room, "--since", middle, "--limit", "500")
     assert [message["text"] for message in rest] == lines[500:]
 
 
 @pytest.mark.system
 def test_stdin_is_streamed(ada: CliUser, room: str) -> None:
     sender = ada.start("send", room)
-    reader = ada.start("tail", room, "--since", "start", "--count", "1")
+    reader = ada.start("tail", room, "--since", "start", "--limit", "1")
     assert sender.stdin is not None
     sender.stdin.write(b"the first\n")
     sender.stdin.flush()
@@ -72,7 +72,7 @@ def test_failure_exits_while_stdin_is_open(ada: CliUser, room: str) -> None:
     assert process.stdin is not None
     process.stdin.write(b"stored\n")
     process.stdin.flush()
-    ada.run_ok("tail", room, "--since", "start", "--count", "1")
+    ada.run_ok("tail", room, "--since", "start", "--limit", "1")
     ada.run_ok("room", "archive", room)
     process.stdin.write(b"not stored\n")
     process.stdin.flush()
@@ -126,17 +126,17 @@ def test_oversized_message_keeps_earlier_ones(ada: CliUser, room: str) -> None:
     first, second = result.err.splitlines()
     assert first == "messages stored before the error: 1"
     assert second.startswith("unibus: a message is at most ")
-    assert ada.run_ok("tail", room, "--since", "start", "--count", "1").endswith("  ada  before\n")
+    assert ada.run_ok("tail", room, "--since", "start", "--limit", "1").endswith("  ada  before\n")
 
 
 def test_control_characters_are_escaped(ada: CliUser, room: str) -> None:
     hostile = "\x1b]0;owned\x07\x1b[2J\x9b31m\u202eabc\u2028\rada: gone\x7f\\"
     ada.run_ok("send", room, hostile)
-    line = ada.run_ok("tail", room, "--since", "start", "--count", "1")
+    line = ada.run_ok("tail", room, "--since", "start", "--limit", "1")
     assert line.endswith("  ada  \\x1b]0;owned\\x07\\x1b[2J\\x9b31m\\u202eabc\\u2028\\rada: gone\\x7f\\\n")
-    raw = ada.run_ok("--json", "tail", room, "--since", "start", "--count", "1")
+    raw = ada.run_ok("--json", "tail", room, "--since", "start", "--limit", "1")
     assert raw.removesuffix("\n").isprintable()
-    assert ada.run_json("tail", room, "--since", "start", "--count", "1")[0]["text"] == hostile
+    assert ada.run_json("tail", room, "--since", "start", "--limit", "1")[0]["text"] == hostile
 
 
 def test_no_follow_stops_at_last_message(ada: CliUser, room: str) -> None:
@@ -186,7 +186,7 @@ def test_date_line_when_day_changes(ada: CliUser, daemon: CliDaemon, room: str) 
 def test_binary_round_trip(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, b"\xff\x80")
     ada.run_ok("send", room, stdin=b"\x00\xff\n")
-    first, second = ada.run_json("tail", room, "--since", "start", "--count", "2")
+    first, second = ada.run_json("tail", room, "--since", "start", "--limit", "2")
     assert (base64.b64decode(first["base64"]), base64.b64decode(second["base64"])) == (b"\xff\x80", b"\x00\xff")
     assert "text" not in first
 
@@ -208,7 +208,7 @@ def test_ctrl_c_stops_idle_send(ada: CliUser, room: str) -> None:
     assert process.stdin is not None
     process.stdin.write(b"a line\n")
     process.stdin.flush()
-    ada.run_ok("tail", room, "--since", "start", "--count", "1")
+    ada.run_ok("tail", room, "--since", "start", "--limit", "1")
     interrupt(process)
     assert process.wait(COMMAND_TIMEOUT) == 130  # with its input still open
     result = ada.finish(process)

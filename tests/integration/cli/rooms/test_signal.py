@@ -1,4 +1,4 @@
-"""Tests for `unibus signal`, `unibus tail --signals` and `unibus ask`."""
+"""Tests for `unibus signal`, `unibus tail --signals` and `unibus request`."""
 
 import threading
 
@@ -12,7 +12,7 @@ from tests.support.cli import CliUser
 def test_signal_is_delivered_but_not_stored(ada: CliUser, add_user: UserFactory, room: str) -> None:
     sid = add_user("signal-sid")
     ada.run_ok("room", "add", room, "signal-sid")
-    reader = sid.start("tail", room, "--signals", "--count", "1")
+    reader = sid.start("tail", room, "--signals", "--limit", "1")
     received = threading.Event()
 
     def signal() -> None:
@@ -29,15 +29,15 @@ def test_signal_is_delivered_but_not_stored(ada: CliUser, add_user: UserFactory,
         sender.join()
     assert result.out[8:] == "  ada  ada is typing\\x1b[2J\n"
     ada.run_ok("send", room, "stored")
-    (message,) = sid.run_json("tail", room, "--since", "start", "--count", "1")
+    (message,) = sid.run_json("tail", room, "--since", "start", "--limit", "1")
     assert message["text"] == "stored"
 
 
 def test_ask_without_responder(ada: CliUser, add_user: UserFactory, room: str) -> None:
     add_user("signal-ann")
     ada.run_ok("room", "add", room, "signal-ann")
-    assert ada.run_error("ask", room, "signal-ann", "hello?") == "signal-ann is not listening in this room now"
-    assert "is not in this room" in ada.run_error("ask", room, "zoe", "and you?")
+    assert ada.run_error("request", room, "signal-ann", "hello?") == "signal-ann is not listening in this room now"
+    assert "is not in this room" in ada.run_error("request", room, "zoe", "and you?")
 
 
 def test_signals_reject_since(ada: CliUser, room: str) -> None:

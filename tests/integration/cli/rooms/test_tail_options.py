@@ -25,7 +25,7 @@ def test_starting_points(ada: CliUser, room: str) -> None:
 def test_terminal_shows_last_ten_and_follows(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin="\n".join(LINES).encode())
     controller, terminal = pty.openpty()
-    process = ada.start("tail", room, "--count", "11", stdout=terminal)
+    process = ada.start("tail", room, "--limit", "11", stdout=terminal)
     os.close(terminal)
     with os.fdopen(controller) as screen:
         try:
@@ -40,7 +40,7 @@ def test_terminal_shows_last_ten_and_follows(ada: CliUser, room: str) -> None:
 @pytest.mark.system
 def test_durable_tail_survives_sigkill(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"one\ntwo\n")
-    assert read_texts(ada, room, "--durable", "job", "--since", "start", "--count", "1") == ["one"]
+    assert read_texts(ada, room, "--durable", "job", "--since", "start", "--limit", "1") == ["one"]
     process = ada.start("--json", "tail", room, "--durable", "job")
     try:
         assert process.stdout is not None

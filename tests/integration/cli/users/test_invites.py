@@ -87,7 +87,7 @@ def test_rejects_invalid_token_duration_and_url(ada: CliUser, invitee: CliUser) 
     assert not invitee.identity.exists()
     assert ada.run_error("user", "invite", "--expires", "soon").startswith("invalid duration 'soon': expected a number")
     for url in ("ftp://x", "", "nonsense"):
-        assert ada.run_error("user", "invite", "--at", url).startswith("invalid node URL ")
+        assert ada.run_error("user", "invite", "--public-url", url).startswith("invalid node URL ")
 
 
 def test_invite_requires_admin(add_user: UserFactory) -> None:

@@ -130,7 +130,7 @@ async def test_rejected_append_consumes_its_nonce(start_daemon: StartDaemon, dat
 
 
 async def test_replays_do_not_consume_the_signers_rate_limit(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon("--rate-per-user=1")
+    daemon = await start_daemon("--http-rate-per-user=1")
     bus_id = await BusEndpoint(daemon.url, data_dir).bootstrap()
     url = f"{daemon.url}/v1/directory/records?after=0"
     sign = request_signer(url, bus_id)

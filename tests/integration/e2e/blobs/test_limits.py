@@ -11,7 +11,7 @@ from unibus.errors import QuotaExceededError, TooLargeError
 
 
 async def test_limits_are_enforced_and_deletion_frees_quota(start_daemon: StartDaemon) -> None:
-    daemon = await start_daemon("--blob-max=100K", "--blob-quota-user=200K", "--blob-quota-total=350K")
+    daemon = await start_daemon("--blob-max-size=100K", "--blob-quota-per-user=200K", "--blob-quota-total=350K")
     endpoint = BusEndpoint(daemon.url, daemon.data_dir)
     await endpoint.bootstrap("bob", "cyd")
     async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob, endpoint.connect_as("cyd") as cyd:
@@ -31,7 +31,7 @@ async def test_limits_are_enforced_and_deletion_frees_quota(start_daemon: StartD
 
 
 async def test_a_nearly_full_quota_shows_in_health_and_metrics(start_daemon: StartDaemon) -> None:
-    daemon = await start_daemon("--blob-quota-user=1M", "--blob-quota-total=2M")
+    daemon = await start_daemon("--blob-quota-per-user=1M", "--blob-quota-total=2M")
     endpoint = BusEndpoint(daemon.url, daemon.data_dir)
     await endpoint.bootstrap("bob")
     async with (

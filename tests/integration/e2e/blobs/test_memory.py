@@ -39,7 +39,7 @@ def peak_rss(pid: int) -> int:
 
 async def measure_round_trip(start_daemon: StartDaemon, tmp_path: Path, size: int) -> int:
     """Upload and download `size` bytes, and return the daemon's peak memory."""
-    daemon = await start_daemon("--blob-quota-user", "20G", launcher=spawn)
+    daemon = await start_daemon("--blob-quota-per-user", "20G", launcher=spawn)
     resource.prlimit(daemon.process.pid, resource.RLIMIT_DATA, (MAX_MEMORY, MAX_MEMORY))
     endpoint = BusEndpoint(daemon.url, daemon.data_dir)
     await endpoint.bootstrap("bob")

@@ -179,7 +179,7 @@ async def test_client_certificates_are_still_required_after_renewal(
 ) -> None:
     client_ca = LocalCA(tmp_path / "clients")
     chain, key = authority.server()
-    daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key), "--tls-ca", str(client_ca.ca))
+    daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key), "--tls-client-ca", str(client_ca.ca))
     authority.server()
     daemon.process.send_signal(signal.SIGHUP)
     await daemon.wait_for_log("certificate renewed")

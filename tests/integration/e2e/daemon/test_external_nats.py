@@ -89,7 +89,7 @@ async def test_messaging_through_the_cli(tmp_path: Path, data_dir: Path, externa
         await run(ada, "send", "ops", "hello bob")
         await run(bob, "send", "ops", "hello ada")
         for cli in (ada, bob):
-            output = await run(cli, "tail", "ops", "--since", "start", "--count", "2")
+            output = await run(cli, "tail", "ops", "--since", "start", "--limit", "2")
             assert [line.split()[-2:] for line in output.splitlines()] == [["hello", "bob"], ["hello", "ada"]]
         assert not (data_dir / "nats").exists()
         assert not (data_dir / "run").exists()

@@ -60,7 +60,7 @@ async def bus(tmp_path_factory: pytest.TempPathFactory, closed_port: int) -> Asy
     async with run_daemon(
         tmp_path_factory.mktemp("relay") / "data",
         *("--nats-advertise", f":{closed_port}", "--trusted-proxy", PROXY, "--public-url", "https://example.org/bus"),
-        *("--max-connections", str(HTTP_CONNECTIONS), "--rate-per-address", "1"),
+        *("--http-max-connections", str(HTTP_CONNECTIONS), "--http-rate-per-address", "1"),
     ) as daemon:
         endpoint = BusEndpoint(f"{daemon.url}/bus", daemon.data_dir)
         await endpoint.bootstrap("bob")
@@ -213,7 +213,7 @@ async def test_tls_node_on_a_dual_stack_listener(tmp_path: Path, closed_port: in
     tls = create_tls_context(authority.ca, authority.client())
     async with run_daemon(
         tmp_path / "data",
-        *("--tls-cert", str(chain), "--tls-key", str(key), "--tls-ca", str(authority.ca)),
+        *("--tls-cert", str(chain), "--tls-key", str(key), "--tls-client-ca", str(authority.ca)),
         *("--nats-advertise", f":{closed_port}", "--http-bind", "[::ffff:127.0.0.1]:0"),  # [::], on loopback
     ) as daemon:
         url = f"https://127.0.0.1:{daemon.http_port}"

@@ -214,7 +214,7 @@ async def test_tls_ca_requires_client_certificates(
     start_daemon: StartDaemon, authority: LocalCA, tmp_path: Path
 ) -> None:
     client_ca = LocalCA(tmp_path / "clients", "clients")
-    daemon = await start_daemon(*tls_flags(authority.server(), "--tls-ca", client_ca.ca))
+    daemon = await start_daemon(*tls_flags(authority.server(), "--tls-client-ca", client_ca.ca))
     tls_node = TlsNode(daemon, authority, create_tls_context(authority.ca, client_ca.client()))
     await tls_node.bootstrap()
     async with asyncio.timeout(TIMEOUT), tls_node.connect_as() as ada:
@@ -245,9 +245,9 @@ def invalid_tls_flags(kind: str, authority: LocalCA) -> list[str]:
         "missing": tls_flags((chain, key.with_name("nothing"))),
         "no certificate": tls_flags((key, key)),
         "no key": tls_flags((chain, garbage)),
-        "no authority": tls_flags((chain, key), "--tls-ca", garbage),
+        "no authority": tls_flags((chain, key), "--tls-client-ca", garbage),
         "half": ["--tls-cert", str(chain)],
-        "authority alone": ["--tls-ca", str(authority.ca)],
+        "authority alone": ["--tls-client-ca", str(authority.ca)],
     }[kind]
 
 

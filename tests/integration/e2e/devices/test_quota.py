@@ -27,7 +27,7 @@ async def test_owner_repairs_after_the_quota_is_spent(tmp_path: Path) -> None:
                 for seconds in range(60, 100):
                     await theft.thief_room.set_retention(max_age=seconds, max_bytes=None)
 
-            with pytest.raises(LimitReachedError, match=r"daily quota of 25 records.*--record-quota"):
+            with pytest.raises(LimitReachedError, match=r"daily quota of 25 records.*--record-quota-count"):
                 await flood()
             await theft.thief_room.remove("ada")
             await theft.revoke()

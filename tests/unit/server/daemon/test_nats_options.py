@@ -62,7 +62,7 @@ def test_invalid_urls(text: str, expected: str) -> None:
     [
         ({"nats_bind": "127.0.0.1:4250"}, "--nats-bind"),
         ({"nats_server": Path("nats-server")}, "--nats-server"),
-        ({"max_nats_connections": 20}, "--max-nats-connections"),
+        ({"nats_max_connections": 20}, "--nats-max-connections"),
         ({"nats_max_store": "1G"}, "--nats-max-store"),
         ({"nats_blob_percent": 10}, "--nats-blob-percent"),
         ({"nats_operator": [OPERATOR]}, "--nats-operator"),

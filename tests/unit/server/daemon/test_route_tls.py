@@ -68,7 +68,7 @@ def test_reissued_ca_counts_as_the_same(route_ca: LocalCA, client_ca: LocalCA) -
     both = client_ca.home / "both.pem"
     both.write_bytes(client_ca.ca.read_bytes() + reissued.read_bytes())
     for ca_file in (reissued, both):
-        assert "--tls-ca" in startup_error(files, TlsFiles(*client_ca.server(), ca_file))
+        assert "--tls-client-ca" in startup_error(files, TlsFiles(*client_ca.server(), ca_file))
 
 
 def test_listener_ca_is_rejected_for_routes(route_ca: LocalCA) -> None:

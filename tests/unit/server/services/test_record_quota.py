@@ -58,7 +58,7 @@ def test_quota_ends_after_a_day_and_is_per_user() -> None:
     node = Node()
     member = Machine.new_user(node.world, "member")
     assert node.flood(member) == node.flood(Machine.new_user(node.world, "admin", "admin")) == 28
-    with pytest.raises(LimitReachedError, match=r"256 KiB .* in 1 h 30 min, .* raise --directory-quota-bytes"):
+    with pytest.raises(LimitReachedError, match=r"256 KiB .* in 1 h 30 min, .* raise --directory-quota-size"):
         node.append(member, NOTE, DAY - 5400)
     node.append(member, NOTE, DAY)
 
@@ -123,8 +123,8 @@ def test_admin_onboards_beyond_the_directory_quota() -> None:
 @pytest.mark.parametrize(
     ("limits", "flag"),
     [
-        (RecordLimits(records=5), "--record-quota"),
-        (RecordLimits(total_bytes=15_000), "--record-quota-bytes"),  # reached only with the sealed keys
+        (RecordLimits(records=5), "--record-quota-count"),
+        (RecordLimits(total_bytes=15_000), "--record-quota-size"),  # reached only with the sealed keys
     ],
 )
 def test_room_records_are_refused_but_repairs_are_not(limits: RecordLimits, flag: str) -> None:
@@ -142,7 +142,7 @@ def test_room_records_are_refused_but_repairs_are_not(limits: RecordLimits, flag
     for _ in range(10):  # a failed append is free
         with pytest.raises(HeadConflictError):
             append(stale)
-    for _ in range(4 if flag == "--record-quota" else 3):
+    for _ in range(4 if flag == "--record-quota-count" else 3):
         append(room.sign_rotate())
     append(room.sign_remove("bob"))  # does not use the allowance
     append(room.sign_rotate())

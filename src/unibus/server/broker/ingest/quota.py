@@ -131,5 +131,5 @@ class MessageQuota:
 def _quota_error(usage: int, free: int) -> QuotaExceededError:
     return QuotaExceededError(
         f"message quota exceeded: you stored {usage >> 20} MiB in the last week, and only {max(free, 0) >> 20} MiB "
-        "are free; shorten your rooms' retention (`unibus room retain`) or ask an admin"
+        "are free; shorten your rooms' retention (`unibus room retention`) or ask an admin"
     )

@@ -16,8 +16,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from pydantic.fields import FieldInfo
 
 from unibus._util.variables import describe_unknown, find_unknown
-from unibus.errors import InvalidInputError, StartupError
-from unibus.model.sizes import parse_size
+from unibus.errors import StartupError
 from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
@@ -30,9 +29,6 @@ ROUTES_EXAMPLE = "nats://host:6250,nats://host:6250"
 SECONDS_PER_DAY = 86_400
 
 _LIMITS = HttpLimits()
-_MAX_BODY_BYTES = 1 << 30
-_MAX_LINE_BYTES = 1 << 20
-_MAX_TIMEOUT_SECONDS = 3600.0
 _PATH = click.Path(path_type=Path)
 _NON_NEGATIVE = click.IntRange(min=0)
 
@@ -62,34 +58,6 @@ def _to_secret(context: click.Context, parameter: click.Parameter, value: str | 
     return Secret(value, context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE)
 
 
-class SizeRange(click.ParamType[int]):
-    """A size such as 500M, converted to bytes and checked against inclusive bounds."""
-
-    name = "size"
-
-    def __init__(self, minimum: int, maximum: int) -> None:
-        self._minimum = minimum
-        self._maximum = maximum
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Return the size in bytes."""
-        try:
-            size = parse_size(str(value))
-        except InvalidInputError as error:
-            self.fail(error.message, param, ctx)
-        if not self._minimum <= size <= self._maximum:
-            bounds = f"{_format_size(self._minimum)} and {_format_size(self._maximum)}"
-            self.fail(f"{value} is not between {bounds}", param, ctx)
-        return size
-
-
-def _format_size(size: int) -> str:
-    for suffix, unit in (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10)):
-        if size % unit == 0:
-            return f"{size // unit}{suffix}"
-    return str(size)
-
-
 class _Section(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid", hide_input_in_errors=True)
 
@@ -107,7 +75,7 @@ class NodeFlags(_Section):
     ] = None
     tls_cert: Annotated[Path | None, Flag("PEM certificate chain. Enables TLS on all listeners.", _PATH)] = None
     tls_key: Annotated[Path | None, Flag("Private key for --tls-cert (mode 600).", _PATH)] = None
-    tls_ca: Annotated[Path | None, Flag("Require client certificates issued by these CAs (PEM).", _PATH)] = None
+    tls_client_ca: Annotated[Path | None, Flag("Require client certificates issued by these CAs (PEM).", _PATH)] = None
     bus_auth: Annotated[
         str,
         Flag(
@@ -115,12 +83,12 @@ class NodeFlags(_Section):
             click.Choice(["off", "enforce"]),
         ),
     ] = "enforce"
-    blob_max: Annotated[str, Flag("Maximum blob size. K, M, G and T are powers of 1024.", metavar="SIZE")] = "10G"
-    blob_quota_user: Annotated[str, Flag("Blob storage per user.", metavar="SIZE")] = "10G"
+    blob_max_size: Annotated[str, Flag("Maximum blob size. K, M, G and T are powers of 1024.", metavar="SIZE")] = "10G"
+    blob_quota_per_user: Annotated[str, Flag("Blob storage per user.", metavar="SIZE")] = "10G"
     blob_quota_total: Annotated[str, Flag("Blob storage for all users together.", metavar="SIZE")] = "100G"
-    record_quota: Annotated[int, Flag("Records per user and day.", click.IntRange(min=1))] = 10_000
-    record_quota_bytes: Annotated[str, Flag("Records and sealed keys per user and day.", metavar="SIZE")] = "512M"
-    directory_quota_bytes: Annotated[str, Flag("Device records and notes per user and day.", metavar="SIZE")] = "256K"
+    record_quota_count: Annotated[int, Flag("Records per user and day.", click.IntRange(min=1))] = 10_000
+    record_quota_size: Annotated[str, Flag("Records and sealed keys per user and day.", metavar="SIZE")] = "512M"
+    directory_quota_size: Annotated[str, Flag("Device records and notes per user and day.", metavar="SIZE")] = "256K"
     abandoned_days: Annotated[
         int, Flag("Days to keep a room's messages and blobs once none of its members is a user.", _NON_NEGATIVE)
     ] = int(GRACE_PERIOD // SECONDS_PER_DAY)
@@ -156,7 +124,7 @@ class EmbeddedNatsFlags(_Section):
     nats_blob_percent: Annotated[
         int, Flag("With --store kv, the share of blobs in the space for messages and blobs.", click.IntRange(1, 99))
     ] = BLOB_PERCENT
-    max_nats_connections: Annotated[int, Flag("Maximum concurrent NATS connections.", click.IntRange(min=16))] = (
+    nats_max_connections: Annotated[int, Flag("Maximum concurrent NATS connections.", click.IntRange(min=16))] = (
         DEFAULT_NATS_CONNECTIONS
     )
     nats_operator: Annotated[
@@ -236,49 +204,27 @@ class ProxyFlags(_Section):
 
 
 class LimitFlags(_Section):
-    """HTTP limits. Clients rely on the default sizes and timeouts, so those can only be raised."""
+    """HTTP rate and connection limits."""
 
-    rate_per_user: Annotated[
+    http_rate_per_user: Annotated[
         int, Flag("HTTP requests per second per user, with bursts of ten times that. 0: no limit.", _NON_NEGATIVE)
     ] = _LIMITS.rate_per_user
-    appends_per_user: Annotated[
-        int, Flag("Records appended per second per user, with bursts of 2,000. 0: no limit.", _NON_NEGATIVE)
+    write_rate_per_user: Annotated[
+        int,
+        Flag(
+            "Records, blob uploads and deletions per second per user, with bursts of 2,000. 0: no limit.", _NON_NEGATIVE
+        ),
     ] = _LIMITS.appends_per_user
-    rate_per_address: Annotated[
+    http_rate_per_address: Annotated[
         int,
         Flag(
             "HTTP requests per second per IP address, with bursts of ten times that; loopback is exempt. 0: no limit.",
             _NON_NEGATIVE,
         ),
     ] = _LIMITS.rate_per_address
-    max_connections: Annotated[int, Flag("Maximum concurrent HTTP connections.", click.IntRange(min=1))] = (
+    http_max_connections: Annotated[int, Flag("Maximum concurrent HTTP connections.", click.IntRange(min=1))] = (
         _LIMITS.connections
     )
-    max_record_body: Annotated[
-        int, Flag("Maximum request body with a record.", SizeRange(_LIMITS.record_body, _MAX_BODY_BYTES))
-    ] = _LIMITS.record_body
-    max_in_flight_bytes: Annotated[
-        int,
-        Flag("Request bytes in flight per user, except blobs.", SizeRange(_LIMITS.in_flight_bytes, _MAX_BODY_BYTES)),
-    ] = _LIMITS.in_flight_bytes
-    body_timeout: Annotated[
-        float, Flag("Base timeout for reading a body.", click.FloatRange(_LIMITS.body_timeout, _MAX_TIMEOUT_SECONDS))
-    ] = _LIMITS.body_timeout
-    request_timeout: Annotated[
-        float, Flag("Request timeout, except blobs.", click.FloatRange(_LIMITS.request_timeout, _MAX_TIMEOUT_SECONDS))
-    ] = _LIMITS.request_timeout
-    idle_timeout: Annotated[
-        float, Flag("Timeout for idle connections.", click.FloatRange(_LIMITS.idle_timeout, _MAX_TIMEOUT_SECONDS))
-    ] = _LIMITS.idle_timeout
-    max_headers: Annotated[int, Flag("Maximum headers per request.", click.IntRange(_LIMITS.max_headers, 1000))] = (
-        _LIMITS.max_headers
-    )
-    max_header_size: Annotated[
-        int, Flag("Maximum size of a header name or value.", SizeRange(_LIMITS.max_header_bytes, _MAX_LINE_BYTES))
-    ] = _LIMITS.max_header_bytes
-    max_target_size: Annotated[
-        int, Flag("Maximum size of a request's path and query.", SizeRange(_LIMITS.max_target_bytes, _MAX_LINE_BYTES))
-    ] = _LIMITS.max_target_bytes
 
 
 class Flags(LimitFlags, ClusterFlags, ProxyFlags, ExternalNatsFlags, EmbeddedNatsFlags, NodeFlags):
@@ -301,7 +247,7 @@ def _click_option(name: str, info: FieldInfo) -> click.Option:
         [_flag_name(name), name],
         envvar=f"UNIBUS_{name.upper().removesuffix('_')}",
         type=flag.type,
-        default=_format_size(info.default) if isinstance(flag.type, SizeRange) else info.default,
+        default=info.default,
         multiple=isinstance(info.default, tuple),
         callback=flag.callback,
         help=flag.help,

@@ -136,20 +136,20 @@ def resolve(flags: Flags) -> Options:
         nats_server=flags.nats_server,
         node_name=check_node_name(flags.node_name),
         blobs=BlobLimits(
-            max_blob_bytes=_parse_size_flag(flags.blob_max, "--blob-max"),
-            max_user_bytes=_parse_size_flag(flags.blob_quota_user, "--blob-quota-user"),
+            max_blob_bytes=_parse_size_flag(flags.blob_max_size, "--blob-max-size"),
+            max_user_bytes=_parse_size_flag(flags.blob_quota_per_user, "--blob-quota-per-user"),
             max_total_bytes=_parse_size_flag(flags.blob_quota_total, "--blob-quota-total"),
         ),
         records=RecordLimits(
-            records=flags.record_quota,
-            total_bytes=_parse_size_flag(flags.record_quota_bytes, "--record-quota-bytes"),
-            directory_bytes=_parse_size_flag(flags.directory_quota_bytes, "--directory-quota-bytes"),
+            records=flags.record_quota_count,
+            total_bytes=_parse_size_flag(flags.record_quota_size, "--record-quota-size"),
+            directory_bytes=_parse_size_flag(flags.directory_quota_size, "--directory-quota-size"),
         ),
         limits=_limits(flags),
         tls=_tls(flags),
         tls_auto=flags.tls is not None,
         nats_url=external,
-        nats_limits=broker.parse_limits(flags.max_nats_connections, flags.nats_max_store, flags.nats_blob_percent),
+        nats_limits=broker.parse_limits(flags.nats_max_connections, flags.nats_max_store, flags.nats_blob_percent),
         store=store,
         replicas=cluster.resolve_replicas(flags.kv_replicas, store=store, clustered=clustered),
         cluster=cluster_options,
@@ -200,23 +200,15 @@ def _check_store_flags(flags: Flags, store: str) -> None:
 
 def _limits(flags: LimitFlags) -> HttpLimits:
     return HttpLimits(
-        rate_per_user=flags.rate_per_user,
-        appends_per_user=flags.appends_per_user,
-        rate_per_address=flags.rate_per_address,
-        connections=flags.max_connections,
-        record_body=flags.max_record_body,
-        in_flight_bytes=flags.max_in_flight_bytes,
-        body_timeout=flags.body_timeout,
-        request_timeout=flags.request_timeout,
-        idle_timeout=flags.idle_timeout,
-        max_headers=flags.max_headers,
-        max_header_bytes=flags.max_header_size,
-        max_target_bytes=flags.max_target_size,
+        rate_per_user=flags.http_rate_per_user,
+        appends_per_user=flags.write_rate_per_user,
+        rate_per_address=flags.http_rate_per_address,
+        connections=flags.http_max_connections,
     )
 
 
 def _tls(flags: Flags) -> TlsFiles | None:
-    chain, key, ca = flags.tls_cert, flags.tls_key, flags.tls_ca
+    chain, key, ca = flags.tls_cert, flags.tls_key, flags.tls_client_ca
     if flags.tls is not None:
         if chain is not None or key is not None:
             raise StartupError("--tls auto creates its own certificate: remove it, or --tls-cert and --tls-key")
@@ -228,5 +220,5 @@ def _tls(flags: Flags) -> TlsFiles | None:
     if chain is not None or key is not None:
         raise StartupError("--tls-cert and --tls-key must be set together")
     if ca is not None:
-        raise StartupError("--tls-ca requires --tls-cert and --tls-key, or --tls auto")
+        raise StartupError("--tls-client-ca requires --tls-cert and --tls-key, or --tls auto")
     return None

@@ -112,9 +112,9 @@ class ListenerCertificates:
         """Load the client CAs, plus a self-signed certificate for the daemon's connections to itself."""
         client_pair = create_self_signed("unibus", self._random(32), self._clock())
         try:
-            ca_pem = load_ca_bundle(read_file(path, "--tls-ca"))
+            ca_pem = load_ca_bundle(read_file(path, "--tls-client-ca"))
         except InvalidInputError as error:
-            raise StartupError(f"--tls-ca {path}: {error.message}") from error
+            raise StartupError(f"--tls-client-ca {path}: {error.message}") from error
         self._client_pair_fd, self._ca_fd = create_memory_file("unibus-client-cert"), create_memory_file("unibus-ca")
         overwrite(self._client_pair_fd, client_pair.pem)
         overwrite(self._ca_fd, ca_pem + client_pair.leaf)

@@ -97,7 +97,7 @@ class RouteCertificates:
     def _check_dedicated_ca(self, ca_pem: bytes) -> None:
         if self._listener_files is None:
             return
-        for flag, path in (("--tls-ca", self._listener_files.ca), ("--tls-cert", self._listener_files.chain)):
+        for flag, path in (("--tls-client-ca", self._listener_files.ca), ("--tls-cert", self._listener_files.chain)):
             if path is None:
                 continue
             try:

@@ -146,10 +146,10 @@ def build_health(
 def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
     return [
         f"{whose} blob quota is nearly full ({format_size(used)} of {format_size(quota)}): "
-        f"delete blobs, set an age limit with `unibus room retain`, or raise {flag}"
+        f"delete blobs, set an age limit with `unibus room retention`, or raise {flag}"
         for whose, used, quota, flag in (
             ("the bus's", blobs.stored_bytes, blobs.max_bytes, "--blob-quota-total"),
-            ("a user's", blobs.largest_user_bytes, blobs.max_user_bytes, "--blob-quota-user"),
+            ("a user's", blobs.largest_user_bytes, blobs.max_user_bytes, "--blob-quota-per-user"),
         )
         if used > quota * STORAGE_WARNING_RATIO
     ]

@@ -111,7 +111,7 @@ async def test_silent_connections_lock_nobody_out(tmp_path: Path) -> None:
     """This includes connections that never start a TLS handshake."""
     ca = LocalCA(tmp_path / "pki")
     certificate, key = map(str, ca.server())
-    flags = ("--max-connections=20", f"--tls-cert={certificate}", f"--tls-key={key}")
+    flags = ("--http-max-connections=20", f"--tls-cert={certificate}", f"--tls-key={key}")
     daemon = Daemon(await spawn(tmp_path / "data", *flags), tmp_path / "data")
     await daemon.wait_ready()
     async with AsyncExitStack() as stack, asyncio.timeout(30):

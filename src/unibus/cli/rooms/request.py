@@ -1,4 +1,4 @@
-"""`unibus ask`: send a request to one room member and print the reply."""
+"""`unibus request`: send a request to one room member and print the reply."""
 
 import os
 
@@ -10,9 +10,9 @@ from unibus.cli.text_arguments import TextCommand
 
 
 @click.command(
-    "ask",
+    "request",
     cls=TextCommand,
-    epilog=examples('unibus ask ops bob "are you there?"'),
+    epilog=examples('unibus request ops bob "are you there?"'),
 )
 @click.argument("room")
 @click.argument("handle")

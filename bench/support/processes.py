@@ -20,7 +20,7 @@ from nats.aio.client import Client
 from nats.js.api import StreamConfig
 
 from bench.support import http_reference
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 from unibus.server.broker.process import binary, launch
 from unibus.server.broker.process.listeners import reserve_port
 from unibus.server.broker.process.nats_process import NatsProcess

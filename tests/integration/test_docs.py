@@ -16,10 +16,11 @@ from scripts import cli_reference
 from tests.integration.server.services.harness import open_services
 from tests.support.node_options import node_options
 from tests.support.paths import ROOT
+from unibus._errors import BY_CODE
 from unibus.client._signals import rules
 from unibus.crypto import frames, httpsig
 from unibus.crypto.encoding import transcript
-from unibus.errors import BY_CODE, UnibusError
+from unibus.errors import UnibusError
 from unibus.model import bodies, records, subjects
 from unibus.model.api import schemas
 from unibus.model.api.problem import from_problem, to_problem

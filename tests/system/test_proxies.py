@@ -32,11 +32,12 @@ from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
 from tests.support.user_manager import wait_until
 from unibus import connect, load_identity
+from unibus._errors import DataDamagedError
 from unibus.client._blobs import upload
 from unibus.client._blobs.source import PART_SIZE
 from unibus.deploy.health import parse_health
 from unibus.deploy.ports import free_ports
-from unibus.errors import ConstraintError, DataDamagedError
+from unibus.errors import ConstraintError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
 from unibus.server.backup import export
 from unibus.server.backup.verify import verify

@@ -12,21 +12,19 @@ from tests.support.builders import (
 )
 from tests.support.forging import alter_record, header, payload_of, token
 from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_cases
-from unibus.crypto.encoding import b64u, dump_json
-from unibus.crypto.invites import InviteToken
-from unibus.crypto.nkeys import SigningKey
-from unibus.crypto.roomkey import encrypt_topic
-from unibus.errors import (
-    ConstraintError,
-    ForbiddenError,
+from unibus._errors import (
     InviteExpiredError,
     InviteRevokedError,
     InviteUnknownError,
     InviteUsedError,
     MalformedRecordError,
     NameInvalidError,
-    UnibusError,
 )
+from unibus.crypto.encoding import b64u, dump_json
+from unibus.crypto.invites import InviteToken
+from unibus.crypto.nkeys import SigningKey
+from unibus.crypto.roomkey import encrypt_topic
+from unibus.errors import ConstraintError, ForbiddenError, UnibusError
 from unibus.model.bodies import (
     InviteCreate,
     InviteWithdraw,

@@ -3,13 +3,8 @@
 from tests.support.builders import ANY_DIGEST, SIGNED_AT
 from tests.vectors.device_builder import GARBAGE, DeviceBus, DeviceRoom, secret
 from tests.vectors.logs import Json, Rejection, describe_room, invalid_cases, valid_cases
-from unibus.crypto.encoding import b64u
-from unibus.crypto.frames import FrameContent, seal_frame
-from unibus.crypto.heads import Head
-from unibus.errors import (
-    ConstraintError,
+from unibus._errors import (
     DeviceUnknownError,
-    ForbiddenError,
     FrameInvalidError,
     InviteExpiredError,
     InviteRevokedError,
@@ -17,9 +12,11 @@ from unibus.errors import (
     MalformedRecordError,
     OldEpochError,
     RecoveryCodeRequiredError,
-    UnibusError,
-    UnknownUserError,
 )
+from unibus.crypto.encoding import b64u
+from unibus.crypto.frames import FrameContent, seal_frame
+from unibus.crypto.heads import Head
+from unibus.errors import ConstraintError, ForbiddenError, UnibusError, UnknownUserError
 from unibus.model.bodies import (
     MAX_DEVICES,
     DeviceRevoke,

@@ -7,10 +7,11 @@ from tests.support.forging import payload_of, sealing_field
 from tests.vectors.device_builder import DeviceBus, recovery_code
 from tests.vectors.device_logs import log_vectors
 from tests.vectors.logs import Json
+from unibus._errors import SealedKeyInvalidError
 from unibus.crypto import jws
 from unibus.crypto.devices import CARD_TYP, link_seeds, read_device_card
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.errors import InvalidInputError, SealedKeyInvalidError
+from unibus.errors import InvalidInputError
 
 OTHER_BUS = b64u(bytes(32))
 

@@ -5,6 +5,7 @@ from dataclasses import asdict, replace
 from tests.support import forging
 from tests.support.builders import first_identity, user
 from tests.vectors.keys import EPOCH, KEY
+from unibus._errors import FrameInvalidError
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import (
@@ -16,7 +17,6 @@ from unibus.crypto.frames import (
 )
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
-from unibus.errors import FrameInvalidError
 from unibus.model.headers import add_headers
 
 Json = dict[str, object]

@@ -1,8 +1,8 @@
 """Vectors for messages that start with headers."""
 
 from tests.vectors.strict_json import ACCEPTED, REJECTED
+from unibus._errors import FrameInvalidError
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.errors import FrameInvalidError
 from unibus.model.headers import MAX_HEADER_BYTES, add_headers
 
 ATTACHMENT = {"id": b64u(bytes(range(32))), "name": "report 1.pdf", "size": 5}

@@ -3,6 +3,7 @@
 from dataclasses import asdict, replace
 
 from tests.support.builders import first_identity, user
+from unibus._errors import SealedKeyInvalidError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.roomkey import (
     EpochRef,
@@ -14,7 +15,6 @@ from unibus.crypto.roomkey import (
     seal_to,
     sealed_digest,
 )
-from unibus.errors import SealedKeyInvalidError
 
 Json = dict[str, object]
 EPOCH = EpochRef(b64u(bytes(range(32))), "unibus2room2of2the2vectors", 2)

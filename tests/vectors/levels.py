@@ -6,17 +6,10 @@ from tests.support.builders import ANY_DIGEST
 from tests.support.forging import payload_of
 from tests.vectors.device_builder import DeviceBus, DeviceRoom
 from tests.vectors.logs import Json, Rejection, describe_room, invalid_cases, valid_cases
+from unibus._errors import MalformedRecordError, NameInvalidError, RecoveryCodeRequiredError
 from unibus.crypto import jws
 from unibus.crypto.encoding import dump_json
-from unibus.errors import (
-    ConstraintError,
-    ForbiddenError,
-    MalformedRecordError,
-    NameInvalidError,
-    RecoveryCodeRequiredError,
-    UnknownUserError,
-    UpgradeRequiredError,
-)
+from unibus.errors import ConstraintError, ForbiddenError, UnknownUserError, UpgradeRequiredError
 from unibus.model.bodies import MAX_NOTE_LENGTH, LogNote, LogUpgrade, RoomAdd, RoomArchive, RoomLeave, StrictModel
 from unibus.model.records import TYP
 

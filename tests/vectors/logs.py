@@ -13,19 +13,10 @@ from tests.support.builders import (
     user,
 )
 from tests.support.forging import REMOVED, alter_record, header, pad_record, payload_of, token
+from unibus._errors import HeadConflictError, LogForkedError, MalformedRecordError, NameInvalidError, WrongBusError
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.heads import EMPTY_HEAD, Head
-from unibus.errors import (
-    ConstraintError,
-    ForbiddenError,
-    HeadConflictError,
-    LogForkedError,
-    MalformedRecordError,
-    NameInvalidError,
-    UnibusError,
-    UnknownUserError,
-    WrongBusError,
-)
+from unibus.errors import ConstraintError, ForbiddenError, UnibusError, UnknownUserError
 from unibus.model.bodies import RoomAdd, RoomRotate, StrictModel, UserRevoke, UserRole
 from unibus.model.records import DEFAULT_MAX_BYTES, DIRECTORY, MAX_BYTES, read_record, room_log, write_record
 from unibus.model.room import VerifiedRoom

@@ -4,6 +4,7 @@ import pytest
 
 from tests.support.builders import reduce_room
 from tests.vectors.test_vectors import Case, cases, directory, load, raises_code
+from unibus._errors import DeviceUnknownError, UserKeyUnreadableError
 from unibus.client._logs.user_keys import UserKeys
 from unibus.client._reading.decryptor import check_publisher
 from unibus.client._reading.validator import FrameValidator
@@ -13,7 +14,7 @@ from unibus.crypto.identity import Identity
 from unibus.crypto.invites import read_token
 from unibus.crypto.recovery import read_recovery_code, recovery_identity
 from unibus.crypto.sealing import SealingKey
-from unibus.errors import DeviceUnknownError, InvalidInputError, UserKeyUnreadableError
+from unibus.errors import InvalidInputError
 from unibus.model.records import read_record
 from unibus.model.subjects import room_messages
 

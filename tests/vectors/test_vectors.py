@@ -10,6 +10,7 @@ import pytest
 from tests.support.builders import reduce_room, seal_chunks
 from tests.vectors.blobs import plaintext
 from tests.vectors.generate import HERE, vectors
+from unibus._errors import BY_CODE
 from unibus.client._blobs.manifests import validate_manifest
 from unibus.crypto import nkeys
 from unibus.crypto.blobs import CHUNK_BYTES, BlobDecryptor, sealed_size
@@ -28,7 +29,7 @@ from unibus.crypto.invites import read_token, verify_invite_proof
 from unibus.crypto.nats_login import verify_certificate
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.roomkey import EpochRef, decrypt_topic, derive_pairwise_key, follow_link, open_sealed, sealed_digest
-from unibus.errors import BY_CODE, UnibusError
+from unibus.errors import UnibusError
 from unibus.model.api.schemas import BlobView
 from unibus.model.blobs import manifest_purpose
 from unibus.model.directory import Directory, reduce_directory

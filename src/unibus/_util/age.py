@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import BinaryIO
 
-from unibus.errors import BackupInvalidError, InvalidInputError
+from unibus._errors import BackupInvalidError
+from unibus.errors import InvalidInputError
 
 _HEADERS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
 # age has one exit status for all errors, so only its message tells a damaged file from a wrong key or a full disk.

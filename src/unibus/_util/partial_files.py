@@ -16,9 +16,10 @@ from tempfile import TemporaryDirectory
 
 from filelock import lock_descriptor
 
+from unibus._errors import describe_os_error
 from unibus._util.files import rename_durably
 from unibus._util.platforms import O_NOFOLLOW, WINDOWS
-from unibus.errors import InvalidInputError, describe_os_error
+from unibus.errors import InvalidInputError
 
 _REMOVE_AT_EOF = "import shutil, sys; sys.stdin.read(); shutil.rmtree(sys.argv[1], ignore_errors=True)"
 

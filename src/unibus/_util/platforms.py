@@ -3,7 +3,7 @@
 import os
 import sys
 
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 
 WINDOWS = sys.platform == "win32"
 LINUX = sys.platform == "linux"

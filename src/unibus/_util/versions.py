@@ -12,8 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
+from unibus._errors import describe_os_error
 from unibus._util.files import replace
-from unibus.errors import InvalidInputError, KeyStoreError, UpgradeRequiredError, describe_os_error
+from unibus.errors import InvalidInputError, KeyStoreError, UpgradeRequiredError
 
 T = TypeVar("T")
 

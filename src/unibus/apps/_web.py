@@ -18,7 +18,8 @@ from aiohttp.typedefs import Handler
 from pydantic import ValidationError
 from yarl import URL
 
-from unibus.errors import InvalidInputError, StartupError, UnibusError, describe_errno, is_rollback
+from unibus._errors import StartupError, describe_errno, is_rollback
+from unibus.errors import InvalidInputError, UnibusError
 
 KEEPALIVE_INTERVAL = 15.0  # seconds
 SHUTDOWN_TIMEOUT = 5.0  # seconds that requests in flight get to finish

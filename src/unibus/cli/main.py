@@ -14,12 +14,13 @@ from typing import NoReturn
 import click
 from click.core import ParameterSource
 
+from unibus._errors import CheckIncompleteError, describe_os_error
 from unibus._util.platforms import WINDOWS
 from unibus._util.usage import format_usage_error, version_option
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_error, print_note, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt
-from unibus.errors import CheckIncompleteError, UnibusError, UnknownUserError, describe_os_error
+from unibus.errors import UnibusError, UnknownUserError
 
 PROGRAM = "unibus"
 USAGE_ERROR_CODE = "usage"

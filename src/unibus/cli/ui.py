@@ -9,9 +9,9 @@ from pathlib import Path
 
 import click
 
+from unibus._errors import StartupError
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note
-from unibus.errors import StartupError
 
 _IN_FOREGROUND = "unibus is running at this private link (Ctrl-C stops it):"
 _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops it):"

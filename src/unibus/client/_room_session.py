@@ -3,13 +3,14 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from unibus._errors import BrokerUnavailableError
 from unibus.client._context import ClientContext
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._reading.reader import RoomReader
 from unibus.client._sending.outbox import Outbox
 from unibus.client._sending.sealer import FrameSealer
 from unibus.client._signals.signals import RoomSignals
-from unibus.errors import BrokerUnavailableError, NotFoundError, UnibusError, UnknownUserError
+from unibus.errors import NotFoundError, UnibusError, UnknownUserError
 
 
 class RoomSession:

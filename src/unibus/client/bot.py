@@ -12,6 +12,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
+from unibus._errors import (
+    BrokerUnavailableError,
+    NodeOutdatedError,
+    NoQuorumError,
+    UnreachableError,
+    is_rollback,
+    is_wrong_url,
+)
 from unibus._util.tasks import BackgroundTasks, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._backoff import backoff_delays
@@ -25,21 +33,15 @@ from unibus.client.messages import Message, bookmark_after
 from unibus.client.outages import is_outage, retry_outages
 from unibus.client.room import Room
 from unibus.errors import (
-    BrokerUnavailableError,
     CursorInUseError,
     ForbiddenError,
     InvalidInputError,
     JobError,
-    NodeOutdatedError,
-    NoQuorumError,
     NotFoundError,
     UnibusError,
     UnknownUserError,
-    UnreachableError,
     UpgradeRequiredError,
     VerificationError,
-    is_rollback,
-    is_wrong_url,
 )
 from unibus.model.names import HANDLE
 

@@ -10,6 +10,7 @@ from typing import get_args
 
 from yarl import URL
 
+from unibus._errors import InviteUnknownError, WrongBusError
 from unibus.client._admin.backup import fetch_backup, verify_node
 from unibus.client._config.identity_file import load_identity
 from unibus.client._config.profiles import Profile, resolve_profile
@@ -33,7 +34,7 @@ from unibus.client._state.trust_store import TrustStore
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity, check_card_version, read_card
 from unibus.crypto.invites import InviteToken
-from unibus.errors import InvalidInputError, InviteUnknownError, WrongBusError
+from unibus.errors import InvalidInputError
 from unibus.model.api.damage import DamageReport, ProgressHandler
 from unibus.model.api.schemas import AuditEntry
 from unibus.model.bodies import (

@@ -10,11 +10,12 @@ from typing import Any, NamedTuple, Protocol, Self, TypedDict, Unpack
 
 from pydantic import BaseModel
 
+from unibus._errors import HistoryUnreadableError
 from unibus.client._checkpoint import NO_CHECKPOINT, Checkpoint
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import FrameMissingError, HistoryUnreadableError, InvalidInputError, UnibusError
+from unibus.errors import FrameMissingError, InvalidInputError, UnibusError
 from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, Attachment, HeaderBlock, add_headers, split_headers
 from unibus.model.numbering import MAX_NUMBER
 from unibus.model.room.state import RoomState

@@ -6,8 +6,9 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from unibus._errors import is_rollback, is_wrong_url
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
-from unibus.errors import UnibusError, is_rollback, is_wrong_url
+from unibus.errors import UnibusError
 
 REPEAT_WARNING_AFTER = 60.0  # seconds
 T = TypeVar("T")

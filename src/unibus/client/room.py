@@ -9,6 +9,7 @@ from typing import BinaryIO, Unpack
 
 from pydantic import ValidationError
 
+from unibus._errors import is_rollback
 from unibus.client._blobs.blobs import RoomBlobs, ignore_progress
 from unibus.client._blobs.manifests import Blob
 from unibus.client._blobs.upload import TransferProgress
@@ -43,7 +44,7 @@ from unibus.client.messages import (
     to_bytes,
     to_position,
 )
-from unibus.errors import InvalidInputError, NotFoundError, VerificationError, is_rollback
+from unibus.errors import InvalidInputError, NotFoundError, VerificationError
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.room.rules import check_may_delete
 from unibus.model.room.state import RoomState

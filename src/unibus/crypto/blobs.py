@@ -20,8 +20,9 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.utils import Buffer
 
+from unibus._errors import BlobInvalidError
 from unibus.crypto.encoding import transcript
-from unibus.errors import BlobInvalidError, InvalidInputError, TooLargeError
+from unibus.errors import InvalidInputError, TooLargeError
 
 KEY_BYTES = 32
 COMMITMENT_BYTES = 32

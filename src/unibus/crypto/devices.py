@@ -14,12 +14,13 @@ from typing import NamedTuple
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from unibus._errors import MalformedRecordError
 from unibus.crypto import jws, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_signed_json, transcript, unb64u
 from unibus.crypto.fingerprint import fingerprint
 from unibus.crypto.identity import Identity
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import InvalidInputError, MalformedRecordError
+from unibus.errors import InvalidInputError
 
 CARD_TYP = "unibus-device+jws"
 SEED_BYTES = 32

@@ -32,11 +32,12 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from unibus._errors import FrameInvalidError
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import transcript
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
-from unibus.errors import FrameInvalidError, TooLargeError
+from unibus.errors import TooLargeError
 
 VERSION = 1
 MAX_FRAME_BYTES = 1_000_000

@@ -14,8 +14,8 @@ from binascii import a2b_base64
 from hashlib import sha256
 from typing import NamedTuple
 
+from unibus._errors import SignatureInvalidError, SignatureStaleError
 from unibus.crypto import nkeys
-from unibus.errors import SignatureInvalidError, SignatureStaleError
 
 MAX_CLOCK_SKEW = 60
 """Maximum difference, in seconds, between `created` and the verifier's clock."""

@@ -11,12 +11,13 @@ from dataclasses import dataclass
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from unibus._errors import MalformedRecordError
 from unibus._util.versions import check_prefix, check_version
 from unibus.crypto import jws, nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_json, load_signed_json, unb64u
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.sealing import SealingKey
-from unibus.errors import InvalidInputError, MalformedRecordError
+from unibus.errors import InvalidInputError
 
 _CARD_KEY_INFO, _DEVICE_KEY_INFO = b"unibus sealing key v1", b"unibus device key v1"
 CARD_TYP = "unibus-card+jws"

@@ -7,9 +7,10 @@ these tokens; this module exists because the strict profile adds almost nothing 
 
 from typing import NamedTuple
 
+from unibus._errors import MalformedRecordError
 from unibus.crypto.encoding import b64u, dump_json, load_signed_json, unb64u
 from unibus.crypto.nkeys import SigningKey, verify
-from unibus.errors import InvalidInputError, MalformedRecordError
+from unibus.errors import InvalidInputError
 
 MAX_BYTES = 65_536
 

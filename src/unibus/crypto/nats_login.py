@@ -11,9 +11,10 @@ from dataclasses import dataclass
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from unibus._errors import SignatureInvalidError
 from unibus.crypto.encoding import b64u, transcript, unb64u
 from unibus.crypto.nkeys import DeviceId, SigningKey, encode_seed, verify
-from unibus.errors import InvalidInputError, SignatureInvalidError
+from unibus.errors import InvalidInputError
 
 ROOMS_PREFIX = "rooms="
 _CERTIFICATE = re.compile(r"(U[A-Z2-7]{55})\.[A-Za-z0-9_-]{86}")

@@ -12,9 +12,9 @@ from hashlib import sha256
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from unibus._errors import SealedKeyInvalidError
 from unibus.crypto.encoding import transcript
 from unibus.crypto.sealing import SealingKey, seal
-from unibus.errors import SealedKeyInvalidError
 
 KEY_BYTES = 32
 NONCE_BYTES = 12

@@ -18,7 +18,8 @@ from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PrivateKey, 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, MLKEM768X25519PrivateKey, MLKEM768X25519PublicKey, Suite
 
-from unibus.errors import InvalidInputError, SealedKeyInvalidError
+from unibus._errors import SealedKeyInvalidError
+from unibus.errors import InvalidInputError
 
 SUITE = "MLKEM768-X25519/HKDF-SHA256/AES-256-GCM"
 PUBLIC_BYTES = 1184 + 32

@@ -15,6 +15,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Literal
 
+from unibus._errors import UnreachableError, describe_os_error
 from unibus._util.files import write_new
 from unibus.deploy import layout
 from unibus.deploy.bundle import current_bundle_id
@@ -24,7 +25,7 @@ from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
 from unibus.deploy.settings import render_unit
 from unibus.deploy.staging import UPLOAD_PREFIX
 from unibus.deploy.workspace import read_cluster, read_node_files
-from unibus.errors import InvalidInputError, UnreachableError, describe_os_error
+from unibus.errors import InvalidInputError
 
 CommandRunner = Callable[[list[str], str], str]
 """The signature of `run`."""

@@ -6,12 +6,13 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
+from unibus._errors import UnreachableError
 from unibus.deploy import layout, remote, rollout
 from unibus.deploy.deployment import DeployStep
 from unibus.deploy.health import HealthCheckResult, fetch_node_health
 from unibus.deploy.host_facts import DATA_DIR, HostFacts
 from unibus.deploy.nodes import ClusterSpec, NodeSpec
-from unibus.errors import ForbiddenError, UnreachableError
+from unibus.errors import ForbiddenError
 
 _POLL_INTERVAL = 1.0
 

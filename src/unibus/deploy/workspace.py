@@ -10,12 +10,13 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from unibus._errors import describe_os_error
 from unibus._util.files import shell_quote
 from unibus.crypto.issuing import RandomBytes
 from unibus.deploy import certificate_plan, layout, settings
 from unibus.deploy.nodes import ClusterSpec, parse
 from unibus.deploy.staging import NewFile, lock_directory, read, write
-from unibus.errors import InvalidInputError, describe_os_error
+from unibus.errors import InvalidInputError
 
 
 def find_nodes_file(path: Path) -> Path:

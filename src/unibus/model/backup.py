@@ -17,10 +17,11 @@ from typing import Annotated, Final, Literal
 
 from pydantic import AfterValidator, ConfigDict, Field, TypeAdapter, ValidationError
 
+from unibus._errors import BackupInvalidError, MalformedRecordError
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, dump_json, load_json
 from unibus.crypto.nkeys import DeviceId, SigningKey
-from unibus.errors import BackupInvalidError, InvalidInputError, MalformedRecordError, UpgradeRequiredError
+from unibus.errors import InvalidInputError, UpgradeRequiredError
 from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
 from unibus.model.bodies import Digest, StrictModel, UserText
 from unibus.model.numbering import Numbering

@@ -7,9 +7,10 @@ from typing import Annotated
 
 from pydantic import ConfigDict, Field, ValidationError
 
+from unibus._errors import FrameInvalidError
 from unibus.crypto.encoding import dump_json, load_signed_json
 from unibus.crypto.frames import MessageWithHeaders
-from unibus.errors import FrameInvalidError, InvalidInputError, TooLargeError
+from unibus.errors import InvalidInputError, TooLargeError
 from unibus.model.blobs import BlobName
 from unibus.model.bodies import Digest, StrictModel
 from unibus.model.numbering import MAX_NUMBER

@@ -17,6 +17,7 @@ from typing import Annotated, NamedTuple
 
 from pydantic import Field, ValidationError
 
+from unibus._errors import HeadConflictError, MalformedRecordError, NameInvalidError, WrongBusError
 from unibus.crypto import heads, jws
 from unibus.crypto.devices import DeviceCard, read_device_card
 from unibus.crypto.encoding import dump_json, load_signed_json, transcript, unb64u
@@ -24,14 +25,7 @@ from unibus.crypto.heads import Head
 from unibus.crypto.identity import PublicKeyBundle, read_card
 from unibus.crypto.invites import verify_invite_proof
 from unibus.crypto.nkeys import DeviceId, SigningKey
-from unibus.errors import (
-    HeadConflictError,
-    InvalidInputError,
-    MalformedRecordError,
-    NameInvalidError,
-    UnibusError,
-    WrongBusError,
-)
+from unibus.errors import InvalidInputError, UnibusError
 from unibus.model.bodies import (
     DIRECTORY_TYPES,
     ROOM_TYPES,

@@ -14,15 +14,10 @@ import shutil
 from pathlib import Path
 from typing import Self
 
+from unibus._errors import ConfigurationError, StartupError, StorageUnavailableError, describe_os_error
 from unibus._util.files import replace, sync, sync_tree, write_new
 from unibus._util.permissions import find_directory_problem, inspect_access
-from unibus.errors import (
-    ConfigurationError,
-    StartupError,
-    StorageUnavailableError,
-    UpgradeRequiredError,
-    describe_os_error,
-)
+from unibus.errors import UpgradeRequiredError
 from unibus.model.records import DIRECTORY
 from unibus.model.subjects import STREAM
 from unibus.server.broker.stream.disk import disk_usage

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
 from tests.support.builders import ANY_DIGEST, SIGNED_AT, first_identity, identity, user
 from tests.support.world import World, forked_world
+from unibus._errors import LogForkedError, LogInvalidError, LogRolledBackError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
-from unibus.errors import LogForkedError, LogInvalidError, LogRolledBackError, UnibusError
+from unibus.errors import UnibusError
 from unibus.model.api.schemas import HeadView, RecordsPage
 from unibus.model.bodies import RoomAdd, StrictModel, UserAdmit, UserRevoke
 from unibus.model.records import DIRECTORY, room_log, write_record

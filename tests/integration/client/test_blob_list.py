@@ -12,12 +12,13 @@ from tests.support.builders import SIGNED_AT, identity, user
 from tests.support.internals import new_sealer
 from tests.support.world import World
 from unibus import connect
+from unibus._errors import EpochHiddenError, LogRolledBackError
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import sealed_size
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.crypto.heads import Head
-from unibus.errors import EpochHiddenError, LogRolledBackError, VerificationError
+from unibus.errors import VerificationError
 from unibus.model.api.schemas import BlobsPage, BlobView
 from unibus.model.blobs import BlobManifest, manifest_purpose
 

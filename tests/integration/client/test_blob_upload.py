@@ -9,9 +9,10 @@ from aiohttp import web
 from tests.integration.client.fake_control_plane import FakeControlPlane
 from tests.support.builders import identity
 from unibus import connect
+from unibus._errors import PROBLEM_PREFIX
 from unibus.client._blobs.source import PART_SIZE
 from unibus.client._blobs.upload import MAX_DATA_LOSSES
-from unibus.errors import PROBLEM_PREFIX, VerificationError
+from unibus.errors import VerificationError
 
 DATA = bytes(PART_SIZE + 1)  # two parts
 

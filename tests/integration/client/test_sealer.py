@@ -10,11 +10,12 @@ from tests.integration.client.fake_control_plane import SHORT_TIMEOUT, FakeContr
 from tests.support.builders import identity
 from tests.support.internals import context_of, new_sealer, session_of
 from tests.support.world import World
+from unibus._errors import RoomMissingError
 from unibus.client._logs.changes import SignedChange
 from unibus.client.client import Client, connect
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.frames import open_frame, read_envelope
-from unibus.errors import RoomMissingError, VerificationError
+from unibus.errors import VerificationError
 from unibus.model.api.schemas import AppendRequest, HeadView
 from unibus.model.records import read_record, room_log
 

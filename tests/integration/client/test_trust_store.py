@@ -14,10 +14,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
+from unibus._errors import WrongBusError
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
-from unibus.errors import KeyStoreError, WrongBusError
+from unibus.errors import KeyStoreError
 
 BUS, OTHER = b64u(b"\1" * 32), b64u(b"\2" * 32)
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.example_cluster import GOLDEN, NAMES, NODES, create_deploy_dir, example_cluster, random_bytes
+from unibus._errors import UnreachableError
 from unibus.crypto.issuing import NODE_VALIDITY
 from unibus.deploy.certificate_plan import RenewalMode
 from unibus.deploy.deployment import DesiredState, StepKind, plan
@@ -15,7 +16,7 @@ from unibus.deploy.layout import BUNDLE, INSTALLER, UNIT, node_files
 from unibus.deploy.nodes import parse
 from unibus.deploy.remote import Ssh, collect_facts, desired_state, read_upload_files, run, stage_upload, step_command
 from unibus.deploy.workspace import check_up_to_date, generate_certs, generate_settings
-from unibus.errors import ForbiddenError, InvalidInputError, UnreachableError
+from unibus.errors import ForbiddenError, InvalidInputError
 from unibus.model.api.replicas import ReplicaStatus
 
 CLUSTER = example_cluster()

@@ -11,13 +11,8 @@ from typing import Any
 import pytest
 
 from unibus import Bot, Message, Request, new_identity, sync
-from unibus.errors import (
-    BrokerUnavailableError,
-    CursorInUseError,
-    InvalidInputError,
-    RequestDeclinedError,
-    UnknownUserError,
-)
+from unibus._errors import BrokerUnavailableError
+from unibus.errors import CursorInUseError, InvalidInputError, RequestDeclinedError, UnknownUserError
 from unibus.testing import TemporaryBus
 
 TIMEOUT = 60

@@ -16,11 +16,12 @@ from nats.aio.client import Client as NatsClient
 
 import unibus
 from tests.support.next_release.grease import PREFIX, grease, grease_bytes, parse_object
+from unibus._errors import PROBLEM_PREFIX
 from unibus._util.files import write_new
 from unibus.client._queues.events import encode_event
 from unibus.client.messages import encode_message
 from unibus.crypto.frames import MessageWithHeaders
-from unibus.errors import PROBLEM_PREFIX, ConstraintError
+from unibus.errors import ConstraintError
 from unibus.model import bodies, levels, records
 from unibus.model.api.damage import DamageReport
 from unibus.model.api.progress import ProgressEvent

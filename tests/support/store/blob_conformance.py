@@ -25,14 +25,9 @@ from tests.support.store.blob_samples import (
     read,
 )
 from tests.support.upload_streams import blocks
+from unibus._errors import DigestMismatchError, StorageUnavailableError, UploadConflictError
 from unibus.crypto.encoding import b64u
-from unibus.errors import (
-    DigestMismatchError,
-    InvalidInputError,
-    NotFoundError,
-    StorageUnavailableError,
-    UploadConflictError,
-)
+from unibus.errors import InvalidInputError, NotFoundError
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey, BlobStore
 
 

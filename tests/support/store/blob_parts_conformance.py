@@ -20,8 +20,9 @@ from tests.support.store.blob_samples import (
     read,
 )
 from tests.support.upload_streams import StalledUpload, blocks
+from unibus._errors import DigestMismatchError, UploadConflictError
 from unibus.crypto.encoding import b64u
-from unibus.errors import DigestMismatchError, NotFoundError, TooLargeError, UploadConflictError
+from unibus.errors import NotFoundError, TooLargeError
 from unibus.server.store.blobs.interface import BlobInfo, BlobStore
 
 

@@ -10,7 +10,7 @@ import nats.errors
 from nats.aio.client import Client
 
 from tests.support.store.kv_servers import JetStreamServer
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 
 TIMEOUT = 30.0
 

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.store.racing_conformance import OpenStore, RacingConformance, Reopen
-from unibus.errors import InvalidInputError, StorageUnavailableError
+from unibus._errors import StorageUnavailableError
+from unibus.errors import InvalidInputError
 from unibus.server.store.interface import PAGE_BYTES, Append, Entry, PositionConflictError, Store
 from unibus.server.store.sqlite.snapshot import read_snapshot
 

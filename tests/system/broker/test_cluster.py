@@ -25,8 +25,8 @@ from tests.support.broker.harness import (
 )
 from tests.support.builders import DirectoryBuilder
 from tests.support.processes import freeze, nats_server_pids
+from unibus._errors import StartupError
 from unibus.deploy.ports import free_ports
-from unibus.errors import StartupError
 from unibus.model.api.health import ClusterStatus
 from unibus.model.records import read_record
 from unibus.model.subjects import STREAM

@@ -16,9 +16,10 @@ from tests.support.builders import identity
 from tests.support.cli import UNIBUS
 from tests.support.cluster import TIMEOUT, Cluster, ClusterNode, Health, open_cluster
 from tests.support.disk_damage import first_block, flip_bit, truncate
+from unibus._errors import BrokerUnavailableError
 from unibus.client._config.identity_file import save_identity
 from unibus.deploy.health import describe_damage, parse_health
-from unibus.errors import BrokerUnavailableError, ConstraintError
+from unibus.errors import ConstraintError
 from unibus.model.api.damage import DamageReport
 
 pytestmark = pytest.mark.timeout(240)

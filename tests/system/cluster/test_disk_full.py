@@ -11,8 +11,9 @@ import pytest
 
 from tests.support.cluster import Cluster, ClusterNode, open_cluster
 from unibus import Room
+from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import cancel_tasks
-from unibus.errors import QuotaExceededError, StorageUnavailableError, UnibusError, UnknownUserError
+from unibus.errors import QuotaExceededError, UnibusError, UnknownUserError
 from unibus.server.broker.stream.limits import BLOBS_NEARLY_FULL
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]

@@ -23,18 +23,12 @@ from tests.support.direct_rooms import write_at_once
 from tests.support.load import assert_delivered_once_in_order, send_numbered
 from tests.support.processes import nats_server_pids
 from tests.system.cluster.workload import add_users_until
+from unibus._errors import BootstrapTokenError, NoQuorumError, StorageUnavailableError
 from unibus.client._http.session import SignedSession
 from unibus.client.setup.bootstrap import create_bus
 from unibus.crypto.httpsig import NONCE_HEADER
 from unibus.deploy.ports import free_nodes
-from unibus.errors import (
-    BootstrapTokenError,
-    NoQuorumError,
-    NotFoundError,
-    StorageUnavailableError,
-    UnibusError,
-    UnknownUserError,
-)
+from unibus.errors import NotFoundError, UnibusError, UnknownUserError
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -23,7 +23,8 @@ from tests.system.compat.helpers import (
     run,
 )
 from unibus import __version__, fetch_health
-from unibus.errors import NodeOutdatedError, UpgradeRequiredError
+from unibus._errors import NodeOutdatedError
+from unibus.errors import UpgradeRequiredError
 
 
 async def upgrade_room(node: Node, room: str) -> None:

@@ -20,7 +20,8 @@ from tests.support.health_checks import assert_serving, get_health, is_healthy, 
 from tests.support.migration import export_for_import
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
-from unibus.errors import BrokerUnavailableError, LimitReachedError
+from unibus._errors import BrokerUnavailableError
+from unibus.errors import LimitReachedError
 from unibus.server.daemon.node import open_node
 
 DISK_SIZE = 24 * 2**20

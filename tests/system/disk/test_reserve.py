@@ -17,8 +17,9 @@ from tests.support.health_checks import get_health, is_healthy, wait_for_health
 from tests.support.users import add_users
 from tests.system.disk.test_disk_full import mount_prefix, on_small_disk
 from unibus import Client, Room
+from unibus._errors import StorageUnavailableError
 from unibus.crypto.identity import Identity
-from unibus.errors import QuotaExceededError, StorageUnavailableError, UnknownUserError
+from unibus.errors import QuotaExceededError, UnknownUserError
 from unibus.server.services.reserve import CLEANUP, DISK_LOW, REPAIR, reserve_size
 
 pytestmark = pytest.mark.timeout(240)

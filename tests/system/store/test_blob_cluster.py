@@ -29,8 +29,8 @@ from tests.support.store.blob_samples import (
 from tests.support.store.blob_servers import TIMEOUT, ClientProvider
 from tests.support.store.kv_servers import JetStreamServer
 from tests.support.upload_streams import blocks
+from unibus._errors import NoQuorumError, StorageUnavailableError
 from unibus.crypto.encoding import b64u
-from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store.blobs.interface import BlobStore
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 from unibus.server.store.blobs.objects.layout import BlobSubjects

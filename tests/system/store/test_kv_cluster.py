@@ -14,7 +14,7 @@ import structlog
 from nats.aio.client import Client
 
 from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, jetstream, open_kv_store
-from unibus.errors import NoQuorumError, StorageUnavailableError
+from unibus._errors import NoQuorumError, StorageUnavailableError
 from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import Append, Entry, PositionConflictError
 from unibus.server.store.kv.bucket import NO_QUORUM, stream_config

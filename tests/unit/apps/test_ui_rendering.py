@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from unibus import errors
+from unibus import _errors, errors
 from unibus.apps.notification import MARKDOWN
 from unibus.apps.ui.rendering.body import COLLAPSED, EXPANDED, JSON, MAX_BLOCK_CHARS, choose_content_type, render_body
 from unibus.apps.ui.rendering.characters import reveal
@@ -165,7 +165,7 @@ def test_typed_text_is_markdown_if_asked_or_if_only_code_is_formatted(text: str,
 
 def test_only_verification_failures_warn_and_repeats_are_merged() -> None:
     warnings = Warnings()
-    for error in (errors.UnreachableError, errors.LogForkedError, errors.FrameMissingError, errors.FrameMissingError):
+    for error in (_errors.UnreachableError, _errors.LogForkedError, errors.FrameMissingError, errors.FrameMissingError):
         warnings.report(error(), "ops")
     assert list(warnings.active) == [
         "The server is showing a conflicting history in ops",

@@ -3,20 +3,14 @@
 import pytest
 
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
+from unibus._errors import BlobInvalidError, FrameInvalidError, LogForkedError, LogRolledBackError, OldEpochError
 from unibus.client._blobs.manifests import Blob, manifest_envelope, open_manifest, seal_manifest, validate_manifest
 from unibus.client._reading.validator import FrameValidator
 from unibus.crypto.blobs import COMMITMENT_BYTES, sealed_size
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import Envelope, FrameContent, seal_frame
 from unibus.crypto.heads import Head
-from unibus.errors import (
-    BlobInvalidError,
-    FrameInvalidError,
-    LogForkedError,
-    LogRolledBackError,
-    OldEpochError,
-    VerificationError,
-)
+from unibus.errors import VerificationError
 from unibus.model.api.schemas import BlobView
 from unibus.model.blobs import BlobManifest, manifest_purpose
 

@@ -2,8 +2,9 @@
 
 import pytest
 
+from unibus._errors import HeadConflictError
 from unibus.client._logs.conflicts import retry_on_conflict
-from unibus.errors import HeadConflictError, UnknownUserError
+from unibus.errors import UnknownUserError
 
 
 class ConflictingAppend:

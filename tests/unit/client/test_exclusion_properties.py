@@ -20,13 +20,14 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from tests.support.devices import Machine
 from tests.support.world import World
+from unibus._errors import FrameInvalidError, SealedKeyInvalidError
 from unibus.client._logs.changes import SignedChange
 from unibus.crypto.devices import UserKeyRef, follow_seed_link
 from unibus.crypto.encoding import transcript, unb64u
 from unibus.crypto.frames import FrameContent, open_frame, read_envelope, seal_frame
 from unibus.crypto.roomkey import EpochRef, follow_link, open_sealed, seal_to
 from unibus.crypto.sealing import SealingKey
-from unibus.errors import ConstraintError, ForbiddenError, FrameInvalidError, SealedKeyInvalidError
+from unibus.errors import ConstraintError, ForbiddenError
 from unibus.model.bodies import Epoch, History, RoomLeave, UserLock, UserRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, read_record, room_log

@@ -7,9 +7,10 @@ import pytest
 from tests.support.builders import identity
 from tests.vectors.frames import HEADS, SESSION
 from tests.vectors.keys import EPOCH, KEY
+from unibus._errors import FrameInvalidError
 from unibus.client.messages import Position, encode_message
 from unibus.crypto.frames import FrameContent, open_frame, read_envelope, seal_frame, signal_purpose
-from unibus.errors import FrameInvalidError, InvalidInputError, TooLargeError
+from unibus.errors import InvalidInputError, TooLargeError
 
 
 @pytest.mark.parametrize(

@@ -7,19 +7,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from unibus._errors import UnrecognizedError
 from unibus.client._backoff import backoff_delays
 from unibus.client._checkpoint import Checkpoint
 from unibus.client._reading.reader import parse_delivery_reply
 from unibus.client._sending.acks import read_ack
 from unibus.client.messages import FrameInfo, Message, Position, from_unix_ms, iter_frame_messages, parse_position
-from unibus.errors import (
-    InvalidInputError,
-    LimitReachedError,
-    NotFoundError,
-    UnibusError,
-    UnrecognizedError,
-    VerificationError,
-)
+from unibus.errors import InvalidInputError, LimitReachedError, NotFoundError, UnibusError, VerificationError
 from unibus.model.numbering import CONTINUOUS, MAX_NUMBER
 
 

@@ -8,10 +8,11 @@ import pytest
 from nats.errors import Error as NatsError
 
 from tests.support.builders import user
+from unibus._errors import BrokerUnavailableError, UnreachableError
 from unibus.client._nats.dialer import NatsAddress, is_overload_error
 from unibus.client._nats.manager import ConnectionManager
 from unibus.crypto.identity import Identity
-from unibus.errors import BrokerUnavailableError, UnknownUserError, UnreachableError
+from unibus.errors import UnknownUserError
 
 ADA = Identity.from_secret(bytes(32))
 

@@ -4,10 +4,11 @@ import pytest
 
 from tests.support.builders import user, user_key
 from tests.support.world import World
+from unibus._errors import MalformedRecordError, SealedKeyInvalidError, WrongBusError
 from unibus.client._http.bus_id import bus_id_from_genesis
 from unibus.client._logs.changes import SignedChange
 from unibus.crypto.roomkey import EpochRef, commitment, follow_link, open_sealed
-from unibus.errors import ConstraintError, InvalidInputError, MalformedRecordError, SealedKeyInvalidError, WrongBusError
+from unibus.errors import ConstraintError, InvalidInputError
 from unibus.model.bodies import History
 from unibus.model.directory import Directory
 from unibus.model.room import VerifiedRoom

@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
+from unibus._errors import LogInvalidError, RoomMissingError
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, list_rooms
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import LogInvalidError, NotFoundError, RoomMissingError
+from unibus.errors import NotFoundError
 from unibus.model.api.schemas import RoomsPage
 from unibus.model.room import VerifiedRoom
 

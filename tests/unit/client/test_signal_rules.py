@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from tests.support.builders import user
+from unibus._errors import BrokerUnavailableError, FrameInvalidError, SignalStaleError
 from unibus.client._nats.dialer import NatsAddress
 from unibus.client._nats.manager import MAX_PINNED_ROOMS, MAX_ROOMS_PER_CONNECTION, ConnectionManager
 from unibus.client._signals.dropping_queue import DroppingQueue
@@ -27,7 +28,7 @@ from unibus.crypto.frames import FrameContent, seal_frame, signal_purpose
 from unibus.crypto.heads import EMPTY_HEAD
 from unibus.crypto.identity import Identity
 from unibus.crypto.roomkey import EpochRef
-from unibus.errors import BrokerUnavailableError, FrameInvalidError, LimitReachedError, SignalStaleError, TooLargeError
+from unibus.errors import LimitReachedError, TooLargeError
 from unibus.model.subjects import ALL, room_signals
 
 ADA = Identity.from_secret(bytes(32))

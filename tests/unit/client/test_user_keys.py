@@ -4,10 +4,10 @@ import pytest
 
 from tests.support.devices import Machine
 from tests.support.world import World
+from unibus._errors import UserKeyUnreadableError
 from unibus.crypto.devices import MAX_LINKED_SEEDS, UserKeyRef, link_seeds, open_seed, seal_seed
 from unibus.crypto.encoding import b64u
 from unibus.crypto.sealing import SEALED_BYTES
-from unibus.errors import UserKeyUnreadableError
 
 
 class History:

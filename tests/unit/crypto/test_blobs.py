@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from tests.support.builders import seal_chunks, with_flipped_bit
 from tests.support.gcm_collision import NONCE, colliding_chunk
+from unibus._errors import BlobInvalidError
 from unibus.crypto.blobs import (
     CHUNK_BYTES,
     COMMITMENT_BYTES,
@@ -25,7 +26,7 @@ from unibus.crypto.blobs import (
     plaintext_size,
     sealed_size,
 )
-from unibus.errors import BlobInvalidError, InvalidInputError, TooLargeError
+from unibus.errors import InvalidInputError, TooLargeError
 
 KEY = bytes(range(32))
 SIZES = [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 2 * CHUNK_BYTES, 2 * CHUNK_BYTES + 5]

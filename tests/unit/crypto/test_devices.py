@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from tests.support.builders import with_flipped_bit
 from tests.support.forging import payload_of, sealing_field
+from unibus._errors import SealedKeyInvalidError
 from unibus.crypto import jws
 from unibus.crypto.devices import (
     CARD_TYP,
@@ -25,7 +26,7 @@ from unibus.crypto.devices import (
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.identity import Identity, read_card
 from unibus.crypto.recovery import new_recovery_code, read_recovery_code, recovery_identity
-from unibus.errors import InvalidInputError, SealedKeyInvalidError
+from unibus.errors import InvalidInputError
 
 PHONE, LAPTOP = (Identity.from_secret(sha256(name).digest()) for name in (b"phone", b"laptop"))
 CARD = create_device_card(PHONE, "a bus", "a user")

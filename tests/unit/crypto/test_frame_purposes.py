@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.builders import identity
+from unibus._errors import FrameInvalidError
 from unibus.crypto.frames import (
     MESSAGE_PURPOSE,
     FrameContent,
@@ -14,7 +15,6 @@ from unibus.crypto.frames import (
 )
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
-from unibus.errors import FrameInvalidError
 
 KEY, SESSION, REF = bytes([1]) * 32, bytes([2]) * 16, EpochRef("b" * 43, "r" * 26, 1)
 CONTENT = FrameContent(1, Head(1, bytes(32)), Head(1, bytes(32)), (b"hello",))

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.support import forging
 from tests.support.builders import first_identity
+from unibus._errors import FrameInvalidError
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, transcript
 from unibus.crypto.frames import (
@@ -25,7 +26,7 @@ from unibus.crypto.frames import (
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.roomkey import EpochRef
-from unibus.errors import FrameInvalidError, TooLargeError
+from unibus.errors import TooLargeError
 
 ADA, BOB = first_identity("ada"), first_identity("bob")
 EPOCH = EpochRef(b64u(b"\7" * 32), "a" * 26, 3)

@@ -18,8 +18,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.paths import ROOT
+from unibus._errors import SignatureInvalidError, SignatureStaleError, WrongBusError
 from unibus.crypto import httpsig, nkeys
-from unibus.errors import SignatureInvalidError, SignatureStaleError, UnibusError, WrongBusError
+from unibus.errors import UnibusError
 
 VECTORS = json.loads((ROOT / "tests" / "vectors" / "http-signatures.json").read_text())
 BUS, NOW = VECTORS["bus"], VECTORS["now"]

@@ -10,9 +10,9 @@ from joserfc.jwk import OKPKey
 
 from tests.support.builders import first_identity, user
 from tests.support.forging import header, token
+from unibus._errors import MalformedRecordError
 from unibus.crypto import jws, nkeys
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.errors import MalformedRecordError
 
 TYP = "unibus-record+jws"
 ADA = first_identity("ada")

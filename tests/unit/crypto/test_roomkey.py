@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.builders import identity
+from unibus._errors import SealedKeyInvalidError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.roomkey import EpochRef, commitment, follow_link, link, open_sealed, seal_to, sealed_digest
 from unibus.crypto.sealing import seal
-from unibus.errors import SealedKeyInvalidError
 
 ADA, BOB = identity("ada"), identity("bob")
 EPOCH = EpochRef(b64u(bytes(32)), "a" * 26, 2)

@@ -6,9 +6,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.builders import identity
+from unibus._errors import SealedKeyInvalidError
 from unibus.crypto import sealing
 from unibus.crypto.sealing import PUBLIC_BYTES, SEALED_BYTES, SealingKey
-from unibus.errors import InvalidInputError, SealedKeyInvalidError
+from unibus.errors import InvalidInputError
 
 ADA, BOB = identity("ada").sealing, identity("bob").sealing
 SECRET = bytes(range(32))

@@ -10,23 +10,20 @@ from tests.support.builders import ANY_DIGEST, SIGNED_AT
 from tests.support.devices import Machine, random_identity
 from tests.support.forging import payload_of
 from tests.support.world import World
+from unibus._errors import (
+    InviteExpiredError,
+    InviteRevokedError,
+    InviteUsedError,
+    MalformedRecordError,
+    RecoveryCodeRequiredError,
+)
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.topic import build_topic
 from unibus.crypto import jws
 from unibus.crypto.devices import create_device_card
 from unibus.crypto.encoding import b64u, dump_json, unb64u
 from unibus.crypto.invites import InviteToken
-from unibus.errors import (
-    ConstraintError,
-    ForbiddenError,
-    InviteExpiredError,
-    InviteRevokedError,
-    InviteUsedError,
-    MalformedRecordError,
-    RecoveryCodeRequiredError,
-    UnibusError,
-    UnknownUserError,
-)
+from unibus.errors import ConstraintError, ForbiddenError, UnibusError, UnknownUserError
 from unibus.model.bodies import (
     MAX_DEVICES,
     DeviceAdd,

@@ -13,17 +13,10 @@ from tests.support.builders import (
     salt,
     user,
 )
+from unibus._errors import HeadConflictError, MalformedRecordError, WrongBusError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
-from unibus.errors import (
-    ConstraintError,
-    ForbiddenError,
-    HeadConflictError,
-    MalformedRecordError,
-    UnibusError,
-    UnknownUserError,
-    WrongBusError,
-)
+from unibus.errors import ConstraintError, ForbiddenError, UnibusError, UnknownUserError
 from unibus.model.bodies import BusCreate, UserAdmit, UserRevoke
 from unibus.model.directory import Directory, reduce_directory
 from unibus.model.records import DIRECTORY, read_record, write_record

@@ -5,18 +5,12 @@ import pytest
 from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, first_identity, user
 from tests.support.forging import alter_record, payload_of
 from tests.vectors.device_builder import DeviceBus
+from unibus._errors import InviteUnknownError, MalformedRecordError, WrongBusError
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.fingerprint import fingerprint
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import (
-    ConstraintError,
-    ForbiddenError,
-    InviteUnknownError,
-    MalformedRecordError,
-    UpgradeRequiredError,
-    WrongBusError,
-)
+from unibus.errors import ConstraintError, ForbiddenError, UpgradeRequiredError
 from unibus.model.bodies import (
     DeviceRevoke,
     InviteCreate,

@@ -6,17 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unibus.errors import (
-    BY_CODE,
-    HeadConflictError,
-    NotFoundError,
-    ReplyTimeoutError,
-    TooLargeError,
-    UnibusError,
-    UnreachableError,
-    UnrecognizedError,
-    VerificationError,
-)
+from unibus._errors import BY_CODE, HeadConflictError, UnreachableError, UnrecognizedError
+from unibus.errors import NotFoundError, ReplyTimeoutError, TooLargeError, UnibusError, VerificationError
 from unibus.model.api.problem import MAX_DETAIL_LENGTH, from_problem, plain_problem, to_problem
 
 CLIENT_ONLY_CODES = {

@@ -3,9 +3,9 @@
 import pytest
 
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, identity, user
+from unibus._errors import MalformedRecordError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head, digest
-from unibus.errors import MalformedRecordError
 from unibus.model.bodies import StrictModel, UserJoin, UserRevoke
 from unibus.model.records import DIRECTORY, Record, read_record, read_records, write_record
 

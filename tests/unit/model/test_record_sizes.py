@@ -6,10 +6,10 @@ import pytest
 
 from tests.support.builders import ANY_DIGEST, first_identity, salt, user
 from tests.support.forging import header, pad_record, token
+from unibus._errors import MalformedRecordError
 from unibus.crypto.devices import MAX_LINK_BYTES, create_device_card
 from unibus.crypto.encoding import b64u
 from unibus.crypto.sealing import SEALED_BYTES
-from unibus.errors import MalformedRecordError
 from unibus.model.bodies import DIRECTORY_TYPES, MAX_DEVICES, MAX_NOTE_LENGTH, ROOM_TYPES
 from unibus.model.records import DEFAULT_MAX_BYTES, MAX_BYTES, RECORD_TYPES, read_record
 

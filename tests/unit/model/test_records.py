@@ -16,9 +16,10 @@ from tests.support.builders import (
     user,
 )
 from tests.support.forging import REMOVED, alter_record, header, payload_of, token
+from unibus._errors import HeadConflictError, MalformedRecordError, WrongBusError
 from unibus.crypto.encoding import b64u, dump_json, unb64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
-from unibus.errors import HeadConflictError, MalformedRecordError, UnibusError, WrongBusError
+from unibus.errors import UnibusError
 from unibus.model.bodies import InviteCreate, RoomRetention, StrictModel, UserRevoke
 from unibus.model.records import DIRECTORY, check_chain, read_record, room_id, write_record
 

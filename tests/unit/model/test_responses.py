@@ -5,11 +5,12 @@ import json
 import pytest
 
 from unibus import is_outage
+from unibus._errors import NoQuorumError
 from unibus.client._http.nodes import parse_url
 from unibus.client.setup.doctor import _check_http
 from unibus.deploy.health import parse_health
 from unibus.deploy.posture import NodeReport, find_faults
-from unibus.errors import InvalidInputError, NoQuorumError
+from unibus.errors import InvalidInputError
 from unibus.model.api.damage import DamageReport
 from unibus.model.api.health import BriefHealth, Health, PublicHealth
 from unibus.model.api.problem import from_embedded_problem, from_error_reply, to_error_reply

@@ -17,17 +17,9 @@ from tests.support.builders import (
     salt,
     user,
 )
+from unibus._errors import HeadConflictError, LogForkedError, MalformedRecordError, WrongBusError
 from unibus.crypto.heads import EMPTY_HEAD, Head
-from unibus.errors import (
-    ConstraintError,
-    ForbiddenError,
-    HeadConflictError,
-    LogForkedError,
-    MalformedRecordError,
-    UnibusError,
-    UnknownUserError,
-    WrongBusError,
-)
+from unibus.errors import ConstraintError, ForbiddenError, UnibusError, UnknownUserError
 from unibus.model.bodies import (
     MAX_ROOM_MEMBERS,
     Epoch,

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.full_disk import full_disk
-from unibus.errors import StartupError, StorageUnavailableError, UpgradeRequiredError
+from unibus._errors import StartupError, StorageUnavailableError
+from unibus.errors import UpgradeRequiredError
 from unibus.server.data_dir import FORMAT_FILE, RESTORED_DIR, STORE_FILE, TOKEN_FILE, DataDir
 from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 

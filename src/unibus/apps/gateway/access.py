@@ -11,10 +11,10 @@ from contextlib import contextmanager, suppress
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
+from unibus._errors import RequestTimeoutError
 from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.apps.gateway.connections import prevent_eviction
 from unibus.apps.gateway.tokens import Token, TokenStore
-from unibus.errors import RequestTimeoutError
 
 BURST_SECONDS = 10
 BYTES_PER_REQUEST = 2048  # of text or JSON, which count as one more request

@@ -7,7 +7,8 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import TypeVar
 
 from unibus import Client, Room, is_outage
-from unibus.errors import UnibusError, UnreachableError
+from unibus._errors import UnreachableError
+from unibus.errors import UnibusError
 
 _UNAVAILABLE_STATUSES = {401, 408, 503, 504}  # from the bus; callers do not retry a 4xx, and it is not their fault
 _log = logging.getLogger(__name__)

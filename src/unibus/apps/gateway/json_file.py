@@ -8,8 +8,9 @@ from typing import Generic, TypeVar
 from filelock import FileLock
 from pydantic import BaseModel
 
+from unibus._errors import describe_os_error
 from unibus._util.versions import FileFormat
-from unibus.errors import KeyStoreError, describe_os_error
+from unibus.errors import KeyStoreError
 
 T = TypeVar("T", bound=BaseModel)
 

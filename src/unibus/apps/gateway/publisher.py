@@ -17,9 +17,10 @@ from typing import BinaryIO
 from weakref import WeakValueDictionary
 
 from unibus import Attachment, Blob, Message, Position, PublishFuture, Room
+from unibus._errors import UnreachableError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.gateway.bus import Bus
-from unibus.errors import ConstraintError, UnibusError, UnreachableError
+from unibus.errors import ConstraintError, UnibusError
 
 KEY_HEADER = "idempotency-key"
 KEY_LIFETIME = 3600  # seconds

@@ -16,9 +16,10 @@ from mcp.types import CallToolResult, InputRequiredResult, ToolAnnotations
 from pydantic import BaseModel
 
 from unibus import Client, Message, Room, __version__, retry_outages
+from unibus._errors import NodeOutdatedError, UnreachableError
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.mcp.tools import Session, Tools
-from unibus.errors import NodeOutdatedError, UnibusError, UnreachableError, UpgradeRequiredError
+from unibus.errors import UnibusError, UpgradeRequiredError
 
 CONNECT_WAIT = 5.0  # seconds that the start, and each tool call, waits for the first connection
 PROGRESS_INTERVAL = 5.0  # seconds; many clients give up after a minute without a notification

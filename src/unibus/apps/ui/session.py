@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from unibus import START, Client, Invitation, Profile, Room, connect
+from unibus._errors import UnreachableError
 from unibus._util.tasks import cancel_tasks
 from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
@@ -16,7 +17,7 @@ from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.devices import device_view
 from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, RoomView, StateView
-from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UnreachableError
+from unibus.errors import NotFoundError, UnibusError, UnknownUserError
 
 # In seconds.
 MIN_UPDATE_INTERVAL = 0.15

@@ -1,6 +1,6 @@
 """Explains verification failures and what to do about them."""
 
-from unibus import errors
+from unibus import _errors, errors
 from unibus.apps.ui.views.state import WarningView
 
 _ROLLBACK_TITLE = "The server has rolled back"
@@ -8,21 +8,21 @@ _ROLLBACK_ADVICE = (
     "Changes that you already saw are gone, so removed people may have access again. Only if the operator confirms a "
     "restore, run unibus rollback accept in a terminal. This page then continues by itself."
 )
-_OUTDATED = (errors.UpgradeRequiredError, errors.NodeOutdatedError)
+_OUTDATED = (errors.UpgradeRequiredError, _errors.NodeOutdatedError)
 _ADVICE: list[tuple[tuple[type[errors.UnibusError], ...], str, str]] = [
     (
-        (errors.LogForkedError, errors.LogRolledBackError, errors.EpochHiddenError, errors.LogInvalidError),
+        (_errors.LogForkedError, _errors.LogRolledBackError, _errors.EpochHiddenError, _errors.LogInvalidError),
         "The server is showing a conflicting history",
         "It may be hiding a removal or showing members different rooms. Send nothing sensitive. "
         "Compare member lists with the others over another channel, and tell the operator.",
     ),
     (
-        (errors.FrameMissingError, errors.RoomMissingError),
+        (errors.FrameMissingError, _errors.RoomMissingError),
         "Messages are missing",
         "The server lost or withheld them. Ask the senders to repeat them, and ask the operator to run unibus verify.",
     ),
     (
-        (errors.CertificateRejectedError, errors.TlsDowngradedError, errors.WrongBusError),
+        (errors.CertificateRejectedError, _errors.TlsDowngradedError, _errors.WrongBusError),
         "This may not be your server",
         "Check its address and certificate with the operator over another channel.",
     ),
@@ -48,7 +48,7 @@ class Warnings:
 
     def report(self, error: errors.UnibusError, room: str = "") -> None:
         """Add a warning if `error` means that the server or a sender cannot be trusted, or that an upgrade is due."""
-        if errors.is_rollback(error):  # one cause, however many rooms it affects
+        if _errors.is_rollback(error):  # one cause, however many rooms it affects
             self.rolled_back = True
             self._add(_ROLLBACK_TITLE, _ROLLBACK_ADVICE, error)
             return

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
+from unibus._errors import StartupError, describe_os_error
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note, print_qr, sanitize, with_global_options
-from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, StartupError, describe_os_error
+from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 from unibus.model.sizes import parse_size
 
 if TYPE_CHECKING:

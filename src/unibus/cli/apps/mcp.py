@@ -6,10 +6,11 @@ from importlib.util import find_spec
 
 import click
 
+from unibus._errors import StartupError
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_error
-from unibus.errors import StartupError, UnibusError
+from unibus.errors import UnibusError
 
 
 @click.command("mcp", epilog=examples("unibus --profile agent mcp --room ops --room builds"))

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._errors import StartupError
 from unibus._util.files import shell_quote
 from unibus._util.tasks import wait_first
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_line, print_note, sanitize
 from unibus.cli.progress import progress_bar
-from unibus.errors import StartupError
 
 if TYPE_CHECKING:
     from unibus.cli.cluster.local_nodes import LocalNodes

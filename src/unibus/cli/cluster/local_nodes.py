@@ -12,10 +12,11 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from unibus._errors import StartupError
 from unibus.client._http.health import fetch_health
 from unibus.client._http.tls import create_tls_context
 from unibus.deploy.local import LocalNode, client_ca_path, data_dir, environment, prepare
-from unibus.errors import StartupError, UnibusError
+from unibus.errors import UnibusError
 from unibus.model.api.health import Health
 from unibus.server.daemon.child import ChildDaemon, stop_daemons
 

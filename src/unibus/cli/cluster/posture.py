@@ -4,9 +4,10 @@ from pathlib import Path
 
 import click
 
+from unibus._errors import describe_os_error
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run
 from unibus.cli.output import examples, format_table, print_json, print_line, print_note, sanitize
-from unibus.errors import InvalidInputError, describe_os_error
+from unibus.errors import InvalidInputError
 
 
 @click.command(

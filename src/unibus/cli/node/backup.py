@@ -7,11 +7,12 @@ from pathlib import Path
 
 import click
 
+from unibus._errors import BackupInvalidError
 from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
 from unibus.cli.node.verify import note_partial_check
 from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
-from unibus.errors import BackupInvalidError, InvalidInputError
+from unibus.errors import InvalidInputError
 from unibus.model.sizes import format_size
 
 

@@ -5,11 +5,12 @@ from pathlib import Path
 
 import click
 
+from unibus._errors import BackupInvalidError, CheckIncompleteError, DataDamagedError
 from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
 from unibus.cli.output import examples, format_table, print_note
 from unibus.cli.progress import progress_bar
-from unibus.errors import BackupInvalidError, CheckIncompleteError, DataDamagedError, UnibusError
+from unibus.errors import UnibusError
 from unibus.model.api.damage import DamageReport
 
 decrypt_option = click.option(

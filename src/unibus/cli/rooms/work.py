@@ -17,13 +17,14 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
+from unibus._errors import describe_os_error
 from unibus._util.platforms import WINDOWS
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.rooms.queue import queue_options
 from unibus.cli.rooms.tail import parse_since
-from unibus.errors import InvalidInputError, JobError, NotFoundError, describe_os_error
+from unibus.errors import InvalidInputError, JobError, NotFoundError
 from unibus.formats import windows_file_name
 
 if TYPE_CHECKING:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
+from unibus._errors import InviteExpiredError, InviteRevokedError
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_table, local_time, print_json, print_note
@@ -22,8 +23,6 @@ from unibus.errors import (
     ConstraintError,
     ForbiddenError,
     InvalidInputError,
-    InviteExpiredError,
-    InviteRevokedError,
     LimitReachedError,
     NotFoundError,
     UnibusError,

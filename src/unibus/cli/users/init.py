@@ -6,10 +6,11 @@ from pathlib import Path
 import click
 
 import unibus
+from unibus._errors import describe_os_error
 from unibus.cli.context import CliContext, pass_cli, run, timeout_for
 from unibus.cli.output import examples
 from unibus.cli.users.profile import print_enrollment
-from unibus.errors import KeyStoreError, describe_os_error
+from unibus.errors import KeyStoreError
 
 
 def read_bootstrap_token(path: Path) -> str:

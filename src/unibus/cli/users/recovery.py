@@ -6,13 +6,14 @@ from pathlib import Path
 import click
 
 import unibus
+from unibus._errors import describe_os_error
 from unibus._util.files import write_new
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_note, with_global_options
 from unibus.cli.prompts import ask
 from unibus.cli.users.recover import use
 from unibus.cli.users.recovery_code import STDIN, read_code, recovery_file_option, require_code
-from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, UnibusError, describe_os_error
+from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, UnibusError
 
 _PURPOSE = (
     "With this code, `unibus recovery use` restores your user if your devices are lost or stolen.",

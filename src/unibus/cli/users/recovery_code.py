@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from unibus._errors import RecoveryCodeRequiredError, describe_os_error
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_note
 from unibus.cli.prompts import ask
-from unibus.errors import InvalidInputError, KeyStoreError, RecoveryCodeRequiredError, describe_os_error
+from unibus.errors import InvalidInputError, KeyStoreError
 
 if TYPE_CHECKING:
     from unibus import Client

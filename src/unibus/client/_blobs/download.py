@@ -15,6 +15,7 @@ from typing import BinaryIO
 
 import aiohttp
 
+from unibus._errors import BlobInvalidError, describe_os_error
 from unibus._util.file_streaming import DoubleBuffer
 from unibus._util.partial_files import close_on_windows, open_partial
 from unibus._util.platforms import WINDOWS
@@ -31,7 +32,7 @@ from unibus.crypto.blobs import (
     sealed_size,
 )
 from unibus.crypto.encoding import b64u
-from unibus.errors import BlobInvalidError, InvalidInputError, UnibusError, describe_os_error
+from unibus.errors import InvalidInputError, UnibusError
 
 _DECRYPT_BYTES = 8 * CHUNK_BYTES
 _STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)

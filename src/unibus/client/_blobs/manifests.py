@@ -9,12 +9,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 
+from unibus._errors import BlobInvalidError, FrameInvalidError
 from unibus.client.messages import from_unix_ms
 from unibus.crypto.blobs import sealed_size
 from unibus.crypto.encoding import load_signed_json, unb64u
 from unibus.crypto.frames import Envelope, FrameContent, FrameDecryptionError, open_frame, read_envelope, seal_frame
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import BlobInvalidError, FrameInvalidError, InvalidInputError, UpgradeRequiredError
+from unibus.errors import InvalidInputError, UpgradeRequiredError
 from unibus.model.api.schemas import BlobView
 from unibus.model.blobs import BlobManifest, manifest_purpose
 from unibus.model.directory.state import DirectoryState

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
+from unibus._errors import describe_os_error
 from unibus._util.platforms import O_NONBLOCK
 from unibus.crypto.blobs import (
     CHUNK_BYTES,
@@ -23,7 +24,7 @@ from unibus.crypto.blobs import (
     chunk_count,
     sealed_size,
 )
-from unibus.errors import InvalidInputError, describe_os_error
+from unibus.errors import InvalidInputError
 from unibus.model.blobs import MAX_PART_BYTES
 
 PART_CHUNKS = (MAX_PART_BYTES - COMMITMENT_BYTES) // SEALED_CHUNK_BYTES

@@ -10,20 +10,14 @@ from collections.abc import AsyncGenerator, Callable
 import aiohttp
 from yarl import URL
 
+from unibus._errors import UnreachableError, UploadConflictError
 from unibus._util.tasks import cancel_tasks, resolve_future
 from unibus.client._backoff import backoff_delays
 from unibus.client._blobs.parts import MAX_UNACKED_PARTS, Part, PartBuilder
 from unibus.client._blobs.source import FIRST_PART_SIZE, PART_SIZE, part_offset
 from unibus.client._http.api import ControlApi
 from unibus.client._http.session import PrehashedBody
-from unibus.errors import (
-    NotFoundError,
-    TooLargeError,
-    UnibusError,
-    UnreachableError,
-    UploadConflictError,
-    VerificationError,
-)
+from unibus.errors import NotFoundError, TooLargeError, UnibusError, VerificationError
 from unibus.model.api.schemas import MAX_REQUEST_BYTES, BlobBegin, UploadView
 
 STALL_TIMEOUT = 60.0

@@ -10,11 +10,12 @@ from pathlib import Path
 
 from platformdirs import user_state_path
 
+from unibus._errors import describe_os_error
 from unibus._util.files import write_new
 from unibus._util.permissions import is_read_only_mount, read_secret
 from unibus._util.versions import check_prefix
 from unibus.crypto.identity import SEED_FAMILY, Identity
-from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
+from unibus.errors import InvalidInputError, KeyStoreError
 
 
 def load_identity(path: Path | str) -> Identity:

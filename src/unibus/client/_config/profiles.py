@@ -16,6 +16,7 @@ from typing import Any
 
 import platformdirs
 
+from unibus._errors import describe_os_error
 from unibus._util import files
 from unibus._util.variables import describe_unknown, find_unknown
 from unibus._util.versions import FileFormat
@@ -23,7 +24,7 @@ from unibus.client._config.identity_file import state_path
 from unibus.client._http.nodes import NodePool, format_url, parse_urls
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UpgradeRequiredError, describe_os_error
+from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UpgradeRequiredError
 from unibus.model.names import HANDLE
 
 DEFAULT_NAME = "default"

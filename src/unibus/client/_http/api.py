@@ -18,6 +18,7 @@ import aiohttp
 from pydantic import ValidationError
 from yarl import URL
 
+from unibus._errors import LogRolledBackError, NonceReplayedError, ServerTimeoutError, UnreachableError, WrongBusError
 from unibus.client._backoff import TRANSIENT_STATUSES, wait_log
 from unibus.client._http.bus_id import uninitialized_node_error
 from unibus.client._http.failover import CONNECT_TIMEOUT, READ_TIMEOUT, FailureKind, RetryState, classify_failure
@@ -25,17 +26,7 @@ from unibus.client._http.nodes import NodePool, parse_urls
 from unibus.client._http.session import PrehashedBody, SignedSession, describe_response, read_body
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import (
-    LogRolledBackError,
-    NonceReplayedError,
-    NotFoundError,
-    RateLimitedError,
-    ServerTimeoutError,
-    UnibusError,
-    UnreachableError,
-    VerificationError,
-    WrongBusError,
-)
+from unibus.errors import NotFoundError, RateLimitedError, UnibusError, VerificationError
 from unibus.model.api.health import Health
 from unibus.model.api.problem import printable
 from unibus.model.api.response import Response

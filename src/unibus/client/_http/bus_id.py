@@ -2,7 +2,8 @@
 
 from yarl import URL
 
-from unibus.errors import ConstraintError, NotFoundError, UnreachableError
+from unibus._errors import UnreachableError
+from unibus.errors import ConstraintError, NotFoundError
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import reduce_directory
 from unibus.model.records import read_record

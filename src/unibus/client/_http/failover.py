@@ -8,22 +8,19 @@ from enum import Enum
 
 from yarl import URL
 
-from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
-from unibus.client._http.nodes import NodePool
-from unibus.errors import (
-    CertificateRejectedError,
+from unibus._errors import (
     LogRolledBackError,
     NodeOutdatedError,
     NonceReplayedError,
     NonceUnknownError,
-    RateLimitedError,
     SignatureStaleError,
-    UnibusError,
     UnreachableError,
-    VerificationError,
     WrongBusError,
     is_wrong_url,
 )
+from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._http.nodes import NodePool
+from unibus.errors import CertificateRejectedError, RateLimitedError, UnibusError, VerificationError
 
 CONNECT_TIMEOUT = 2.0
 READ_TIMEOUT = 4.0

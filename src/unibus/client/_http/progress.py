@@ -7,8 +7,9 @@ import aiohttp
 from aiohttp.http import HttpProcessingError
 from pydantic import ValidationError
 
+from unibus._errors import UnreachableError
 from unibus.client._http.session import MAX_RESPONSE_BYTES
-from unibus.errors import UnreachableError, VerificationError
+from unibus.errors import VerificationError
 from unibus.model.api.damage import ProgressHandler
 from unibus.model.api.problem import from_embedded_problem
 from unibus.model.api.progress import ProgressEvent

@@ -17,6 +17,7 @@ from typing import NamedTuple
 import aiohttp
 from yarl import URL
 
+from unibus._errors import NonceUnknownError, RestoreCooldownError, UnreachableError, UnrecognizedError, describe_errno
 from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._http.nodes import MAX_NODES, endpoint_url
 from unibus.client._http.proxy import proxy_for
@@ -25,17 +26,7 @@ from unibus.client._http.tls import certificate_error
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER, sign
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import (
-    CertificateRejectedError,
-    NonceUnknownError,
-    RateLimitedError,
-    RestoreCooldownError,
-    UnibusError,
-    UnreachableError,
-    UnrecognizedError,
-    VerificationError,
-    describe_errno,
-)
+from unibus.errors import CertificateRejectedError, RateLimitedError, UnibusError, VerificationError
 from unibus.model.api.client_header import CLIENT_HEADER
 from unibus.model.api.problem import from_problem, printable
 

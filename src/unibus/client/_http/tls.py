@@ -7,14 +7,9 @@ from pathlib import Path
 
 from yarl import URL
 
+from unibus._errors import describe_certificate_error, describe_os_error
 from unibus._util.tls import create_client_context
-from unibus.errors import (
-    CertificateRejectedError,
-    InvalidInputError,
-    KeyStoreError,
-    describe_certificate_error,
-    describe_os_error,
-)
+from unibus.errors import CertificateRejectedError, InvalidInputError, KeyStoreError
 
 log = logging.getLogger("unibus.client")
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 
 from pydantic import ValidationError
 
+from unibus._errors import HeadConflictError
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._logs.keyring import Keyring
@@ -26,14 +27,7 @@ from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.recovery import recovery_identity
 from unibus.crypto.roomkey import KEY_BYTES, EpochRef, commitment, link, seal_to, sealed_digest
-from unibus.errors import (
-    ConstraintError,
-    HeadConflictError,
-    InvalidInputError,
-    NotFoundError,
-    UnknownUserError,
-    VerificationError,
-)
+from unibus.errors import ConstraintError, InvalidInputError, NotFoundError, UnknownUserError, VerificationError
 from unibus.model.bodies import (
     BusCreate,
     DeviceRequest,

@@ -8,7 +8,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from unibus.errors import HeadConflictError
+from unibus._errors import HeadConflictError
 
 CONFLICT_TIMEOUT = 30.0
 _IMMEDIATE_ATTEMPTS = 4

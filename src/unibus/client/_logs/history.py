@@ -4,10 +4,10 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import datetime
 
+from unibus._errors import LogForkedError
 from unibus.client._http.api import ControlApi
 from unibus.client._http.pages import read_pages
 from unibus.client.messages import from_unix_ms
-from unibus.errors import LogForkedError
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, Record, room_log
 from unibus.model.room import VerifiedRoom

@@ -4,10 +4,11 @@ import logging
 from dataclasses import dataclass
 from datetime import datetime
 
+from unibus._errors import LogInvalidError
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.replica import LogReplica
 from unibus.client.messages import from_unix_ms
-from unibus.errors import LogInvalidError, UnibusError
+from unibus.errors import UnibusError
 from unibus.model.api.schemas import InvitationView
 from unibus.model.bodies import RoomCreate, RoomRole
 from unibus.model.directory import Directory

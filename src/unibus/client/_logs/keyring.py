@@ -7,6 +7,7 @@ links to get the older keys.
 from contextlib import suppress
 from copy import copy
 
+from unibus._errors import HistoryUnreadableError, SealedKeyInvalidError, SealedKeyMissingError
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.replica import LogReplica
 from unibus.client._logs.user_keys import UserKeys
@@ -14,14 +15,7 @@ from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.roomkey import derive_pairwise_key, follow_link, open_sealed
-from unibus.errors import (
-    HistoryUnreadableError,
-    InvalidInputError,
-    NotFoundError,
-    SealedKeyInvalidError,
-    SealedKeyMissingError,
-    UnibusError,
-)
+from unibus.errors import InvalidInputError, NotFoundError, UnibusError
 from unibus.model.api.schemas import KeysPage
 from unibus.model.records import room_log
 from unibus.model.room.state import EpochState, RoomState

@@ -8,17 +8,10 @@ import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
+from unibus._errors import NodeOutdatedError, RoomMissingError, is_rollback
 from unibus._util.tasks import for_each
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import (
-    NodeOutdatedError,
-    NotFoundError,
-    RoomMissingError,
-    UnibusError,
-    UpgradeRequiredError,
-    VerificationError,
-    is_rollback,
-)
+from unibus.errors import NotFoundError, UnibusError, UpgradeRequiredError, VerificationError
 from unibus.model.api.schemas import RoomsPage
 from unibus.model.room import VerifiedRoom
 

@@ -8,13 +8,14 @@ import logging
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 
+from unibus._errors import RoomMissingError
 from unibus._util.tasks import for_each
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.invitations import fetch_invitations
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, InvalidRoomHandler, MissingRoomHandler, list_rooms
 from unibus.client._logs.replica import LogReplica, not_accepted_error
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import InvalidInputError, NotFoundError, RoomMissingError, VerificationError
+from unibus.errors import InvalidInputError, NotFoundError, VerificationError
 from unibus.model.directory import User
 from unibus.model.directory.state import DirectoryState
 from unibus.model.names import DIRECT_PREFIX, ROOM_ID, direct_room_name, is_valid_room_name

@@ -36,6 +36,14 @@ from typing import NamedTuple
 
 from yarl import URL
 
+from unibus._errors import (
+    HeadConflictError,
+    LogForkedError,
+    LogInvalidError,
+    LogRolledBackError,
+    RoomMissingError,
+    is_rollback,
+)
 from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._http.api import ControlApi
 from unibus.client._http.pages import read_pages
@@ -43,19 +51,7 @@ from unibus.client._logs.unknown_devices import describe_unknown_device, find_un
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import (
-    HeadConflictError,
-    LogForkedError,
-    LogInvalidError,
-    LogRolledBackError,
-    NotFoundError,
-    RoomMissingError,
-    UnibusError,
-    UnknownUserError,
-    UpgradeRequiredError,
-    VerificationError,
-    is_rollback,
-)
+from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UpgradeRequiredError, VerificationError
 from unibus.model.api.schemas import RecordsPage
 from unibus.model.directory import Directory
 from unibus.model.levels import is_supported

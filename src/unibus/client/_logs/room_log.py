@@ -5,13 +5,14 @@ import secrets
 from collections.abc import Callable
 from copy import copy
 
+from unibus._errors import SealedKeyInvalidError, UserKeyUnreadableError
 from unibus.client._logs.changes import LogWriter, SignedChange
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.replica import LogReplica
 from unibus.client._logs.topic import build_topic, read_topic
 from unibus.client.messages import RejectedFrame, log_rejection
 from unibus.crypto.roomkey import KEY_BYTES
-from unibus.errors import SealedKeyInvalidError, UnibusError, UserKeyUnreadableError
+from unibus.errors import UnibusError
 from unibus.model.bodies import RoomLeave, RoomRole, StrictModel
 from unibus.model.names import display_name
 from unibus.model.records import room_log

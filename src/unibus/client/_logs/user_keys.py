@@ -10,6 +10,7 @@ from functools import reduce
 from operator import or_
 from typing import TypedDict
 
+from unibus._errors import SealedKeyInvalidError, UserKeyUnreadableError
 from unibus.crypto.devices import (
     MAX_LINKED_SEEDS,
     DeviceCard,
@@ -23,7 +24,6 @@ from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import Identity
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.sealing import SealingKey
-from unibus.errors import SealedKeyInvalidError, UserKeyUnreadableError
 from unibus.model.bodies import DeviceAdd, DeviceRevoke, RecoveryReplace, UserRekey
 from unibus.model.directory.state import DirectoryState, UserKey
 

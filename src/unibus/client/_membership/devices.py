@@ -8,6 +8,7 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
+from unibus._errors import RecoveryCodeRequiredError
 from unibus.client._context import ClientContext
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.unknown_devices import find_unknown_devices
@@ -19,7 +20,7 @@ from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.recovery import recovery_identity
-from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError, RecoveryCodeRequiredError
+from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError
 from unibus.model.bodies import DeviceAdd, InviteCreate, RecoveryReplace, UserLock
 from unibus.model.directory import Device
 from unibus.model.directory.device_rules import check_can_add, require_new_key, require_new_name

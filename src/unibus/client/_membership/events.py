@@ -7,12 +7,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
 
+from unibus._errors import RoomMissingError
 from unibus._util.tasks import wait_first
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._context import ClientContext
 from unibus.client._logs.invitations import Invitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, report_invalid
-from unibus.errors import NotFoundError, RoomMissingError, UnibusError
+from unibus.errors import NotFoundError, UnibusError
 from unibus.model.api.schemas import MAX_PAGE_SIZE
 from unibus.model.bodies import (
     RoomAccept,

@@ -12,13 +12,14 @@ from typing import Any, NamedTuple
 from nats.errors import Error as NatsError
 from yarl import URL
 
+from unibus._errors import TlsDowngradedError, describe_errno
 from unibus._util.tasks import cancel_tasks
 from unibus._util.urls import try_parse_url
 from unibus.client._http.nodes import endpoint_url
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.tls import create_tls_context
 from unibus.client._nats.connection import BrokerConnection
-from unibus.errors import TlsDowngradedError, VerificationError, describe_errno
+from unibus.errors import VerificationError
 from unibus.model.addresses import RELAY_PATH, host_port
 from unibus.model.api.problem import printable
 from unibus.model.api.schemas import BusView

@@ -18,6 +18,7 @@ from itertools import chain, islice
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
+from unibus._errors import BrokerUnavailableError, SignatureStaleError, TlsDowngradedError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._http.session import CLOSED_MESSAGE
@@ -31,13 +32,10 @@ from unibus.client._nats.connection import (
 from unibus.client._nats.dialer import Dialer, NatsAddress, is_overload_error
 from unibus.crypto.nats_login import NatsLogin
 from unibus.errors import (
-    BrokerUnavailableError,
     CertificateRejectedError,
     ForbiddenError,
     InvalidInputError,
     LimitReachedError,
-    SignatureStaleError,
-    TlsDowngradedError,
     UnibusError,
     VerificationError,
 )

@@ -16,6 +16,7 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
+from unibus._errors import is_rollback
 from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._queues.backlog import Backlog
@@ -24,7 +25,7 @@ from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
 from unibus.client._queues.state import QueueState, retry_delay
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import START, Bookmark, Message, Position, RejectedFrame, log_rejection
-from unibus.errors import JobError, UnibusError, is_rollback
+from unibus.errors import JobError, UnibusError
 
 RENEWALS_PER_LEASE = 3
 LEAVE_TIMEOUT = 1.5  # seconds

@@ -9,6 +9,16 @@ every record that the frame can refer to, so it is not fetched again.
 
 import time
 
+from unibus._errors import (
+    DeviceUnknownError,
+    EpochHiddenError,
+    FrameInvalidError,
+    HistoryUnreadableError,
+    LogForkedError,
+    LogRolledBackError,
+    SealedKeyInvalidError,
+    SealedKeyMissingError,
+)
 from unibus.client._context import ClientContext
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.fork_evidence import ForkClaim, key_commitment
@@ -23,17 +33,7 @@ from unibus.crypto.frames import (
     verify_frame,
 )
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import (
-    DeviceUnknownError,
-    EpochHiddenError,
-    FrameInvalidError,
-    HistoryUnreadableError,
-    LogForkedError,
-    LogRolledBackError,
-    NotFoundError,
-    SealedKeyInvalidError,
-    SealedKeyMissingError,
-)
+from unibus.errors import NotFoundError
 from unibus.model.records import DIRECTORY, room_log
 from unibus.model.room import VerifiedRoom
 

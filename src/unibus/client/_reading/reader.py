@@ -18,6 +18,7 @@ from typing import NamedTuple
 from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
 
+from unibus._errors import BrokerUnavailableError, HistoryUnreadableError, RoomMissingError, StorageUnavailableError
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._checkpoint import NO_CHECKPOINT
 from unibus.client._context import ClientContext
@@ -42,13 +43,9 @@ from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.frames import Envelope, read_envelope
 from unibus.crypto.heads import Head
 from unibus.errors import (
-    BrokerUnavailableError,
     FrameMissingError,
-    HistoryUnreadableError,
     InvalidInputError,
     NotFoundError,
-    RoomMissingError,
-    StorageUnavailableError,
     UnibusError,
     UnknownUserError,
     VerificationError,

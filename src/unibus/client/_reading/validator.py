@@ -15,12 +15,7 @@ A frame is accepted only if:
 from bisect import bisect_right
 from operator import itemgetter
 
-from unibus.client._checkpoint import Watermark
-from unibus.client._state.frame_order import MAX_CLOCK_SKEW, SESSION_START, Gap, OrderTracker, SessionCursor, detect_gap
-from unibus.client._state.replay_state import ReplayState
-from unibus.client._state.sender_lru import PerSenderLRU
-from unibus.crypto.frames import Envelope, FrameContent
-from unibus.errors import (
+from unibus._errors import (
     FrameInvalidError,
     FrameReorderedError,
     FrameReplayedError,
@@ -28,6 +23,11 @@ from unibus.errors import (
     LogRolledBackError,
     OldEpochError,
 )
+from unibus.client._checkpoint import Watermark
+from unibus.client._state.frame_order import MAX_CLOCK_SKEW, SESSION_START, Gap, OrderTracker, SessionCursor, detect_gap
+from unibus.client._state.replay_state import ReplayState
+from unibus.client._state.sender_lru import PerSenderLRU
+from unibus.crypto.frames import Envelope, FrameContent
 from unibus.model.directory import Directory
 from unibus.model.room import VerifiedRoom
 

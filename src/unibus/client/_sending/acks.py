@@ -1,5 +1,6 @@
 """Parses the server's reply to a published frame (a JetStream PubAck)."""
 
+from unibus._errors import StorageUnavailableError
 from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._nats.connection import parse_reply
 from unibus.errors import (
@@ -8,7 +9,6 @@ from unibus.errors import (
     LimitReachedError,
     QuotaExceededError,
     RateLimitedError,
-    StorageUnavailableError,
     TooLargeError,
     UnibusError,
 )

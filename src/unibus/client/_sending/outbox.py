@@ -14,6 +14,7 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 from nats.errors import MaxPayloadError
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._http.session import CLOSED_MESSAGE
@@ -25,7 +26,7 @@ from unibus.client._sending.clock import PauseAwareClock
 from unibus.client._sending.congestion import CongestionWindow
 from unibus.client._sending.sealer import SealFunction, unix_ms
 from unibus.crypto.encoding import b64u
-from unibus.errors import BrokerUnavailableError, ForbiddenError, RateLimitedError, TooLargeError, UnibusError
+from unibus.errors import ForbiddenError, RateLimitedError, TooLargeError, UnibusError
 from unibus.model.subjects import room_messages
 
 ACK_TIMEOUT = 3.0  # seconds before a frame is sent again

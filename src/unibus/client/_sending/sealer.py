@@ -10,6 +10,7 @@ import time
 from collections.abc import Sequence
 from typing import Protocol
 
+from unibus._errors import SealedKeyInvalidError, SealedKeyMissingError
 from unibus.client._context import ClientContext
 from unibus.client._logs.room_log import RoomLog
 from unibus.crypto.frames import (
@@ -23,7 +24,7 @@ from unibus.crypto.frames import (
     seal_frame,
 )
 from unibus.crypto.heads import Head
-from unibus.errors import ForbiddenError, InvalidInputError, SealedKeyInvalidError, SealedKeyMissingError
+from unibus.errors import ForbiddenError, InvalidInputError
 
 
 def unix_ms() -> int:

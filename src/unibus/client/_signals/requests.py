@@ -11,11 +11,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from unibus._errors import FrameInvalidError
 from unibus._util.tasks import resolve_future
 from unibus.client._signals.rules import DECLINED, ID_BYTES, REPLY, DirectSignal, check_size
 from unibus.client.messages import to_bytes
 from unibus.crypto.encoding import b64u
-from unibus.errors import FrameInvalidError, NoRespondersError, RequestDeclinedError, UnibusError
+from unibus.errors import NoRespondersError, RequestDeclinedError, UnibusError
 
 ReplySender = Callable[[str, DirectSignal], Awaitable[None]]
 

@@ -7,8 +7,9 @@ the wire `question`, `answer` or `declined`), the request's random id, and the p
 from datetime import datetime
 from typing import NamedTuple
 
+from unibus._errors import FrameInvalidError, SignalStaleError
 from unibus.crypto.frames import FRAME_OVERHEAD, MESSAGE_OVERHEAD, FrameContent
-from unibus.errors import FrameInvalidError, SignalStaleError, TooLargeError
+from unibus.errors import TooLargeError
 from unibus.model.subjects import ALL
 
 MAX_SIGNAL_BYTES = 65_536

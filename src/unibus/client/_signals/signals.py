@@ -16,6 +16,7 @@ from typing import TypeVar
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
+from unibus._errors import BrokerUnavailableError, FrameInvalidError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._context import ClientContext
@@ -43,9 +44,7 @@ from unibus.client._signals.subscriptions import SignalSubscriptions
 from unibus.client.messages import RejectedFrame, from_unix_ms, log_rejection
 from unibus.crypto.frames import Envelope, FrameContent, read_envelope, signal_purpose
 from unibus.errors import (
-    BrokerUnavailableError,
     ForbiddenError,
-    FrameInvalidError,
     InvalidInputError,
     NotFoundError,
     ReplyTimeoutError,

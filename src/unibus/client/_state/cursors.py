@@ -9,11 +9,12 @@ from typing import Any, Self
 
 import filelock  # loads its async locks, which are slow to import, on first use
 
+from unibus._errors import describe_os_error
 from unibus._util.tasks import cancel_tasks
 from unibus._util.versions import FileFormat
 from unibus.client._checkpoint import Checkpoint, Watermark
 from unibus.client.messages import Bookmark, Position
-from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, UnibusError, describe_os_error
+from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, UnibusError
 from unibus.model.numbering import MAX_NUMBER
 
 SAVE_DELAY = 0.2  # seconds of progress that a killed process may repeat

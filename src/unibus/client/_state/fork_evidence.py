@@ -10,10 +10,11 @@ The evidence is persisted in the trust store, so it also protects later processe
 
 from typing import NamedTuple
 
+from unibus._errors import EpochHiddenError, LogForkedError, LogRolledBackError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import EpochHiddenError, InvalidInputError, LogForkedError, LogRolledBackError, VerificationError
+from unibus.errors import InvalidInputError, VerificationError
 from unibus.model.directory import Directory
 from unibus.model.room import VerifiedRoom
 

@@ -24,10 +24,11 @@ from itertools import accumulate
 from math import inf
 from operator import itemgetter
 
+from unibus._errors import FrameReplayedError
 from unibus.client._state.frame_order import SESSION_START, SessionCursor
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import Envelope, FrameContent
-from unibus.errors import FrameReplayedError, InvalidInputError
+from unibus.errors import InvalidInputError
 
 MAX_SESSIONS = 256
 COUNTER_WINDOW = 64  # counters tracked individually per session

@@ -6,13 +6,14 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from unibus._errors import BootstrapTokenError, WrongBusError
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import bus_id_from_genesis
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.identity import Identity
-from unibus.errors import BootstrapTokenError, UnibusError, WrongBusError
+from unibus.errors import UnibusError
 
 
 async def create_bus(

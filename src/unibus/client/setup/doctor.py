@@ -12,6 +12,7 @@ from typing import Literal, NamedTuple
 from nats.errors import Error as NatsError
 from yarl import URL
 
+from unibus._errors import TlsDowngradedError, WrongBusError, describe_os_error
 from unibus._util.tasks import for_each
 from unibus._util.version import full_version
 from unibus.client._http.api import ControlApi
@@ -28,16 +29,7 @@ from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.crypto.identity import Identity
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import (
-    CertificateRejectedError,
-    NotFoundError,
-    TlsDowngradedError,
-    UnibusError,
-    UnknownUserError,
-    VerificationError,
-    WrongBusError,
-    describe_os_error,
-)
+from unibus.errors import CertificateRejectedError, NotFoundError, UnibusError, UnknownUserError, VerificationError
 from unibus.model.addresses import is_loopback
 from unibus.model.api.health import BriefHealth, Health
 from unibus.model.api.schemas import BusView

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
+from unibus._errors import WrongBusError, is_rollback
 from unibus.client._config.identity_file import load_identity, new_identity, replace_identity
 from unibus.client._config.profiles import (
     Profile,
@@ -41,8 +42,6 @@ from unibus.errors import (
     UnknownUserError,
     UpgradeRequiredError,
     VerificationError,
-    WrongBusError,
-    is_rollback,
 )
 from unibus.model.directory.device_rules import require_new_name
 from unibus.model.directory.state import DirectoryState

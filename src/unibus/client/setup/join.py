@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUsedError
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.nodes import format_url
 from unibus.client._http.tls import create_tls_context, resolve_tls_context
@@ -23,16 +24,7 @@ from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken
-from unibus.errors import (
-    ConstraintError,
-    InvalidInputError,
-    InviteExpiredError,
-    InviteRevokedError,
-    InviteUsedError,
-    UnibusError,
-    UnknownUserError,
-    VerificationError,
-)
+from unibus.errors import ConstraintError, InvalidInputError, UnibusError, UnknownUserError, VerificationError
 from unibus.model.api.schemas import JoinView
 from unibus.model.directory.rules import DEVICE_INVITE_TTL
 from unibus.model.directory.state import DirectoryState

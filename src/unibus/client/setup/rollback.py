@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from unibus._errors import NodeOutdatedError
 from unibus._util.tasks import for_each
 from unibus.client._config.identity_file import load_identity
 from unibus.client._config.profiles import Profile, resolve_profile
@@ -17,7 +18,7 @@ from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.client.client import Client, connect
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import NodeOutdatedError, NotFoundError, UnibusError, VerificationError
+from unibus.errors import NotFoundError, UnibusError, VerificationError
 from unibus.model.directory import Directory
 from unibus.model.levels import is_supported
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log

@@ -6,7 +6,7 @@ from typing import Literal, NoReturn
 
 from pydantic import Field
 
-from unibus.errors import BackupInvalidError
+from unibus._errors import BackupInvalidError
 from unibus.model.api.response import Response, UnknownValue
 
 DamageKind = Literal["archive", "database", "log", "blob", "messages", "replica"]

@@ -10,22 +10,24 @@ from http import HTTPStatus
 
 from pydantic import ConfigDict
 
-from unibus.crypto.encoding import load_json
-from unibus.errors import (
+from unibus._errors import (
     BY_CODE,
     PROBLEM_PREFIX,
     BackupInvalidError,
     CheckIncompleteError,
+    StartupError,
+    UnreachableError,
+    UnrecognizedError,
+)
+from unibus.crypto.encoding import load_json
+from unibus.errors import (
     CursorInUseError,
     InvalidInputError,
     JobError,
     KeyStoreError,
     ReplyTimeoutError,
-    StartupError,
     TooLargeError,
     UnibusError,
-    UnreachableError,
-    UnrecognizedError,
     UpgradeRequiredError,
     VerificationError,
 )

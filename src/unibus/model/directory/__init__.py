@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import cast
 
+from unibus._errors import MalformedRecordError
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import MalformedRecordError
 from unibus.model.bodies import (
     BusCreate,
     DeviceAdd,

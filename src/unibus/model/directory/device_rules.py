@@ -6,9 +6,10 @@ the user key in the same record. The recovery key can be revoked only by itself,
 
 from collections.abc import Collection
 
+from unibus._errors import RecoveryCodeRequiredError
 from unibus.crypto.devices import DeviceCard
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import ConstraintError, ForbiddenError, RecoveryCodeRequiredError
+from unibus.errors import ConstraintError, ForbiddenError
 from unibus.model.bodies import (
     MAX_DEVICES,
     DeviceAdd,

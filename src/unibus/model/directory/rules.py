@@ -6,16 +6,9 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUnknownError, InviteUsedError
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import (
-    ConstraintError,
-    ForbiddenError,
-    InviteExpiredError,
-    InviteRevokedError,
-    InviteUnknownError,
-    InviteUsedError,
-    UnknownUserError,
-)
+from unibus.errors import ConstraintError, ForbiddenError, UnknownUserError
 from unibus.model.bodies import (
     BusCreate,
     DeviceAdd,

@@ -16,9 +16,10 @@ of its first record.
 
 from collections.abc import Mapping
 
+from unibus._errors import LogForkedError, MalformedRecordError
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
-from unibus.errors import ConstraintError, LogForkedError, MalformedRecordError, UnknownUserError
+from unibus.errors import ConstraintError, UnknownUserError
 from unibus.model.bodies import (
     Epoch,
     LogUpgrade,

@@ -9,9 +9,9 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO
 
+from unibus._errors import BackupInvalidError
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import BackupInvalidError
 from unibus.model.api.damage import Damage, DamageHandler, fail_fast
 from unibus.model.backup import (
     MANIFEST,

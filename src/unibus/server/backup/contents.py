@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from unibus._errors import BackupInvalidError
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import BackupInvalidError
 from unibus.model.api.damage import ProgressHandler
 from unibus.model.backup import MANIFEST, BackupSignature, BlobPart, archived_size, member_header
 from unibus.server.backup.archive import READ_SIZE, ArchiveReader, Manifest

@@ -16,19 +16,10 @@ from hashlib import file_digest, sha256
 from pathlib import Path
 from typing import BinaryIO, TypeVar
 
+from unibus._errors import DataDamagedError, NodeOutdatedError, StorageUnavailableError, describe_os_error, is_disk_full
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import digest
-from unibus.errors import (
-    DataDamagedError,
-    InvalidInputError,
-    LimitReachedError,
-    NodeOutdatedError,
-    NotFoundError,
-    StorageUnavailableError,
-    UpgradeRequiredError,
-    describe_os_error,
-    is_disk_full,
-)
+from unibus.errors import InvalidInputError, LimitReachedError, NotFoundError, UpgradeRequiredError
 from unibus.model.api.damage import Damage, DamageHandler, DamageReport, ProgressHandler, catch_damage, fail_fast
 from unibus.model.backup import (
     MANIFEST,

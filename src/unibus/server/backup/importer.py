@@ -14,10 +14,11 @@ from functools import partial
 from itertools import count
 from typing import Literal
 
+from unibus._errors import BackupInvalidError, StartupError, StorageUnavailableError
 from unibus._util.tasks import for_each
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import BackupInvalidError, ConstraintError, StartupError, StorageUnavailableError
+from unibus.errors import ConstraintError
 from unibus.model.api.damage import ProgressHandler
 from unibus.model.backup import BlobPart
 from unibus.model.records import DIRECTORY

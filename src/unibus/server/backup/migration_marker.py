@@ -8,8 +8,8 @@ from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
+from unibus._errors import ConfigurationError, StartupError
 from unibus._util.files import replace
-from unibus.errors import ConfigurationError, StartupError
 from unibus.server.data_dir import MIGRATION_MARKER_FILE
 
 EMBEDDED = "the embedded nats-server"

@@ -15,18 +15,18 @@ from hashlib import sha256
 from pathlib import Path
 from typing import BinaryIO
 
-from unibus._util.files import rename_durably, shell_quote
-from unibus._util.partial_files import open_partial
-from unibus.crypto.encoding import b64u
-from unibus.crypto.heads import digest
-from unibus.errors import (
+from unibus._errors import (
     BrokerUnavailableError,
     DataDamagedError,
-    InvalidInputError,
     StartupError,
     StorageUnavailableError,
     describe_os_error,
 )
+from unibus._util.files import rename_durably, shell_quote
+from unibus._util.partial_files import open_partial
+from unibus.crypto.encoding import b64u
+from unibus.crypto.heads import digest
+from unibus.errors import InvalidInputError
 from unibus.model.api.damage import ProgressHandler
 from unibus.model.backup import MANIFEST, TAR_TRAILER, BackupHeader, BlobPart, member_header, padding
 from unibus.model.records import DIRECTORY

@@ -10,9 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from unibus._util.age import decrypt_backup
-from unibus._util.files import sync_tree
-from unibus.errors import (
+from unibus._errors import (
     BackupInvalidError,
     BrokerUnavailableError,
     StartupError,
@@ -20,6 +18,8 @@ from unibus.errors import (
     describe_os_error,
     is_disk_full,
 )
+from unibus._util.age import decrypt_backup
+from unibus._util.files import sync_tree
 from unibus.model.api.damage import ProgressHandler
 from unibus.server.backup.contents import unpack
 from unibus.server.backup.importer import ImportTarget, import_bus

@@ -4,9 +4,9 @@ Backups do not contain used nonces. Instead, all requests signed up to `MAX_CLOC
 because a signer's clock may be that far ahead.
 """
 
+from unibus._errors import StorageUnavailableError
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import StorageUnavailableError
 from unibus.server.store.interface import Append, Store
 
 RESTORE_LOG = "restores"

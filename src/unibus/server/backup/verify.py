@@ -11,10 +11,11 @@ from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 
+from unibus._errors import BackupInvalidError
 from unibus.crypto.encoding import b64u, load_json, unb64u
 from unibus.crypto.frames import read_envelope, verify_frame
 from unibus.crypto.heads import digest
-from unibus.errors import BackupInvalidError, UnibusError, UpgradeRequiredError
+from unibus.errors import UnibusError, UpgradeRequiredError
 from unibus.model.api.damage import Damage, DamageHandler, catch_damage, fail_fast
 from unibus.model.backup import BlobPart, LogHead
 from unibus.model.blobs import manifest_purpose

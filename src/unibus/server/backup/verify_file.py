@@ -4,13 +4,11 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from unibus._errors import BackupInvalidError
 from unibus._util.age import decrypt_backup
 from unibus._util.partial_files import plaintext_directory
 from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import (
-    BackupInvalidError,
-)
 from unibus.model.api.damage import Damage, DamageHandler, ProgressHandler, catch_damage
 from unibus.model.backup import MANIFEST, BackupSignature
 from unibus.model.records import DIRECTORY

@@ -9,7 +9,7 @@ import nats.errors
 from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.model.api.health import BrokerStatus
 from unibus.model.bodies import RoomDelete
 from unibus.model.records import Record

@@ -4,7 +4,7 @@ import asyncio
 
 from nats.aio.client import Client
 
-from unibus.errors import BrokerUnavailableError, StorageUnavailableError
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError
 from unibus.server.broker.broker import Broker
 
 

@@ -18,11 +18,11 @@ from nats.js.errors import APIError
 from pydantic import BaseModel, ValidationError
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util import nats_compat
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.settings.keys import BrokerKeys, login_seed
 from unibus.server.services.log_throttle import LogBudget
 from unibus.server.store.jetstream import JetStream

@@ -7,7 +7,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 from unibus.server.broker.process import launch
 
 STOP_TIMEOUT = 15.0

@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable
 from structlog.typing import FilteringBoundLogger
 
 from unibus import __version__
+from unibus._errors import StartupError, StorageUnavailableError
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import StartupError, StorageUnavailableError
 from unibus.model.api.health import HeartbeatStatus
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.heartbeats import (

@@ -13,8 +13,9 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from unibus._errors import StartupError, StorageUnavailableError
 from unibus._util.files import shell_quote
-from unibus.errors import ConstraintError, StartupError, StorageUnavailableError
+from unibus.errors import ConstraintError
 from unibus.model.api.damage import ProgressHandler
 from unibus.server.backup.importer import ImportTarget, check_import, import_bus
 from unibus.server.backup.migration_marker import (

@@ -3,8 +3,8 @@
 import time
 from collections.abc import Callable
 
+from unibus._errors import RestoreCooldownError, StorageUnavailableError
 from unibus._util.version import __version__, build_id
-from unibus.errors import RestoreCooldownError, StorageUnavailableError
 from unibus.model.api.health import Health, StoreStatus
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.state import NodeState

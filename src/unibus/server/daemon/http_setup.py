@@ -11,9 +11,10 @@ from aiohttp import web
 from structlog.stdlib import BoundLogger
 
 from unibus import __version__
+from unibus._errors import InviteUnknownError, StartupError, describe_errno
 from unibus._util.rate_limit import address_key
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import InviteUnknownError, StartupError, UnibusError, UnknownUserError, describe_errno
+from unibus.errors import UnibusError, UnknownUserError
 from unibus.model.api.health import Health
 from unibus.server.backup.export import BackupService
 from unibus.server.broker.broker import Broker

@@ -10,14 +10,14 @@ from typing import TypeVar
 
 import structlog
 
-from unibus._util.age import decrypt_backup
-from unibus.errors import (
+from unibus._errors import (
     BackupInvalidError,
     BrokerUnavailableError,
     StartupError,
     StorageUnavailableError,
     describe_os_error,
 )
+from unibus._util.age import decrypt_backup
 from unibus.model.backup import MANIFEST
 from unibus.server.backup.contents import read_manifest, unpack
 from unibus.server.backup.export import run_cancellable

@@ -5,8 +5,8 @@ from contextlib import AsyncExitStack
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import ConfigurationError, NodeOutdatedError, StartupError, StorageUnavailableError
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import ConfigurationError, NodeOutdatedError, StartupError, StorageUnavailableError
 from unibus.server.backup.restore_log import read_replay_cutoff
 from unibus.server.broker.deferred import DeferredBroker
 from unibus.server.daemon.cluster_join import PeerTracker

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import ConfigurationError, StartupError, StorageUnavailableError
+from unibus._errors import ConfigurationError, StartupError, StorageUnavailableError
 from unibus.server.backup.migration_marker import EMBEDDED, check_not_migrated, read_marker
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.daemon.config.options import Options

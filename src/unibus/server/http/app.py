@@ -7,7 +7,7 @@ from functools import wraps
 from aiohttp import HttpVersion11, hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 
-from unibus.errors import ServerTimeoutError
+from unibus._errors import ServerTimeoutError
 from unibus.server.http.nonces import HEADER, ServerNonces
 from unibus.server.http.operations import Operation
 

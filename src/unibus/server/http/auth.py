@@ -25,21 +25,18 @@ from typing import Protocol
 from aiohttp import hdrs, web
 from multidict import MultiMapping, istr
 
-from unibus.crypto import httpsig
-from unibus.crypto.nkeys import DeviceId
-from unibus.errors import (
+from unibus._errors import (
     BootstrapTokenError,
-    InvalidInputError,
     NonceReplayedError,
-    RateLimitedError,
     RestoreCooldownError,
     SignatureInvalidError,
     SignatureMissingError,
     SignatureStaleError,
-    UnibusError,
-    UnknownUserError,
     WrongBusError,
 )
+from unibus.crypto import httpsig
+from unibus.crypto.nkeys import DeviceId
+from unibus.errors import InvalidInputError, RateLimitedError, UnibusError, UnknownUserError
 from unibus.server.http.body import read_body, stream_body
 from unibus.server.http.forwarding import FORWARDED_HOST, FORWARDED_SCHEME, PUBLIC_URL, base_path
 from unibus.server.http.limits import BODY_TIMEOUT, MAX_IN_FLIGHT_BYTES

@@ -10,7 +10,8 @@ from typing import TypeVar
 from aiohttp import ClientConnectionResetError, hdrs, web
 from pydantic import ValidationError
 
-from unibus.errors import InvalidInputError, ListTooLongError, RequestTimeoutError, TooLargeError
+from unibus._errors import ListTooLongError, RequestTimeoutError
+from unibus.errors import InvalidInputError, TooLargeError
 from unibus.model.api.response import Response
 from unibus.model.bodies import StrictModel
 from unibus.server.http.limits import BODY_TIMEOUT

@@ -17,11 +17,12 @@ from aiohttp import StreamReader, hdrs, web
 from aiohttp.http_exceptions import BadHttpMessage, LineTooLong
 from aiohttp.typedefs import Handler
 
+from unibus._errors import HeadersTooLargeError, UriTooLongError
 from unibus._util.connection_limit import Admission, ConnectionLimiter
 from unibus._util.rate_limit import address_key
 from unibus._util.tasks import cancel_tasks
 from unibus._util.tls_accept import PendingConnection, TlsAcceptor
-from unibus.errors import HeadersTooLargeError, RateLimitedError, UriTooLongError
+from unibus.errors import RateLimitedError
 from unibus.server.http.app import UNSUPPORTED_EXPECTATION, set_common_headers
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.problems import plain_response, problem_response

@@ -15,13 +15,12 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Counter, G
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError
 from unibus.errors import (
-    BrokerUnavailableError,
     ForbiddenError,
     InvalidInputError,
     QuotaExceededError,
     RateLimitedError,
-    StorageUnavailableError,
     TooLargeError,
     UnibusError,
 )

@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 from multidict import istr
 
+from unibus._errors import NonceUnknownError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER
-from unibus.errors import NonceUnknownError
 
 HEADER = istr(NONCE_HEADER)
 """Carries the current server nonce in every response."""

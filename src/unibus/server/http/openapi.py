@@ -10,7 +10,8 @@ from aiohttp import web
 from pydantic import BaseModel
 from pydantic.json_schema import models_json_schema
 
-from unibus.errors import PROBLEM_PREFIX, UnibusError
+from unibus._errors import PROBLEM_PREFIX
+from unibus.errors import UnibusError
 from unibus.model.api.problem import CONTENT_TYPE, Problem
 from unibus.server.http.operations import Auth, Operation, Parameter, ResponseSpec
 

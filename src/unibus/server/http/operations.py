@@ -11,15 +11,13 @@ from enum import Enum
 from aiohttp import web
 from pydantic import BaseModel
 
-from unibus.errors import (
+from unibus._errors import (
     HeadersTooLargeError,
-    InvalidInputError,
     InviteUnknownError,
     ListTooLongError,
     NonceReplayedError,
     NonceUnknownError,
     NoQuorumError,
-    RateLimitedError,
     RequestTimeoutError,
     RestoreCooldownError,
     ServerTimeoutError,
@@ -27,13 +25,11 @@ from unibus.errors import (
     SignatureMissingError,
     SignatureStaleError,
     StorageUnavailableError,
-    TooLargeError,
     TooManyConnectionsError,
-    UnibusError,
-    UnknownUserError,
     UriTooLongError,
     WrongBusError,
 )
+from unibus.errors import InvalidInputError, RateLimitedError, TooLargeError, UnibusError, UnknownUserError
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 ErrorTypes = tuple[type[UnibusError], ...]

@@ -2,7 +2,8 @@
 
 from collections.abc import Mapping
 
-from unibus.errors import InvalidInputError, ListTooLongError
+from unibus._errors import ListTooLongError
+from unibus.errors import InvalidInputError
 from unibus.model.api.schemas import MAX_PAGE_SIZE
 from unibus.model.names import ROOM_ID
 from unibus.server.http.operations import Parameter

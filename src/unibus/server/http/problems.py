@@ -15,7 +15,8 @@ import structlog
 from aiohttp import ClientConnectionResetError, hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 
-from unibus.errors import NotFoundError, TooLargeError, TooManyConnectionsError, UnibusError
+from unibus._errors import TooManyConnectionsError
+from unibus.errors import NotFoundError, TooLargeError, UnibusError
 from unibus.model.api.problem import CONTENT_TYPE, plain_problem, to_problem
 from unibus.server.http.progress import OPEN_STREAM
 from unibus.server.services.log_throttle import LogBudget

@@ -8,20 +8,18 @@ from collections.abc import Callable
 
 from aiohttp import web
 
-from unibus._util.rate_limit import TokenBuckets, address_key
-from unibus.errors import (
+from unibus._errors import (
     BootstrapTokenError,
     InviteUnknownError,
     NonceReplayedError,
-    RateLimitedError,
     SignatureInvalidError,
     SignatureMissingError,
     SignatureStaleError,
     TooManyConnectionsError,
-    UnibusError,
-    UnknownUserError,
     WrongBusError,
 )
+from unibus._util.rate_limit import TokenBuckets, address_key
+from unibus.errors import RateLimitedError, UnibusError, UnknownUserError
 from unibus.model.addresses import RELAY_PATH
 from unibus.server.http.limits import BURST_SECONDS, HttpLimits
 from unibus.server.http.listener import HttpConnection

@@ -8,8 +8,9 @@ from collections.abc import Callable
 
 import structlog
 
+from unibus._errors import NodeOutdatedError, StorageUnavailableError
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import NodeOutdatedError, NotFoundError, StorageUnavailableError
+from unibus.errors import NotFoundError
 from unibus.model.names import check_room_id
 from unibus.model.records import DIRECTORY, read_record, room_log
 from unibus.server.services.audit import ANONYMOUS, AuditLog

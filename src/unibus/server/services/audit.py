@@ -13,9 +13,10 @@ from contextvars import ContextVar
 from typing import Literal, NamedTuple
 from weakref import WeakSet
 
+from unibus._errors import StorageUnavailableError
 from unibus.crypto.encoding import load_json
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import InvalidInputError, QuotaExceededError, StorageUnavailableError, UnibusError
+from unibus.errors import InvalidInputError, QuotaExceededError, UnibusError
 from unibus.model.api.damage import Damage
 from unibus.model.api.schemas import AuditEntry
 from unibus.server.services.log_throttle import LogThrottle

@@ -7,18 +7,10 @@ room and a room that the caller is not in give the same error, so room IDs canno
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
+from unibus._errors import InviteRevokedError, NodeOutdatedError, StorageUnavailableError
 from unibus.crypto.heads import Head
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import (
-    ForbiddenError,
-    InvalidInputError,
-    InviteRevokedError,
-    LimitReachedError,
-    NodeOutdatedError,
-    NotFoundError,
-    StorageUnavailableError,
-    UnknownUserError,
-)
+from unibus.errors import ForbiddenError, InvalidInputError, LimitReachedError, NotFoundError, UnknownUserError
 from unibus.model.levels import is_supported
 from unibus.model.names import check_room_id
 from unibus.model.records import DIRECTORY

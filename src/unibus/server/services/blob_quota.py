@@ -7,7 +7,8 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from unibus.errors import QuotaExceededError, TooLargeError, UploadConflictError
+from unibus._errors import UploadConflictError
+from unibus.errors import QuotaExceededError, TooLargeError
 from unibus.model.api.health import BlobStatus
 from unibus.server.store.blobs.interface import BlobKey
 

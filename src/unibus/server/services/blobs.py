@@ -12,13 +12,12 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from unibus._errors import FrameInvalidError, HeadConflictError
 from unibus._util.file_streaming import BATCH_BYTES
 from unibus._util.rate_limit import TokenBuckets
 from unibus.crypto.frames import read_envelope, verify_frame
 from unibus.errors import (
     ForbiddenError,
-    FrameInvalidError,
-    HeadConflictError,
     InvalidInputError,
     NotFoundError,
     QuotaExceededError,

@@ -10,7 +10,7 @@ from collections.abc import Callable
 import structlog
 from pydantic import ValidationError
 
-from unibus.errors import BrokerUnavailableError, StorageUnavailableError
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError
 from unibus.model.bodies import RoomDelete
 from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.store.interface import Store

@@ -10,8 +10,9 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
 
+from unibus._errors import NodeOutdatedError, StorageUnavailableError
 from unibus.crypto.encoding import load_json, unb64u
-from unibus.errors import InvalidInputError, NodeOutdatedError, StorageUnavailableError
+from unibus.errors import InvalidInputError
 from unibus.model.directory import Directory
 from unibus.model.levels import is_supported
 from unibus.model.records import DIRECTORY, RECORD_TYPES, ROOM_PREFIX, read_record

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import structlog
 from pydantic import ValidationError
 
-from unibus.errors import BrokerUnavailableError, StorageUnavailableError
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError
 from unibus.model.bodies import RoomRetention
 from unibus.model.records import DIRECTORY, ROOM_PREFIX
 from unibus.server.services.blobs import BlobService

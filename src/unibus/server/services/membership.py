@@ -12,6 +12,13 @@ from contextlib import AbstractContextManager, nullcontext
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
+from unibus._errors import (
+    BootstrapTokenError,
+    HeadConflictError,
+    InviteExpiredError,
+    LogForkedError,
+    MalformedRecordError,
+)
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import retrieve_exception
 from unibus.crypto.encoding import unb64u
@@ -20,15 +27,10 @@ from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.roomkey import sealed_digest
 from unibus.crypto.sealing import SEALED_BYTES
 from unibus.errors import (
-    BootstrapTokenError,
     ConstraintError,
     ForbiddenError,
-    HeadConflictError,
     InvalidInputError,
-    InviteExpiredError,
     LimitReachedError,
-    LogForkedError,
-    MalformedRecordError,
     NotFoundError,
     RateLimitedError,
     UnibusError,

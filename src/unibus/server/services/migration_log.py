@@ -9,9 +9,9 @@ from typing import Literal
 
 from pydantic import ConfigDict, ValidationError
 
+from unibus._errors import NodeOutdatedError, StorageUnavailableError
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import NodeOutdatedError, StorageUnavailableError
 from unibus.model.bodies import Digest, StrictModel
 from unibus.server.store.interface import Append, Store
 

@@ -1,7 +1,8 @@
 """What a recovery key can do that a stolen device cannot: destroy at scale, and win the race for the directory."""
 
+from unibus._errors import RecoveryCodeRequiredError
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import RateLimitedError, RecoveryCodeRequiredError
+from unibus.errors import RateLimitedError
 from unibus.model.bodies import DeviceRevoke, UserLock, UserRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import Record

@@ -12,9 +12,10 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from unibus._errors import HeadConflictError, NodeOutdatedError, StorageUnavailableError
 from unibus._util.tasks import map_in_threads
 from unibus.crypto.heads import EMPTY_HEAD, Head, digest
-from unibus.errors import HeadConflictError, NodeOutdatedError, NotFoundError, StorageUnavailableError, UnibusError
+from unibus.errors import NotFoundError, UnibusError
 from unibus.model.api.damage import Damage
 from unibus.model.directory import Directory
 from unibus.model.levels import is_supported

@@ -9,8 +9,8 @@ from pathlib import Path
 import structlog
 from pydantic import TypeAdapter, ValidationError
 
+from unibus._errors import describe_os_error
 from unibus._util.files import replace
-from unibus.errors import describe_os_error
 from unibus.model.api.damage import Damage
 
 DAMAGE_FILE = "damage.json"

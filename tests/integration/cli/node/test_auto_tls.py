@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli import CliDaemon, CliUser
+from unibus._errors import StartupError
 from unibus.crypto import issuing
-from unibus.errors import StartupError
 from unibus.server.daemon.tls.auto import CA_FILE, auto_files, ensure_certificate
 
 DAY = 86_400

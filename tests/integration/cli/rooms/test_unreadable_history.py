@@ -7,7 +7,7 @@ from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.internals import context_of
 from unibus import RejectedFrame, connect, load_identity
-from unibus.errors import HistoryUnreadableError
+from unibus._errors import HistoryUnreadableError
 
 
 async def break_history(url: str, owner: CliUser, attacker: CliUser, name: str) -> None:

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 import unibus
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.pki import LocalCA
-from unibus.errors import WrongBusError
+from unibus._errors import WrongBusError
 
 
 @pytest.fixture(scope="module")

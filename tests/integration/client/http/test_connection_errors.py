@@ -9,8 +9,8 @@ import pytest
 from yarl import URL
 
 from tests.support.builders import identity
+from unibus._errors import UnreachableError
 from unibus.client._http.session import SignedSession, connection_error, read_body
-from unibus.errors import UnreachableError
 
 
 @pytest.mark.parametrize(

@@ -25,22 +25,20 @@ from tests.support.internals import context_of
 from tests.support.pki import LocalCA
 from tests.support.world import World
 from unibus import Client, connect
-from unibus.client._http.api import ControlApi
-from unibus.client._logs.changes import SignedChange
-from unibus.client._state.trust_store import TrustStore
-from unibus.client.setup.bootstrap import create_bus
-from unibus.errors import (
+from unibus._errors import (
     BootstrapTokenError,
-    ForbiddenError,
     NoQuorumError,
-    NotFoundError,
     RestoreCooldownError,
     SignatureStaleError,
     StorageUnavailableError,
     UnreachableError,
-    VerificationError,
     WrongBusError,
 )
+from unibus.client._http.api import ControlApi
+from unibus.client._logs.changes import SignedChange
+from unibus.client._state.trust_store import TrustStore
+from unibus.client.setup.bootstrap import create_bus
+from unibus.errors import ForbiddenError, NotFoundError, VerificationError
 from unibus.model.api.schemas import HeadView
 from unibus.model.records import DIRECTORY
 

@@ -11,7 +11,7 @@ from tests.support.builders import identity, user
 from tests.support.internals import context_of
 from tests.support.world import World
 from unibus import Client, connect
-from unibus.errors import LogRolledBackError
+from unibus._errors import LogRolledBackError
 from unibus.model.records import DIRECTORY
 
 BOB = identity("bob")

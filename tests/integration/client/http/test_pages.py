@@ -10,10 +10,10 @@ from tests.integration.client.fake_control_plane import FakeControlPlane
 from tests.support.builders import DirectoryBuilder, identity
 from tests.support.internals import context_of
 from unibus import connect
+from unibus._errors import MalformedRecordError, UnreachableError
 from unibus._util.tasks import MIN_ITEMS_PER_THREAD
 from unibus.client._http.pages import read_pages
 from unibus.crypto.heads import Head
-from unibus.errors import MalformedRecordError, UnreachableError
 from unibus.model.api.schemas import HeadView, RecordsPage
 from unibus.model.records import Record
 

@@ -11,12 +11,13 @@ from yarl import URL
 
 from tests.integration.client.fake_control_plane import FakeControlPlane
 from tests.support.builders import identity
+from unibus._errors import NonceReplayedError, NonceUnknownError
 from unibus.client._http.api import ControlApi
 from unibus.client._http.server_nonces import MAX_ADDRESSES, NONCE_TTL, REJECTION_COOLDOWN, ServerNonceCache
 from unibus.client._http.session import PrehashedBody
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER
-from unibus.errors import ForbiddenError, NonceReplayedError, NonceUnknownError
+from unibus.errors import ForbiddenError
 
 FIRST, SECOND = b64u(bytes([1]) * 16), b64u(bytes([2]) * 16)
 RECORDS = "/v1/directory/records"

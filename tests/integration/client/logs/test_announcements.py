@@ -12,10 +12,11 @@ from tests.support.builders import RECORDS_PER_USER, first_identity, identity
 from tests.support.internals import context_of, session_of
 from tests.support.world import World, base_world, forked_world
 from unibus import Client, connect
+from unibus._errors import LogRolledBackError
 from unibus.client._logs.follower import MAX_PENDING_RECORDS
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.encoding import b64u
-from unibus.errors import LogRolledBackError, UnibusError
+from unibus.errors import UnibusError
 from unibus.model.records import DIRECTORY, room_log
 
 BOB = identity("bob")

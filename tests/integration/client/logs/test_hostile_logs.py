@@ -18,9 +18,10 @@ from tests.support.builders import SIGNED_AT, identity
 from tests.support.internals import context_of
 from tests.support.world import World
 from unibus import Client, connect
+from unibus._errors import LogForkedError, LogInvalidError, WrongBusError
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.heads import Head, digest
-from unibus.errors import LogForkedError, LogInvalidError, UnibusError, VerificationError, WrongBusError
+from unibus.errors import UnibusError, VerificationError
 from unibus.model.bodies import RoomLeave
 from unibus.model.records import DIRECTORY, room_log, write_record
 

@@ -10,7 +10,7 @@ from tests.support.builders import identity
 from tests.support.internals import context_of
 from tests.support.world import World
 from unibus import connect
-from unibus.errors import UnreachableError
+from unibus._errors import UnreachableError
 
 DIRECTORY = "/v1/directory/records"
 BOB = identity("bob")

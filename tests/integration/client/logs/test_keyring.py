@@ -10,6 +10,7 @@ from aiohttp import web
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
 from tests.support.builders import device, identity, user, user_key
 from tests.support.world import World
+from unibus._errors import HistoryUnreadableError, SealedKeyInvalidError, SealedKeyMissingError
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.keyring import Keyring
@@ -17,13 +18,7 @@ from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.encoding import b64u
 from unibus.crypto.roomkey import commitment, link, seal_to, sealed_digest
-from unibus.errors import (
-    HistoryUnreadableError,
-    NotFoundError,
-    SealedKeyInvalidError,
-    SealedKeyMissingError,
-    UnibusError,
-)
+from unibus.errors import NotFoundError, UnibusError
 from unibus.model.bodies import Epoch, RoomRotate
 from unibus.model.records import room_log, write_record
 

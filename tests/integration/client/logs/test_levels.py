@@ -12,19 +12,14 @@ from tests.support.forging import alter_record
 from tests.support.internals import context_of
 from tests.support.world import World
 from unibus import Bot, Profile, accept_rollback, connect
+from unibus._errors import LogForkedError, LogInvalidError, LogRolledBackError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import save_identity
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.setup.doctor import _check_state
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.heads import Head, digest
-from unibus.errors import (
-    InvalidInputError,
-    LogForkedError,
-    LogInvalidError,
-    LogRolledBackError,
-    UpgradeRequiredError,
-)
+from unibus.errors import InvalidInputError, UpgradeRequiredError
 from unibus.model.bodies import LogNote, LogUpgrade, RoomRetention
 from unibus.model.records import DIRECTORY, room_log
 

@@ -7,7 +7,8 @@ import pytest
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
 from tests.support.builders import identity
 from unibus import connect
-from unibus.errors import NotFoundError, RoomMissingError
+from unibus._errors import RoomMissingError
+from unibus.errors import NotFoundError
 
 BOB = identity("bob")
 

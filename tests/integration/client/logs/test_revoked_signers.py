@@ -12,12 +12,13 @@ from tests.integration.client.fake_control_plane import FakeControlPlane, serve_
 from tests.support.builders import SIGNED_AT, identity, user, user_key
 from tests.support.world import World, base_world
 from unibus import connect
+from unibus._errors import LogInvalidError
 from unibus.client._logs.changes import SignedChange
 from unibus.client._state.trust_store import REVOCATION_GRACE_PERIOD, TrustStore
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import seal_to, sealed_digest
-from unibus.errors import LogInvalidError, NotFoundError
+from unibus.errors import NotFoundError
 from unibus.model.bodies import RoomAdd, UserRole
 from unibus.model.records import room_log, write_record
 

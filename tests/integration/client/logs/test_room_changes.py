@@ -9,7 +9,7 @@ from tests.integration.client.fake_control_plane import FakeControlPlane
 from tests.support.builders import identity
 from tests.support.forging import alter_record
 from unibus import connect
-from unibus.errors import LogForkedError
+from unibus._errors import LogForkedError
 
 
 async def test_changes_are_listed_and_substitutes_rejected(server: FakeControlPlane, room_id: str) -> None:

@@ -11,7 +11,8 @@ from tests.support.builders import identity
 from tests.support.internals import context_of
 from tests.support.world import World
 from unibus import connect
-from unibus.errors import LogForkedError, LogRolledBackError, VerificationError
+from unibus._errors import LogForkedError, LogRolledBackError
+from unibus.errors import VerificationError
 
 BOB = identity("bob")
 

@@ -12,12 +12,13 @@ from tests.support.builders import ANY_DIGEST, SIGNED_AT
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
 from unibus import InviteToken, connect, new_recovery_code, recover_profile
+from unibus._errors import LogInvalidError, LogRolledBackError
 from unibus.client._logs.changes import SignedChange
 from unibus.client._state.trust_store import REVOCATION_GRACE_PERIOD
 from unibus.client.setup.join import redeem_token
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.recovery import recovery_identity
-from unibus.errors import LogInvalidError, LogRolledBackError, UnknownUserError, VerificationError
+from unibus.errors import UnknownUserError, VerificationError
 from unibus.model.bodies import InviteCreate
 from unibus.model.records import DIRECTORY
 

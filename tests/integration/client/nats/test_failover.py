@@ -9,10 +9,11 @@ from contextlib import AsyncExitStack
 import pytest
 
 from tests.support.builders import user
+from unibus._errors import TlsDowngradedError
 from unibus.client._nats.dialer import NatsAddress
 from unibus.client._nats.manager import MAX_ROOMS_PER_CONNECTION, ConnectionManager
 from unibus.crypto.identity import Identity
-from unibus.errors import CertificateRejectedError, TlsDowngradedError
+from unibus.errors import CertificateRejectedError
 
 ADA = Identity.from_secret(bytes(32))
 

@@ -15,24 +15,21 @@ from tests.support.builders import SIGNED_AT, identity, user
 from tests.support.internals import context_of, new_sealer, session_of
 from tests.support.world import World
 from unibus import START, Bot, Client, Message, Profile, RejectedFrame, connect
+from unibus._errors import (
+    EpochHiddenError,
+    FrameInvalidError,
+    FrameReplayedError,
+    LogForkedError,
+    LogInvalidError,
+    LogRolledBackError,
+    RoomMissingError,
+)
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import save_identity
 from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.client._reading.reader import RoomReader
 from unibus.client._reading.validator import IDLE_GRACE_PERIOD
-from unibus.errors import (
-    EpochHiddenError,
-    FrameInvalidError,
-    FrameMissingError,
-    FrameReplayedError,
-    LogForkedError,
-    LogInvalidError,
-    LogRolledBackError,
-    NotFoundError,
-    RoomMissingError,
-    UnibusError,
-    VerificationError,
-)
+from unibus.errors import FrameMissingError, NotFoundError, UnibusError, VerificationError
 from unibus.model.bodies import RoomRetention
 
 DENIED = {"error": {"code": "not-found", "message": "no such room, or you are not a member"}}

@@ -12,10 +12,11 @@ from tests.integration.client.fake_control_plane import SHORT_TIMEOUT, FakeContr
 from tests.support.builders import identity, user
 from tests.support.internals import context_of
 from unibus import connect
+from unibus._errors import BrokerUnavailableError
 from unibus.client._sending.outbox import Outbox
 from unibus.client._sending.sealer import SealFunction
 from unibus.crypto.frames import MESSAGE_PURPOSE, Purpose, SealedFrame
-from unibus.errors import BrokerUnavailableError, UnibusError, UnknownUserError, VerificationError
+from unibus.errors import UnibusError, UnknownUserError, VerificationError
 
 BOB = identity("bob")
 

@@ -16,7 +16,8 @@ from tests.support.internals import context_of
 from tests.support.pki import LocalCA
 from tests.support.world import World
 from unibus import connect
-from unibus.errors import CertificateRejectedError, TlsDowngradedError
+from unibus._errors import TlsDowngradedError
+from unibus.errors import CertificateRejectedError
 
 BOB = identity("bob")
 

@@ -6,8 +6,8 @@ from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import context_of
 from unibus import Client
+from unibus._errors import FrameInvalidError, FrameReplayedError
 from unibus.crypto.encoding import dump_json
-from unibus.errors import FrameInvalidError, FrameReplayedError
 from unibus.model.subjects import control, delivery, room_messages
 from unibus.server.daemon.node import Node
 

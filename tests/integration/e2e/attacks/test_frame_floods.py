@@ -16,10 +16,11 @@ from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.proxies import Proxy
 from unibus import Client, Room, connect
+from unibus._errors import FrameInvalidError, LogRolledBackError, SealedKeyInvalidError
 from unibus.client._sending.acks import read_ack
 from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.crypto.heads import Head
-from unibus.errors import FrameInvalidError, FrameMissingError, LogRolledBackError, SealedKeyInvalidError, UnibusError
+from unibus.errors import FrameMissingError, UnibusError
 from unibus.model.subjects import room_messages
 from unibus.server.daemon.node import Node
 

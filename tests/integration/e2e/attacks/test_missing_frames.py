@@ -13,8 +13,9 @@ from tests.support.clients import TIMEOUT, BusEndpoint, Tail, tail
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer
 from unibus import Client, Room
+from unibus._errors import FrameInvalidError, FrameReorderedError, FrameReplayedError
 from unibus.client.messages import Position
-from unibus.errors import FrameInvalidError, FrameMissingError, FrameReorderedError, FrameReplayedError, UnibusError
+from unibus.errors import FrameMissingError, UnibusError
 from unibus.model.subjects import STREAM
 from unibus.server.daemon.node import Node
 

@@ -11,8 +11,8 @@ from tests.support.builders import identity
 from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import StartDaemon
+from unibus._errors import RoomMissingError
 from unibus.client._config.identity_file import save_identity, state_path
-from unibus.errors import RoomMissingError
 
 
 @pytest.mark.system

@@ -8,7 +8,7 @@ import pytest
 from tests.integration.e2e.attacks.poisoning import poison_key
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from unibus import Client, Room
-from unibus.errors import SealedKeyInvalidError
+from unibus._errors import SealedKeyInvalidError
 
 
 @pytest.fixture

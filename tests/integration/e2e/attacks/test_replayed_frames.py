@@ -12,8 +12,8 @@ from tests.support.clients import TIMEOUT, BusEndpoint, Tail, tail
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer
 from unibus import Client, Room, StartPosition
+from unibus._errors import FrameReplayedError
 from unibus.client.messages import Position
-from unibus.errors import FrameReplayedError
 from unibus.server.daemon.node import Node
 
 

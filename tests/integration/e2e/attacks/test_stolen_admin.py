@@ -10,8 +10,8 @@ from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import StartDaemon
 from unibus import new_recovery_code
+from unibus._errors import RecoveryCodeRequiredError
 from unibus.client._config.identity_file import save_identity
-from unibus.errors import RecoveryCodeRequiredError
 
 USERS = ("bob", "cyd", "dan", "eve", "fay")
 

@@ -12,10 +12,11 @@ from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.proxies import Proxy, StreamPair
 from unibus import Bot, Message, Profile
+from unibus._errors import LogInvalidError
 from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.client._config.identity_file import save_identity, state_path
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import ConstraintError, InvalidInputError, LimitReachedError, LogInvalidError, NotFoundError
+from unibus.errors import ConstraintError, InvalidInputError, LimitReachedError, NotFoundError
 
 
 async def test_name_resolves_only_after_accepting(endpoint: BusEndpoint) -> None:

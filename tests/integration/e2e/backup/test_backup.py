@@ -22,26 +22,24 @@ from tests.support.internals import context_of
 from tests.support.load import assert_delivered_once_in_order, send_numbered
 from tests.support.node_options import StartDaemon, StartNode, node_options
 from tests.support.restore import restore_backdated
-from unibus.client._admin.backup import fetch_backup
-from unibus.client._http.progress import read_progress
-from unibus.client.setup.bootstrap import create_bus
-from unibus.client.setup.join import join_bus
-from unibus.crypto import httpsig
-from unibus.crypto.encoding import b64u
-from unibus.errors import (
+from unibus._errors import (
     BootstrapTokenError,
     DataDamagedError,
-    ForbiddenError,
-    InvalidInputError,
     InviteRevokedError,
     InviteUsedError,
-    LimitReachedError,
     LogRolledBackError,
     RestoreCooldownError,
     SignatureStaleError,
     StartupError,
     UnreachableError,
 )
+from unibus.client._admin.backup import fetch_backup
+from unibus.client._http.progress import read_progress
+from unibus.client.setup.bootstrap import create_bus
+from unibus.client.setup.join import join_bus
+from unibus.crypto import httpsig
+from unibus.crypto.encoding import b64u
+from unibus.errors import ForbiddenError, InvalidInputError, LimitReachedError
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.store.sqlite.snapshot import read_snapshot
 

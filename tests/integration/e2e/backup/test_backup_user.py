@@ -10,7 +10,8 @@ from tests.support.builders import first_identity, identity
 from tests.support.clients import BusEndpoint, nats_url
 from tests.support.restore import restore_backdated
 from unibus import connect, join_bus, new_recovery_code
-from unibus.errors import ConstraintError, ForbiddenError, RecoveryCodeRequiredError, UnknownUserError
+from unibus._errors import RecoveryCodeRequiredError
+from unibus.errors import ConstraintError, ForbiddenError, UnknownUserError
 from unibus.server.backup.verify_file import verify_backup
 
 CRON = first_identity("cron")

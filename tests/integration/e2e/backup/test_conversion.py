@@ -21,9 +21,9 @@ from tests.support.migration import TIMEOUT, SourceBus, assert_migrated, export_
 from tests.support.nats_server import nats_server
 from tests.support.node_options import node_options
 from tests.support.pki import LocalCA
+from unibus._errors import StartupError
 from unibus.client._http.api import ControlApi
 from unibus.crypto import httpsig
-from unibus.errors import StartupError
 from unibus.model.records import DIRECTORY
 from unibus.server.backup.migration_marker import MigrationMarker, write_marker
 from unibus.server.daemon.config.broker import parse_url

@@ -18,7 +18,8 @@ from tests.support.migration import export_for_import
 from tests.support.node_options import StartDaemon, node_options
 from tests.support.restore import restore_backdated
 from unibus import Client, connect, new_recovery_code, recover_profile
-from unibus.errors import BackupInvalidError, UnknownUserError
+from unibus._errors import BackupInvalidError
+from unibus.errors import UnknownUserError
 from unibus.server.backup.verify_file import verify_backup
 from unibus.server.daemon.node import open_node
 

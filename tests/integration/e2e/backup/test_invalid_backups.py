@@ -13,10 +13,11 @@ from tests.support.builders import identity, user
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from tests.support.node_options import node_options
+from unibus._errors import BackupInvalidError, NodeOutdatedError, StartupError
 from unibus.client._admin.backup import fetch_backup
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.errors import BackupInvalidError, NodeOutdatedError, StartupError, UpgradeRequiredError
+from unibus.errors import UpgradeRequiredError
 from unibus.model.backup import MANIFEST, SIGNATURE, TAR_BLOCK_BYTES, TAR_TRAILER, TYP, LogHead, member_header
 from unibus.model.bodies import LogUpgrade
 from unibus.model.records import room_log, write_record

@@ -29,9 +29,9 @@ from tests.support.migration import (
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus import connect
+from unibus._errors import StorageUnavailableError
 from unibus.client._http.health import fetch_health
 from unibus.client.setup.bootstrap import create_bus
-from unibus.errors import StorageUnavailableError
 from unibus.server.backup.migration_source import export_bus
 from unibus.server.daemon.node import open_node
 

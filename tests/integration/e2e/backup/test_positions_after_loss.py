@@ -15,9 +15,10 @@ from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint, tail
 from tests.support.node_options import node_options
 from unibus import Position, RejectedFrame, Room
+from unibus._errors import BrokerUnavailableError, DataDamagedError
 from unibus.client._config.identity_file import save_identity
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import BrokerUnavailableError, DataDamagedError, FrameMissingError
+from unibus.errors import FrameMissingError
 from unibus.server.backup.restore import restore
 from unibus.server.daemon.node import open_node
 

@@ -21,11 +21,12 @@ from tests.support.restore import restore_backdated
 from tests.support.ui import RestartableNode, run_node
 from tests.support.users import add_users
 from unibus import Bot, Client, Message, Profile, RolledBackLog, Room, accept_rollback, connect
+from unibus._errors import LogForkedError, UnreachableError
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.session import Session
 from unibus.client._config.identity_file import save_identity
-from unibus.errors import FrameMissingError, LogForkedError, UnknownUserError, UnreachableError
+from unibus.errors import FrameMissingError, UnknownUserError
 
 pytestmark = pytest.mark.system
 COMMAND = "unibus rollback accept"

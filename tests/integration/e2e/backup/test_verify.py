@@ -16,7 +16,7 @@ from tests.support.builders import with_flipped_bit
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from unibus import Client
-from unibus.errors import DataDamagedError, StorageUnavailableError
+from unibus._errors import DataDamagedError, StorageUnavailableError
 from unibus.server.backup.verify_file import verify_backup
 from unibus.server.daemon.node import Node, open_node
 

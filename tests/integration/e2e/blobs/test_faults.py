@@ -17,11 +17,12 @@ from tests.support.daemon import Daemon
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
 from unibus import Room, connect
+from unibus._errors import BlobInvalidError, StorageUnavailableError
 from unibus.client._blobs.parts import MAX_UNACKED_PARTS
 from unibus.client._blobs.source import PART_SIZE, part_offset
 from unibus.client._blobs.upload import blob_path
 from unibus.crypto.blobs import COMMITMENT_BYTES, plaintext_size, sealed_size
-from unibus.errors import BlobInvalidError, InvalidInputError, StorageUnavailableError
+from unibus.errors import InvalidInputError
 from unibus.model.api.schemas import BlobBegin, UploadView
 
 SIZE = 3 * PART_SIZE

@@ -14,12 +14,13 @@ from tests.support.builders import SIGNED_AT, seal_chunks
 from tests.support.gcm_collision import colliding_chunk
 from tests.support.internals import context_of
 from tests.support.node_options import StartNode
+from unibus._errors import BlobInvalidError
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import commitment
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.crypto.heads import EMPTY_HEAD, Head
-from unibus.errors import BlobInvalidError, VerificationError
+from unibus.errors import VerificationError
 from unibus.model.blobs import manifest_purpose
 
 CONTENT = b"x"

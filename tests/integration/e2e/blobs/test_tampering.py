@@ -12,9 +12,10 @@ import pytest
 from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
 from tests.support.builders import seal_chunks, user
 from tests.support.node_options import StartNode
+from unibus._errors import BlobInvalidError
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import CHUNK_BYTES, COMMITMENT_BYTES, SEALED_CHUNK_BYTES
-from unibus.errors import BlobInvalidError, InvalidInputError, NotFoundError
+from unibus.errors import InvalidInputError, NotFoundError
 
 
 @pytest.fixture

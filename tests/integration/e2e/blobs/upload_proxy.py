@@ -9,7 +9,7 @@ import aiohttp
 from aiohttp import web
 from yarl import URL
 
-from unibus.errors import UploadConflictError
+from unibus._errors import UploadConflictError
 from unibus.model.api.problem import to_problem
 
 _HOP_HEADERS = {"content-length", "transfer-encoding", "connection", "date", "server"}

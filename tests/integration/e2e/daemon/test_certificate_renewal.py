@@ -21,9 +21,9 @@ from tests.support.pki import LocalCA
 from tests.support.processes import kill_nats_server
 from tests.support.users import create_test_bus
 from unibus import Room, connect
+from unibus._errors import UnreachableError
 from unibus.client._http.health import fetch_health
 from unibus.client._http.tls import create_tls_context
-from unibus.errors import UnreachableError
 from unibus.model.subjects import inbox_prefix
 
 ADA = identity("ada")

@@ -20,11 +20,12 @@ from tests.support.nats_server import NatsServer, nats_server
 from tests.support.pki import LocalCA
 from tests.support.restore import restore_backdated
 from unibus import connect
+from unibus._errors import LogRolledBackError
 from unibus.client._admin.backup import fetch_backup
 from unibus.client._http.tls import create_tls_context
 from unibus.client.setup.bootstrap import create_bus
 from unibus.deploy.ports import free_ports
-from unibus.errors import LogRolledBackError, UnknownUserError
+from unibus.errors import UnknownUserError
 
 DEFAULT_BIND = {"UNIBUS_NATS_BIND": "0.0.0.0:4250"}  # the default; overrides the helper's free port
 

@@ -19,10 +19,10 @@ from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.daemon import run_until_exit, spawn
 from tests.support.node_options import StartDaemon
 from tests.support.processes import nats_server_pids
+from unibus._errors import BootstrapTokenError, StartupError, UnreachableError
 from unibus.client._http.health import fetch_health
 from unibus.client.setup.bootstrap import create_bus
 from unibus.deploy.ports import free_ports
-from unibus.errors import BootstrapTokenError, StartupError, UnreachableError
 from unibus.server.daemon.config.options import parse_bind
 from unibus.server.data_dir import DataDir
 from unibus.server.store.sqlite.files import create_private

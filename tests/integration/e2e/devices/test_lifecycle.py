@@ -8,8 +8,9 @@ import pytest
 import unibus
 from tests.support.builders import first_identity
 from tests.support.clients import BusEndpoint, tail
+from unibus._errors import RecoveryCodeRequiredError
 from unibus.client.setup.join import redeem_token
-from unibus.errors import InvalidInputError, RecoveryCodeRequiredError, UnknownUserError
+from unibus.errors import InvalidInputError, UnknownUserError
 
 
 async def texts(client: unibus.Client, room: str) -> list[str]:

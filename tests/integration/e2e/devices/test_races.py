@@ -13,6 +13,7 @@ from tests.support.devices import SharedBus, Theft, before_each_append, race_rec
 from tests.support.internals import context_of
 from tests.support.node_options import node_options
 from unibus import Client, InviteToken, connect, join_bus, new_recovery_code
+from unibus._errors import InviteRevokedError, InviteUsedError, RecoveryCodeRequiredError
 from unibus.client._http.api import JSON_HEADERS
 from unibus.client.setup.join import redeem_token
 from unibus.crypto.devices import create_device_card
@@ -24,11 +25,8 @@ from unibus.errors import (
     ConstraintError,
     ForbiddenError,
     InvalidInputError,
-    InviteRevokedError,
-    InviteUsedError,
     LimitReachedError,
     RateLimitedError,
-    RecoveryCodeRequiredError,
     UnknownUserError,
     VerificationError,
 )

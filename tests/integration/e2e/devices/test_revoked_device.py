@@ -19,21 +19,14 @@ from tests.support.devices import SharedBus, Theft, random_identity, stage_theft
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import context_of
 from unibus import Client, Room
+from unibus._errors import BackupInvalidError, DeviceUnknownError, EpochHiddenError, FrameInvalidError, OldEpochError
 from unibus.client._blobs import blobs
 from unibus.client._blobs.manifests import seal_manifest
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import MESSAGE_PURPOSE, FrameContent, Purpose, seal_frame, signal_purpose
 from unibus.crypto.identity import Identity
-from unibus.errors import (
-    BackupInvalidError,
-    DeviceUnknownError,
-    EpochHiddenError,
-    ForbiddenError,
-    FrameInvalidError,
-    OldEpochError,
-    UnknownUserError,
-)
+from unibus.errors import ForbiddenError, UnknownUserError
 from unibus.model.subjects import ALL, room_signals
 from unibus.server.backup.restore import restore
 

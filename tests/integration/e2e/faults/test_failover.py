@@ -18,10 +18,10 @@ from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
 from tests.support.proxies import ProxiedNode, ProxyState, proxied_nodes
 from unibus import connect
+from unibus._errors import UnreachableError
 from unibus.client._blobs.source import PART_SIZE
 from unibus.client.setup.join import join_bus
 from unibus.crypto.invites import read_token
-from unibus.errors import UnreachableError
 
 pytestmark = pytest.mark.slow
 

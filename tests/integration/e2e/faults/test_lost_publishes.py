@@ -11,17 +11,11 @@ from tests.integration.e2e.faults.frame_proxy import FrameAction, intercept_fram
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, new_sealer
 from unibus import Room
+from unibus._errors import BrokerUnavailableError
 from unibus.client._sending.outbox import RETRY_WINDOW_MS, Outbox
 from unibus.client._sending.sealer import unix_ms
 from unibus.client.messages import Position
-from unibus.errors import (
-    BrokerUnavailableError,
-    ForbiddenError,
-    QuotaExceededError,
-    RateLimitedError,
-    TooLargeError,
-    UnibusError,
-)
+from unibus.errors import ForbiddenError, QuotaExceededError, RateLimitedError, TooLargeError, UnibusError
 from unibus.server.daemon.node import Node
 
 FRAMES = 12

@@ -15,21 +15,11 @@ from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
 from unibus import connect
+from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUnknownError, InviteUsedError, WrongBusError
 from unibus.client.setup.join import join_bus
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import InviteToken, read_token
-from unibus.errors import (
-    ConstraintError,
-    ForbiddenError,
-    InvalidInputError,
-    InviteExpiredError,
-    InviteRevokedError,
-    InviteUnknownError,
-    InviteUsedError,
-    NotFoundError,
-    UnibusError,
-    WrongBusError,
-)
+from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError, UnibusError
 from unibus.server.daemon.node import Node
 
 

@@ -12,15 +12,9 @@ from tests.support.builders import RECORDS_PER_USER, identity
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from unibus import connect, join_bus, load_identity, new_identity
+from unibus._errors import InviteUnknownError
 from unibus.client.messages import Message, Receipt
-from unibus.errors import (
-    ForbiddenError,
-    InvalidInputError,
-    InviteUnknownError,
-    KeyStoreError,
-    NoRespondersError,
-    ReplyTimeoutError,
-)
+from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, NoRespondersError, ReplyTimeoutError
 from unibus.server.daemon.node import Node
 
 

@@ -12,7 +12,7 @@ from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
 from tests.support.proxies import Proxy, ProxyState
 from unibus import Client, Room
-from unibus.errors import BrokerUnavailableError, UnreachableError
+from unibus._errors import BrokerUnavailableError, UnreachableError
 
 Operation = Callable[[Client, Room], Awaitable[object]]
 

@@ -16,9 +16,10 @@ from tests.support.cli import CliDaemon
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of, session_of
 from unibus import Client, Event, RejectedFrame, Room
+from unibus._errors import FrameInvalidError
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 from unibus.crypto.frames import MessageWithHeaders
-from unibus.errors import CursorInUseError, FrameInvalidError, InvalidInputError, KeyStoreError, UnknownUserError
+from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, UnknownUserError
 from unibus.model.records import room_log
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.node_options import node_options
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 from unibus.server.daemon.config.broker import NatsLimits
 from unibus.server.daemon.node import open_node
 

@@ -18,6 +18,7 @@ from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartNode
 from unibus import Client, Room
+from unibus._errors import FrameInvalidError, FrameReplayedError, LogRolledBackError, OldEpochError, SignalStaleError
 from unibus.client._signals.rules import (
     ID_BYTES,
     MAX_SIGNAL_AGE,
@@ -37,7 +38,6 @@ from unibus.crypto.frames import (
     signal_purpose,
 )
 from unibus.crypto.roomkey import derive_pairwise_key
-from unibus.errors import FrameInvalidError, FrameReplayedError, LogRolledBackError, OldEpochError, SignalStaleError
 from unibus.model.subjects import ALL, room_messages, room_signals
 
 

@@ -15,17 +15,10 @@ from tests.integration.server.services.harness import TOKEN, ServiceHarness, ope
 from tests.integration.server.services.sample_blob import DATA, ID, manifest
 from tests.support.archives import without_triggers
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
+from unibus._errors import BackupInvalidError, BrokerUnavailableError, NodeOutdatedError, StorageUnavailableError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import (
-    BackupInvalidError,
-    BrokerUnavailableError,
-    ConstraintError,
-    NodeOutdatedError,
-    StorageUnavailableError,
-    UnibusError,
-    UpgradeRequiredError,
-)
+from unibus.errors import ConstraintError, UnibusError, UpgradeRequiredError
 from unibus.model.backup import (
     MANIFEST,
     SIGNATURE,

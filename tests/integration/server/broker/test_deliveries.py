@@ -6,7 +6,7 @@ import secrets
 import pytest
 
 from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, MemberConnection, eventually
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.consumers.manager import MAX_CONCURRENT_REQUESTS, MAX_USER_REQUESTS, OPEN_BURST
 from unibus.server.broker.consumers.registry import MAX_DELIVERIES_PER_USER

@@ -32,7 +32,7 @@ from tests.support.broker.harness import (
 )
 from tests.support.nats_server import nats_server
 from tests.support.processes import freeze
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.keys import BrokerKeys

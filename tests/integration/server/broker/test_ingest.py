@@ -29,7 +29,7 @@ from tests.support.broker.raw_client import (
     log_in,
     raw_member,
 )
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 from unibus.model import subjects
 from unibus.server.broker.ingest.admission import FLOOD_BURST, HEADER_BYTES
 from unibus.server.broker.ingest.connections import MAX_CONNECTIONS

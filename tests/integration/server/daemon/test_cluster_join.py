@@ -11,8 +11,8 @@ import structlog
 
 from tests.support.node_options import node_options
 from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, null_logger, open_kv_store, put_raw, run_servers
+from unibus._errors import StorageUnavailableError
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import StorageUnavailableError
 from unibus.server.daemon.cluster_join import PeerTracker
 from unibus.server.daemon.heartbeats import Heartbeat, SharedSettings
 from unibus.server.store.kv.engine import LEASE_SECONDS, KvStore, boottime

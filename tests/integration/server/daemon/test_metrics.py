@@ -10,7 +10,7 @@ from tests.support.builders import user
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from tests.support.node_options import node_options
-from unibus.errors import DataDamagedError
+from unibus._errors import DataDamagedError
 from unibus.model.subjects import room_messages
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.data_dir import COMMITTED_BLOBS, DataDir

@@ -14,8 +14,8 @@ from tests.support.builders import device, user
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import nats_server_pids
+from unibus._errors import StartupError
 from unibus.crypto.encoding import b64u
-from unibus.errors import StartupError
 from unibus.server.backup.migration_source import export_bus
 from unibus.server.daemon.node import open_node
 from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir

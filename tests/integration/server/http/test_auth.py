@@ -34,8 +34,9 @@ from tests.integration.server.http.attacks import (
     unchanged,
 )
 from tests.integration.server.http.raw_server import RawResponse, RunningServer, raw_request, read_response, serve
+from unibus._errors import NoQuorumError
 from unibus.crypto import httpsig
-from unibus.errors import NoQuorumError, UnibusError
+from unibus.errors import UnibusError
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.nonces import HEADER, ServerNonces
 

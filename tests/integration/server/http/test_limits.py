@@ -17,17 +17,12 @@ from tests.support.builders import RECORDS_PER_USER, fake_sealed_keys, identity
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
+from unibus._errors import MalformedRecordError, NonceReplayedError, NonceUnknownError, SignatureInvalidError
 from unibus._util.connection_limit import GRACE_SECONDS
 from unibus._util.rate_limit import address_key
 from unibus.client._http.api import ControlApi
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import (
-    MalformedRecordError,
-    NonceReplayedError,
-    NonceUnknownError,
-    NotFoundError,
-    SignatureInvalidError,
-)
+from unibus.errors import NotFoundError
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.http.app import create_route
 from unibus.server.http.limits import HttpLimits

@@ -15,8 +15,8 @@ from tests.support.builders import identity, seal_chunks
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon, fork
 from tests.support.processes import wait_nats_server_exit
+from unibus._errors import BY_CODE
 from unibus._util.version import __version__, build_id
-from unibus.errors import BY_CODE
 from unibus.model.api.problem import Problem, to_problem
 
 HTTP_METHODS = {"get", "head", "post", "put", "patch", "delete"}

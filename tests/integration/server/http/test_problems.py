@@ -9,18 +9,17 @@ import pytest
 from aiohttp import ClientConnectionResetError, web
 
 from tests.integration.server.http.raw_server import RunningServer, raw_request, read_response, serve
-from unibus.crypto.encoding import b64u
-from unibus.crypto.sealing import SEALED_BYTES
-from unibus.errors import (
+from unibus._errors import (
     BY_CODE,
     ListTooLongError,
     ServerTimeoutError,
     SignatureMissingError,
     StorageUnavailableError,
     TooManyConnectionsError,
-    UnibusError,
-    UnknownUserError,
 )
+from unibus.crypto.encoding import b64u
+from unibus.crypto.sealing import SEALED_BYTES
+from unibus.errors import UnibusError, UnknownUserError
 from unibus.model.api.problem import from_problem
 from unibus.model.api.schemas import AppendRequest
 from unibus.server.http.body import parse_model, read_body, send_block

@@ -8,8 +8,9 @@ import pytest
 from aiohttp import web
 
 from tests.integration.server.http.raw_server import RunningServer, serve
+from unibus._errors import UnreachableError, UploadConflictError
 from unibus.client._http.progress import read_result
-from unibus.errors import UnibusError, UnreachableError, UploadConflictError, VerificationError
+from unibus.errors import UnibusError, VerificationError
 from unibus.model.api.damage import DamageReport
 from unibus.server.http.progress import ProgressStream
 

@@ -8,8 +8,9 @@ import pytest
 
 from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError
 from unibus.crypto.encoding import b64u
-from unibus.errors import BrokerUnavailableError, ForbiddenError, NotFoundError, StorageUnavailableError
+from unibus.errors import ForbiddenError, NotFoundError
 from unibus.model.bodies import RoomAccept, RoomArchive, RoomLeave
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD, AbandonedRoomPurger
 from unibus.server.services.blobs import BlobService

@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 
 from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import user
-from unibus.errors import ForbiddenError, SignatureMissingError, StorageUnavailableError, UnknownUserError
+from unibus._errors import SignatureMissingError, StorageUnavailableError
+from unibus.errors import ForbiddenError, UnknownUserError
 from unibus.model.api.schemas import AuditEntry
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.log_throttle import (

@@ -13,19 +13,17 @@ from tests.integration.server.services.harness import ServiceHarness, open_servi
 from tests.integration.server.services.sample_blob import DATA, ID, manifest
 from tests.support.builders import DirectoryBuilder, RoomBuilder, user
 from tests.support.upload_streams import StalledUpload, blocks
+from unibus._errors import DigestMismatchError, HeadConflictError, UploadConflictError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import MESSAGE_PURPOSE
 from unibus.errors import (
-    DigestMismatchError,
     ForbiddenError,
-    HeadConflictError,
     InvalidInputError,
     NotFoundError,
     QuotaExceededError,
     TooLargeError,
     UnibusError,
     UnknownUserError,
-    UploadConflictError,
 )
 from unibus.model.bodies import RoomRetention
 from unibus.server.services.blob_quota import BLOB_OVERHEAD, BlobLimits

@@ -7,8 +7,9 @@ import pytest
 from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import DirectoryBuilder, RoomBuilder, user
 from tests.support.forging import alter_record
+from unibus._errors import NodeOutdatedError
 from unibus._util.tasks import cancel_tasks
-from unibus.errors import ConstraintError, LimitReachedError, NodeOutdatedError, RateLimitedError
+from unibus.errors import ConstraintError, LimitReachedError, RateLimitedError
 from unibus.model.bodies import MAX_NOTE_LENGTH, LogNote, LogUpgrade, RoomRetention
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services.follower import RecordFollower, RevocationTracker

@@ -13,9 +13,9 @@ from structlog.testing import capture_logs
 from tests.integration.server.services.harness import RecordingEffects, ServiceHarness
 from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, LogRecorder, TablePolicy, eventually
 from tests.support.store import kv_servers
+from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import b64u
-from unibus.errors import StorageUnavailableError
 from unibus.model.bodies import RoomRetention
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth

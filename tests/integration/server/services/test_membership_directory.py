@@ -8,19 +8,15 @@ import pytest
 
 from tests.integration.server.services.harness import TOKEN, ServiceHarness, open_services
 from tests.support.builders import RECORDS_PER_USER, SIGNED_AT, DirectoryBuilder, RoomBuilder, device, identity, user
-from unibus.crypto.invites import InviteToken
-from unibus.errors import (
+from unibus._errors import (
     BootstrapTokenError,
-    ConstraintError,
-    ForbiddenError,
     HeadConflictError,
-    InvalidInputError,
     InviteExpiredError,
     MalformedRecordError,
-    UnibusError,
-    UnknownUserError,
     WrongBusError,
 )
+from unibus.crypto.invites import InviteToken
+from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, UnibusError, UnknownUserError
 from unibus.model.bodies import InviteCreate, StrictModel, UserJoin, UserRevoke
 from unibus.model.records import DIRECTORY, write_record
 

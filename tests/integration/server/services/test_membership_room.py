@@ -17,20 +17,18 @@ from tests.support.builders import (
     user,
     user_key,
 )
+from unibus._errors import HeadConflictError, MalformedRecordError, WrongBusError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import open_sealed, seal_to, sealed_digest
 from unibus.errors import (
     ConstraintError,
     ForbiddenError,
-    HeadConflictError,
     InvalidInputError,
-    MalformedRecordError,
     NotFoundError,
     RateLimitedError,
     UnibusError,
     UnknownUserError,
-    WrongBusError,
 )
 from unibus.model.bodies import Role, RoomAdd, RoomRotate, UserRole
 from unibus.model.records import DIRECTORY, room_log, write_record

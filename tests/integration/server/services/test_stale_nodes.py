@@ -7,7 +7,8 @@ import pytest
 from tests.integration.server.services.harness import ServiceHarness, open_services
 from tests.support.archives import without_triggers
 from tests.support.builders import DirectoryBuilder, RoomBuilder, user
-from unibus.errors import NoQuorumError, StorageUnavailableError, UnknownUserError
+from unibus._errors import NoQuorumError, StorageUnavailableError
+from unibus.errors import UnknownUserError
 from unibus.model.records import DIRECTORY
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.store.interface import Append

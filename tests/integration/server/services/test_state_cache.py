@@ -11,7 +11,8 @@ import pytest
 
 from tests.integration.server.services.harness import ServiceHarness, open_services
 from tests.support.builders import DirectoryBuilder, RoomBuilder, user
-from unibus.errors import NotFoundError, StorageUnavailableError
+from unibus._errors import StorageUnavailableError
+from unibus.errors import NotFoundError
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services import state_cache
 from unibus.server.store.interface import Append

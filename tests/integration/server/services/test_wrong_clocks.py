@@ -6,8 +6,8 @@ import pytest
 
 from tests.integration.server.services.harness import TOKEN, open_services
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, first_identity, user
+from unibus._errors import InviteExpiredError
 from unibus.crypto.invites import InviteToken
-from unibus.errors import InviteExpiredError
 from unibus.model.bodies import InviteCreate, UserJoin
 
 YEAR = 365 * 86_400

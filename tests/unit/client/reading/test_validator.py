@@ -8,6 +8,7 @@ import pytest
 from tests.support.builders import SIGNED_AT, device, user
 from tests.support.work import count_lines
 from tests.unit.client.reading.scenario import SESSION, RoomScenario
+from unibus._errors import FrameInvalidError, FrameReplayedError, LogForkedError, LogRolledBackError, OldEpochError
 from unibus.client._reading.validator import (
     IDLE_GRACE_PERIOD,
     MAX_LIVE_FRAME_AGE,
@@ -21,7 +22,6 @@ from unibus.client._state.replay_state import MAX_HEAD_ENTRIES, ReplayState, loa
 from unibus.crypto.frames import Envelope
 from unibus.crypto.heads import Head
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import FrameInvalidError, FrameReplayedError, LogForkedError, LogRolledBackError, OldEpochError
 from unibus.model.bodies import RoomArchive, RoomSetRole
 
 

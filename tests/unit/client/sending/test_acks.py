@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from unibus._errors import StorageUnavailableError
 from unibus.client._sending.acks import (
     DEFAULT_RETRY_SECONDS,
     INSUFFICIENT_RESOURCES,
@@ -12,7 +13,7 @@ from unibus.client._sending.acks import (
     read_ack,
     retry_delay,
 )
-from unibus.errors import LimitReachedError, RateLimitedError, StorageUnavailableError, UnibusError
+from unibus.errors import LimitReachedError, RateLimitedError, UnibusError
 
 
 def error_reply(code: int, reason: int, text: str = "why") -> bytes:

@@ -7,12 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.builders import identity
+from unibus._errors import BrokerUnavailableError
 from unibus.client._sending.batching import MAX_GROUP_BYTES, MAX_MESSAGE_BYTES, MAX_MESSAGES_PER_FRAME, Batcher
 from unibus.client.messages import Position
 from unibus.crypto.frames import MAX_FRAME_BYTES, MESSAGE_OVERHEAD, FrameContent, seal_frame
 from unibus.crypto.heads import EMPTY_HEAD
 from unibus.crypto.roomkey import EpochRef
-from unibus.errors import BrokerUnavailableError, TooLargeError
+from unibus.errors import TooLargeError
 
 SIZES = st.integers(0, 40) | st.sampled_from(
     [MAX_GROUP_BYTES // 2, MAX_GROUP_BYTES - MESSAGE_OVERHEAD, MAX_GROUP_BYTES, MAX_MESSAGE_BYTES]

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.support.builders import device
 from tests.support.work import count_lines
+from unibus._errors import FrameReplayedError
 from unibus.client._state.replay_state import (
     COUNTER_WINDOW,
     MAX_HEAD_ENTRIES,
@@ -20,7 +21,7 @@ from unibus.client._state.replay_state import (
 )
 from unibus.crypto.frames import Envelope, FrameContent
 from unibus.crypto.heads import EMPTY_HEAD, Head
-from unibus.errors import FrameReplayedError, InvalidInputError
+from unibus.errors import InvalidInputError
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 from unibus.server.daemon.config.cluster import is_own_address, is_strong_secret, resolve_cluster, resolve_replicas
 from unibus.server.daemon.config.flags import RouteFlags, Secret, click_options
 

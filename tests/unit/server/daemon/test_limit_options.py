@@ -8,7 +8,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 from unibus.server.daemon.config.flags import Flags, click_options
 from unibus.server.daemon.config.options import resolve
 from unibus.server.daemon.main import command

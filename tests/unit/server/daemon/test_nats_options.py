@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from unibus._errors import StartupError
 from unibus.crypto.nkeys import SigningKey, encode_public, encode_seed
-from unibus.errors import StartupError
 from unibus.server.daemon.config.broker import NatsLimits, NatsUrl, parse_limits, parse_url
 from unibus.server.daemon.config.flags import DEFAULT_NATS_CONNECTIONS, Flags
 from unibus.server.daemon.config.options import resolve

@@ -9,7 +9,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from tests.support.broker.harness import LogRecorder
 from tests.support.pki import LocalCA
-from unibus.errors import BrokerUnavailableError, StartupError
+from unibus._errors import BrokerUnavailableError, StartupError
 from unibus.server.daemon.tls.files import RouteTlsFiles, TlsFiles
 from unibus.server.daemon.tls.routes import RouteCertificates
 

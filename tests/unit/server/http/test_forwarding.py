@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 from unibus.server.daemon.config.flags import Flags
 from unibus.server.daemon.config.options import resolve
 from unibus.server.daemon.config.proxy import parse_advertised, parse_public_url, parse_trusted_proxies

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from unibus._errors import NonceUnknownError
 from unibus.crypto.httpsig import is_server_nonce
-from unibus.errors import NonceUnknownError
 from unibus.server.http.nonces import MAX_CLAIMS, ROTATION_INTERVAL, ServerNonces
 
 ALICE, BOB = "U" + "A" * 55, "U" + "B" * 55

@@ -8,9 +8,10 @@ import pytest
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, SignedChange, user
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
+from unibus._errors import HeadConflictError
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.sealing import SEALED_BYTES
-from unibus.errors import HeadConflictError, LimitReachedError
+from unibus.errors import LimitReachedError
 from unibus.model.bodies import MAX_DEVICES, MAX_ROOM_MEMBERS, InviteCreate, LogNote, RoomRetention, StrictModel
 from unibus.model.records import read_record
 from unibus.server.services.record_quota import RecordLimits, RecordQuota

@@ -5,8 +5,9 @@ import pytest
 from tests.support.builders import SIGNED_AT
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
+from unibus._errors import RecoveryCodeRequiredError
 from unibus.crypto.invites import InviteToken
-from unibus.errors import RateLimitedError, RecoveryCodeRequiredError
+from unibus.errors import RateLimitedError
 from unibus.model.bodies import InviteCreate, StrictModel, UserRevoke
 from unibus.model.records import Record, read_record
 from unibus.server.services.recovery_limits import PRIORITY_SECONDS, RecoveryPriority, check_revocation_limit

@@ -13,13 +13,14 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from unibus import START, Message, Room
+from unibus._errors import UnreachableError
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.push.devices import Device, DeviceStore, Subscription
 from unibus.apps.gateway.push.notices import Digest, Notice, describe
 from unibus.apps.gateway.push.protocol import PushSender
 from unibus.apps.notification import URGENT, read_priority
-from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UnibusError, UnreachableError
+from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UnibusError
 
 POLL_INTERVAL = 0.5  # seconds between checks of the device file
 MERGE_WINDOW = 5.0  # seconds after a push in which further messages are collected

@@ -21,9 +21,10 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from yarl import URL
 
+from unibus._errors import UnreachableError
 from unibus.apps.gateway.push.devices import DeviceStore, Subscription, decode_key
 from unibus.apps.gateway.push.notices import Notice
-from unibus.errors import InvalidInputError, NotFoundError, UnreachableError
+from unibus.errors import InvalidInputError, NotFoundError
 
 TIMEOUT = 10.0  # seconds
 TIME_TO_LIVE = 7 * 86400  # seconds for which a push service keeps a message for a device that is offline

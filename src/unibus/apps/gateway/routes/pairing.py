@@ -9,13 +9,14 @@ from typing import TypeVar
 from aiohttp import web
 from pydantic import BaseModel
 
+from unibus._errors import RequestTimeoutError
 from unibus.apps.gateway.access import AccessControl, read_chunk
 from unibus.apps.gateway.push.devices import DeviceStore, Subscription
 from unibus.apps.gateway.push.notices import Notice
 from unibus.apps.gateway.push.protocol import PushSender, public_key
 from unibus.apps.gateway.routes.request import base_url
 from unibus.apps.notification import DEFAULT_PRIORITY
-from unibus.errors import InvalidInputError, RequestTimeoutError, TooLargeError
+from unibus.errors import InvalidInputError, TooLargeError
 
 MAX_REQUEST_BYTES = 4096
 REQUEST_TIMEOUT = 10.0  # seconds for the whole body, because anyone can send one

@@ -15,6 +15,7 @@ from typing import Any
 from aiohttp import BodyPartReader, web
 from aiohttp.http_exceptions import HttpProcessingError
 
+from unibus._errors import StorageUnavailableError, describe_os_error
 from unibus.apps.gateway import events
 from unibus.apps.gateway.access import BODY_TIMEOUT, FILE_LOAD, AccessControl, read_chunk
 from unibus.apps.gateway.formats import ntfy, payload
@@ -27,7 +28,7 @@ from unibus.apps.gateway.publisher import Draft, Publisher, PublishResult, Uploa
 from unibus.apps.gateway.routes.request import files_url, read_options
 from unibus.apps.gateway.tokens import Token
 from unibus.apps.notification import MARKDOWN, Notification, shorten
-from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError, describe_os_error
+from unibus.errors import InvalidInputError, TooLargeError
 
 PREVIEW_LENGTH = 1000  # characters of a text that is attached as a file
 MAX_RECEIPT_BYTES = 4096  # ntfy's command line reads no more

@@ -7,9 +7,10 @@ from typing import BinaryIO, cast
 
 from aiohttp import web
 
+from unibus._errors import StorageUnavailableError, describe_os_error
 from unibus.apps.ui.routes.table import Call, RouteTable
 from unibus.apps.ui.views.messages import preview_type
-from unibus.errors import InvalidInputError, StorageUnavailableError, describe_os_error
+from unibus.errors import InvalidInputError
 
 CHUNK_BYTES = 2**20
 MAX_MEMORY_BYTES = 64 * 2**20  # above the size of any preview, so that reading a room writes nothing to disk

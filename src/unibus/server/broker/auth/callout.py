@@ -14,8 +14,9 @@ import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 
+from unibus._errors import ServerTimeoutError
 from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors
-from unibus.errors import InvalidInputError, LimitReachedError, ServerTimeoutError, UnibusError
+from unibus.errors import InvalidInputError, LimitReachedError, UnibusError
 from unibus.server.broker.auth import callout_protocol
 from unibus.server.broker.auth.authorizer import LoginAuthorizer
 from unibus.server.broker.auth.login_log import LoginLog

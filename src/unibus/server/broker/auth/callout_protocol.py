@@ -15,9 +15,10 @@ from nacl.exceptions import CryptoError
 from nacl.public import Box, PrivateKey, PublicKey
 from pydantic import BaseModel, ValidationError
 
+from unibus._errors import SignatureInvalidError, SignatureMissingError
 from unibus.crypto.nats_login import ROOMS_PREFIX, claimed_device, verify_certificate
 from unibus.crypto.nkeys import DeviceId, decode_public, verify
-from unibus.errors import InvalidInputError, SignatureInvalidError, SignatureMissingError
+from unibus.errors import InvalidInputError
 from unibus.model.names import check_room_id
 from unibus.server.broker.auth import nats_jwt
 from unibus.server.broker.auth.permissions import Permissions

@@ -13,8 +13,9 @@ import nats.errors
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError
 from unibus.crypto.encoding import dump_json, load_json
-from unibus.errors import BrokerUnavailableError, InvalidInputError, StorageUnavailableError, UnibusError
+from unibus.errors import InvalidInputError, UnibusError
 from unibus.server.broker.settings.cluster import REPLICA_COUNTS, operators_subject
 from unibus.server.broker.system_connections import JETSTREAM_TIMEOUT, SystemConnections
 from unibus.server.services.interfaces import ScaleHook

@@ -11,8 +11,8 @@ from collections.abc import Callable
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
-from unibus.errors import BrokerUnavailableError
 from unibus.model.api.health import ClusterStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import view

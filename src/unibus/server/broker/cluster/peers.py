@@ -12,9 +12,9 @@ import nats.errors
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors
 from unibus.crypto.encoding import dump_json
-from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.consumers.listing import delete_consumers, list_revoked
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import RevokedAccess

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from pydantic import BaseModel
 
-from unibus.errors import BrokerUnavailableError, StartupError
+from unibus._errors import BrokerUnavailableError, StartupError
 from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 0.5

@@ -5,7 +5,7 @@ from dataclasses import asdict, dataclass
 
 from pydantic import BaseModel, ValidationError
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.model.api.health import ClusterStatus, RouteStatus, StreamStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.process.status import ServerClusterStatus

@@ -12,7 +12,8 @@ from functools import partial
 
 from nats.aio.msg import Msg
 
-from unibus.errors import BrokerUnavailableError, RateLimitedError
+from unibus._errors import BrokerUnavailableError
+from unibus.errors import RateLimitedError
 from unibus.server.broker.connections.registry import ConnectionRegistry
 from unibus.server.broker.connections.traffic import TrafficCounters, TrafficLimiter
 from unibus.server.broker.consumers.manager import ConsumerManager

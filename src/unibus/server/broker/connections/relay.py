@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 from urllib.parse import urlsplit
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.connections.registry import PENDING_TIMEOUT, ConnectionRegistry
 from unibus.server.broker.process.interface import ServerEndpoint
 from unibus.server.services.interfaces import RelayedConnection

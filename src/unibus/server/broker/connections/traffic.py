@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.rate_limit import TokenBucket
-from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.connections.registry import ConnectionRegistry
 from unibus.server.broker.process.connz import ConnzEntry, fetch_connections
 from unibus.server.broker.system_connections import SystemConnections

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from pydantic import BaseModel, ValidationError
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.model import subjects
 from unibus.model.names import DELIVERY_TOKEN
 from unibus.model.subjects import STREAM

@@ -16,10 +16,11 @@ from weakref import WeakValueDictionary
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors
 from unibus.crypto.encoding import dump_json
-from unibus.errors import BrokerUnavailableError, NotFoundError, UnibusError
+from unibus.errors import NotFoundError, UnibusError
 from unibus.model import subjects
 from unibus.model.api.problem import to_error_reply
 from unibus.model.numbering import Numbering

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import nats.errors
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.consumers.registry import Rewind
 from unibus.server.broker.stream.frame_sizes import FrameSize, count_after, scan_frames_after, search_start

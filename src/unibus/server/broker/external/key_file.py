@@ -14,10 +14,11 @@ from pathlib import Path
 from nacl.public import PrivateKey
 from pydantic import BaseModel, ConfigDict, ValidationError
 
+from unibus._errors import describe_os_error
 from unibus._util.files import sync, write_new
 from unibus._util.permissions import find_secret_problem, inspect_access
 from unibus.crypto.nkeys import SigningKey, decode_seed, encode_seed
-from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
+from unibus.errors import InvalidInputError, KeyStoreError
 from unibus.server.broker.settings.keys import BrokerKeys
 
 KEY_FILE_NAME = "bus-keys"

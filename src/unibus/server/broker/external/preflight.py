@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from nats.aio.client import Client
 from pydantic import BaseModel, ValidationError
 
-from unibus.errors import BrokerUnavailableError, describe_certificate_error
+from unibus._errors import BrokerUnavailableError, describe_certificate_error
 from unibus.server.broker.process.binary import MIN_VERSION
 from unibus.server.broker.process.config import AUTH_TIMEOUT, EXPORTED_SUBJECTS, MAX_CONTROL_LINE, MEMBER_ACCOUNT
 from unibus.server.broker.system_connections import SystemConnections

@@ -12,10 +12,10 @@ from collections.abc import Callable, Mapping
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError, StartupError
 from unibus._util import nats_compat
 from unibus._util.tasks import cancel_tasks
 from unibus._util.tls import create_client_context
-from unibus.errors import BrokerUnavailableError, StartupError
 from unibus.server.broker.auth.callout import CalloutCodec
 from unibus.server.broker.external import eviction, preflight
 from unibus.server.broker.external.probe import CalloutProbe

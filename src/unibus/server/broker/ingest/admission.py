@@ -4,16 +4,10 @@ import hashlib
 import re
 from dataclasses import dataclass
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.rate_limit import TokenBuckets
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.errors import (
-    BrokerUnavailableError,
-    ForbiddenError,
-    InvalidInputError,
-    QuotaExceededError,
-    RateLimitedError,
-    TooLargeError,
-)
+from unibus.errors import ForbiddenError, InvalidInputError, QuotaExceededError, RateLimitedError, TooLargeError
 from unibus.model.subjects import inbox_prefix
 
 FRAME_RATE, FRAME_BURST = 1_500, 10_000

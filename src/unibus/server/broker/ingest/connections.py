@@ -17,9 +17,9 @@ from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util import nats_compat
 from unibus._util.tasks import cancel_tasks, retrieve_exception
-from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.process.interface import ServerEndpoint
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.system_connections import connect_ingest

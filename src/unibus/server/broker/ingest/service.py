@@ -15,15 +15,10 @@ import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError
 from unibus._util.tasks import BackgroundTasks, log_errors
 from unibus.crypto.encoding import dump_json
-from unibus.errors import (
-    BrokerUnavailableError,
-    InvalidInputError,
-    QuotaExceededError,
-    StorageUnavailableError,
-    UnibusError,
-)
+from unibus.errors import InvalidInputError, QuotaExceededError, UnibusError
 from unibus.model import subjects
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.consumers.manager import ConsumerManager

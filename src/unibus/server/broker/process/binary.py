@@ -10,7 +10,7 @@ import sysconfig
 from collections.abc import Collection
 from pathlib import Path
 
-from unibus.errors import StartupError, describe_os_error
+from unibus._errors import StartupError, describe_os_error
 
 MIN_VERSION = (2, 12, 6)
 """The oldest safe version.

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from unibus.errors import BrokerUnavailableError, describe_os_error
+from unibus._errors import BrokerUnavailableError, describe_os_error
 from unibus.model.addresses import host_port
 
 

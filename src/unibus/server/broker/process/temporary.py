@@ -14,8 +14,8 @@ from pathlib import Path
 import structlog
 from nats.aio.client import Client
 
+from unibus._errors import BackupInvalidError, BrokerUnavailableError
 from unibus._util.files import write_new
-from unibus.errors import BackupInvalidError, BrokerUnavailableError
 from unibus.server.broker.process import binary
 from unibus.server.broker.process.config import dump_config
 from unibus.server.broker.process.listeners import reserve_port

@@ -7,7 +7,7 @@ import json
 from nats.aio.msg import Msg
 from pydantic import BaseModel
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import disk
 from unibus.server.broker.system_connections import SystemConnections

@@ -18,9 +18,9 @@ from nats.aio.msg import Msg
 from nats.js.api import AckPolicy, ConsumerConfig, ConsumerInfo
 from pydantic import BaseModel, RootModel
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import resolve_future
 from unibus.crypto.encoding import dump_json
-from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.scrub.sequences import SequenceSet
 from unibus.server.broker.stream.jsz import ReplicaState, fetch_jsz
 from unibus.server.broker.system_connections import SystemConnections

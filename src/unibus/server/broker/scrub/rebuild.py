@@ -6,7 +6,7 @@ JetStream removes a peer from a single stream only if a spare server can take ov
 import asyncio
 from collections.abc import Sequence
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.scrub.inspection import StreamPlacement, describe, inspect
 from unibus.server.broker.system_connections import SystemConnections
 

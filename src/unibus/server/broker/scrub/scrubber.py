@@ -19,8 +19,8 @@ from nats.aio.msg import Msg
 from pydantic import BaseModel, ValidationError
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import wait_first
-from unibus.errors import BrokerUnavailableError
 from unibus.model.api.replicas import ReplicaState, ReplicaStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM

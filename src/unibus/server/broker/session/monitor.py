@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.status import ServerStatus, fetch_status

@@ -10,8 +10,8 @@ from typing import TypeVar
 
 import nats.errors
 
+from unibus._errors import BrokerUnavailableError, StartupError
 from unibus._util.tasks import BackgroundTasks, cancel_tasks, resolve_future
-from unibus.errors import BrokerUnavailableError, StartupError
 from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.system_connections import SystemConnections
 

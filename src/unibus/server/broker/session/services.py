@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from dataclasses import dataclass
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.auth.authorizer import LoginAuthorizer
 from unibus.server.broker.auth.callout import CalloutCodec, CalloutService
 from unibus.server.broker.auth.login_log import LoginLog

@@ -4,8 +4,8 @@ import asyncio
 import random
 import time
 
+from unibus._errors import BrokerUnavailableError, StartupError
 from unibus._util.tasks import cancel_tasks
-from unibus.errors import BrokerUnavailableError, StartupError
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.backoff import RestartBackoff
 from unibus.server.broker.session.scope import SessionScope

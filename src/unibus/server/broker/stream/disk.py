@@ -9,7 +9,7 @@ import os
 import shutil
 from pathlib import Path
 
-from unibus.errors import describe_os_error
+from unibus._errors import describe_os_error
 
 FREE_SPACE_DIVISOR = 10
 """A tenth of the disk stays free."""

@@ -6,10 +6,10 @@ The log's rules cannot see frames, so a valid record may give any frame number. 
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
+from unibus._errors import BrokerUnavailableError, FrameInvalidError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import read_envelope, verify_frame
 from unibus.crypto.roomkey import EpochRef
-from unibus.errors import BrokerUnavailableError, FrameInvalidError
 from unibus.model.bodies import RoomDelete
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.system_connections import SystemConnections

@@ -14,9 +14,9 @@ from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
 from nats.js.api import AckPolicy, ConsumerConfig, DeliverPolicy
 
+from unibus._errors import BrokerUnavailableError
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.frames import FRAME_OVERHEAD
-from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.system_connections import SystemConnections
 

@@ -13,7 +13,7 @@ from nats.js.api import StreamInfo
 from pydantic import BaseModel
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.model.sizes import format_size
 from unibus.model.subjects import STREAM
 from unibus.server.broker.stream.rooms_stream import is_unfinished_import

@@ -14,8 +14,8 @@ from pathlib import Path
 from pydantic import BaseModel, ConfigDict, ValidationError
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.files import replace
-from unibus.errors import BrokerUnavailableError
 from unibus.model.numbering import CONTINUOUS
 from unibus.model.subjects import STREAM
 from unibus.server.broker.stream import rooms_stream

@@ -15,8 +15,8 @@ from weakref import WeakValueDictionary
 
 import nats.errors
 
+from unibus._errors import BrokerUnavailableError
 from unibus.crypto.frames import FRAME_OVERHEAD
-from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import (

@@ -6,7 +6,7 @@ from typing import Any
 
 from nats.js.api import StreamInfo
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.model.numbering import Numbering
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.system_connections import SystemConnections

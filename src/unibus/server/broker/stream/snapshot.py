@@ -12,7 +12,7 @@ from typing import BinaryIO
 
 import nats.errors
 
-from unibus.errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
+from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream

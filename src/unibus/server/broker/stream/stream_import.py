@@ -10,8 +10,9 @@ from pathlib import Path
 
 from nats.js.api import StreamInfo
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.files import sync
-from unibus.errors import BrokerUnavailableError, ConstraintError
+from unibus.errors import ConstraintError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream, snapshot

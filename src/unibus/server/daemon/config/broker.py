@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from unibus._errors import StartupError
 from unibus.crypto.nkeys import decode_public
-from unibus.errors import InvalidInputError, StartupError
+from unibus.errors import InvalidInputError
 from unibus.model.addresses import host_port, is_loopback
 from unibus.model.sizes import parse_size
 from unibus.server.broker.settings.options import BLOB_PERCENT

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import SplitResult, unquote, urlsplit
 
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 from unibus.model.addresses import is_loopback
 from unibus.model.names import NODE
 from unibus.server.broker.settings.cluster import REPLICA_COUNTS

@@ -15,8 +15,8 @@ from click.core import ParameterSource
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.fields import FieldInfo
 
+from unibus._errors import StartupError
 from unibus._util.variables import describe_unknown, find_unknown
-from unibus.errors import StartupError
 from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD

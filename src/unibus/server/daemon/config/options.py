@@ -9,7 +9,8 @@ from urllib.parse import urlsplit
 
 from yarl import URL
 
-from unibus.errors import InvalidInputError, StartupError
+from unibus._errors import StartupError
+from unibus.errors import InvalidInputError
 from unibus.model.addresses import is_loopback
 from unibus.model.names import NODE
 from unibus.model.sizes import parse_size

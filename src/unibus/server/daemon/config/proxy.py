@@ -4,8 +4,8 @@ import re
 from collections.abc import Sequence
 from ipaddress import ip_network
 
+from unibus._errors import StartupError
 from unibus._util.urls import try_parse_url
-from unibus.errors import StartupError
 from unibus.model.addresses import BASE_PATH
 from unibus.server.http.forwarding import TrustedProxies
 

@@ -15,9 +15,10 @@ from datetime import timedelta
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
+from unibus._errors import StartupError, describe_os_error
 from unibus._util.files import replace
 from unibus.crypto import issuing
-from unibus.errors import InvalidInputError, StartupError, describe_os_error
+from unibus.errors import InvalidInputError
 from unibus.server.daemon.tls.files import TlsFiles
 
 DIRECTORY = "tls"

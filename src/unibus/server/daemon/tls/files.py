@@ -8,8 +8,9 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from unibus._errors import StartupError, describe_os_error
 from unibus._util.permissions import read_secret
-from unibus.errors import KeyStoreError, StartupError, describe_os_error
+from unibus.errors import KeyStoreError
 
 MAX_FILE_BYTES = 1 << 20
 _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC of memfd_create(2)

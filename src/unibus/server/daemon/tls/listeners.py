@@ -14,8 +14,9 @@ from typing import Self
 from cryptography import x509
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError, StartupError
 from unibus.crypto.certificates import create_self_signed, load_ca_bundle, load_certified_key
-from unibus.errors import BrokerUnavailableError, InvalidInputError, StartupError
+from unibus.errors import InvalidInputError
 from unibus.model.addresses import connect_host
 from unibus.model.api.health import TlsStatus
 from unibus.server.broker.settings.tls import BrokerTls

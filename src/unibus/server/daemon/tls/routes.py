@@ -10,8 +10,9 @@ from typing import Self
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import BrokerUnavailableError, StartupError
 from unibus.crypto.certificates import check_route_certificate, load_ca_bundle, load_certified_key, share_trust
-from unibus.errors import BrokerUnavailableError, InvalidInputError, StartupError
+from unibus.errors import InvalidInputError
 from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.daemon.tls.files import (
     RouteTlsFiles,

@@ -2,7 +2,8 @@
 
 from aiohttp import web
 
-from unibus.errors import ForbiddenError, NonceUnknownError, UnibusError
+from unibus._errors import NonceUnknownError
+from unibus.errors import ForbiddenError, UnibusError
 from unibus.model.api.schemas import AuditPage
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.body import json_response

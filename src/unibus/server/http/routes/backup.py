@@ -4,14 +4,8 @@ from contextlib import AsyncExitStack, aclosing
 
 from aiohttp import web
 
-from unibus.errors import (
-    BrokerUnavailableError,
-    DataDamagedError,
-    ForbiddenError,
-    LimitReachedError,
-    NotFoundError,
-    StorageUnavailableError,
-)
+from unibus._errors import BrokerUnavailableError, DataDamagedError, StorageUnavailableError
+from unibus.errors import ForbiddenError, LimitReachedError, NotFoundError
 from unibus.model.api.progress import CONTENT_TYPE
 from unibus.server.backup.export import BackupService
 from unibus.server.http.auth import Authenticator

@@ -9,16 +9,9 @@ from contextlib import aclosing
 
 from aiohttp import hdrs, web
 
+from unibus._errors import DigestMismatchError, HeadConflictError, StorageUnavailableError, UploadConflictError
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.errors import (
-    DigestMismatchError,
-    ForbiddenError,
-    HeadConflictError,
-    NotFoundError,
-    QuotaExceededError,
-    StorageUnavailableError,
-    UploadConflictError,
-)
+from unibus.errors import ForbiddenError, NotFoundError, QuotaExceededError
 from unibus.model.api.schemas import BlobBegin, BlobComplete, BlobsPage, BlobView, UploadView
 from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_PART_BYTES, check_blob_id
 from unibus.server.http.auth import Authenticator

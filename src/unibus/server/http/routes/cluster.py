@@ -2,13 +2,8 @@
 
 from aiohttp import web
 
-from unibus.errors import (
-    BrokerUnavailableError,
-    ConstraintError,
-    ForbiddenError,
-    NotFoundError,
-    StorageUnavailableError,
-)
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError
+from unibus.errors import ConstraintError, ForbiddenError, NotFoundError
 from unibus.model.api.schemas import NodeName, RemovedNodeView, ReplicaCount, ReplicaCountView
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.body import json_response, parse_model

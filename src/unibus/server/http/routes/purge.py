@@ -2,13 +2,8 @@
 
 from aiohttp import web
 
-from unibus.errors import (
-    BrokerUnavailableError,
-    ForbiddenError,
-    NotFoundError,
-    RecoveryCodeRequiredError,
-    StorageUnavailableError,
-)
+from unibus._errors import BrokerUnavailableError, RecoveryCodeRequiredError, StorageUnavailableError
+from unibus.errors import ForbiddenError, NotFoundError
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.parameters import ROOM

@@ -5,26 +5,22 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.heads import Head
-from unibus.errors import (
+from unibus._errors import (
     BootstrapTokenError,
-    ConstraintError,
-    ForbiddenError,
     HeadConflictError,
     InviteExpiredError,
     InviteRevokedError,
     InviteUnknownError,
     InviteUsedError,
-    LimitReachedError,
     MalformedRecordError,
     NameInvalidError,
-    NotFoundError,
     RecoveryCodeRequiredError,
     StorageUnavailableError,
-    UnknownUserError,
     WrongBusError,
 )
+from unibus.crypto.encoding import b64u, unb64u
+from unibus.crypto.heads import Head
+from unibus.errors import ConstraintError, ForbiddenError, LimitReachedError, NotFoundError, UnknownUserError
 from unibus.model.api.schemas import (
     MAX_REQUEST_BYTES,
     AppendRequest,

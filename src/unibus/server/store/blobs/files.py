@@ -16,20 +16,19 @@ from pathlib import Path
 from typing import TypeVar, TypeVarTuple
 from weakref import WeakValueDictionary
 
-from unibus._util.file_streaming import DoubleBuffer
-from unibus._util.tasks import retrieve_exception
-from unibus.crypto.blobs import Hasher
-from unibus.crypto.encoding import b64u
-from unibus.errors import (
+from unibus._errors import (
     DigestMismatchError,
-    NotFoundError,
     StartupError,
     StorageUnavailableError,
-    TooLargeError,
     UploadConflictError,
     describe_os_error,
     is_disk_full,
 )
+from unibus._util.file_streaming import DoubleBuffer
+from unibus._util.tasks import retrieve_exception
+from unibus.crypto.blobs import Hasher
+from unibus.crypto.encoding import b64u
+from unibus.errors import NotFoundError, TooLargeError
 from unibus.server.store.blobs.interface import PART_DIGEST_MISMATCH, UPLOAD_NOT_FOUND, BlobInfo, BlobKey, Upload
 from unibus.server.store.blobs.layout import BLOCK_BYTES, BlobLayout, closing_fd, hash_data, write_pieces
 from unibus.server.store.blobs.order import PartOrder

@@ -19,10 +19,11 @@ from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from pathlib import Path
 
+from unibus._errors import StorageUnavailableError
 from unibus._util.files import sync, write_new
 from unibus.crypto.blobs import Hasher
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
-from unibus.errors import InvalidInputError, StorageUnavailableError
+from unibus.errors import InvalidInputError
 from unibus.model.api.damage import Damage
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey, Upload, check_components, is_safe_component
 from unibus.server.store.damage import DamageTracker

@@ -6,7 +6,8 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from pathlib import Path
 
-from unibus.errors import NotFoundError, StorageUnavailableError
+from unibus._errors import StorageUnavailableError
+from unibus.errors import NotFoundError
 from unibus.server.store.blobs.interface import BlobInfo, BlobStore
 
 

@@ -14,8 +14,8 @@ from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.js.errors import APIError, ServiceUnavailableError
 
+from unibus._errors import NodeOutdatedError, NoQuorumError, StorageUnavailableError
 from unibus._util.tasks import wait_first
-from unibus.errors import NodeOutdatedError, NoQuorumError, StorageUnavailableError
 from unibus.server.store import jetstream
 from unibus.server.store.jetstream import JetStream, Publication, Replication, StreamMessage
 from unibus.server.store.kv.gate import WriteGate

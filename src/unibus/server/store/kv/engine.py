@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 import nats.errors
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import retrieve_exception
-from unibus.errors import StorageUnavailableError
 from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import Append, Entry, LogCounts
 from unibus.server.store.kv.entry import node_key

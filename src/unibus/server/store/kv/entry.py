@@ -19,8 +19,9 @@ import hashlib
 import re
 from collections.abc import Iterable, Iterator
 
+from unibus._errors import NodeOutdatedError
 from unibus.crypto.encoding import b64u
-from unibus.errors import InvalidInputError, NodeOutdatedError
+from unibus.errors import InvalidInputError
 from unibus.server.store.interface import INVALID_UNICODE, Append
 
 MAX_ENTRY_BYTES = 960 * 1024

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 from unibus.server.store.interface import Append, PositionConflictError
 from unibus.server.store.jetstream import StreamMessage
 from unibus.server.store.kv.bucket import RecordBucket

@@ -14,9 +14,9 @@ import nats.errors
 from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
+from unibus._errors import NodeOutdatedError, NoQuorumError, StorageUnavailableError
 from unibus._util import nats_compat
 from unibus._util.tasks import cancel_tasks, wait_first
-from unibus.errors import NodeOutdatedError, NoQuorumError, StorageUnavailableError
 from unibus.server.store.kv.bucket import NO_QUORUM, RecordBucket
 from unibus.server.store.kv.entry import node_key
 from unibus.server.store.kv.follower import (

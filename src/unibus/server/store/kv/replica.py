@@ -12,7 +12,7 @@ from typing import Self
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import StartupError, StorageUnavailableError
+from unibus._errors import StartupError, StorageUnavailableError
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.commit import SELECT_LENGTHS
 from unibus.server.store.sqlite.engine import SqliteStore

@@ -14,8 +14,9 @@ from weakref import WeakValueDictionary
 
 import nats.errors
 
+from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import retrieve_exception
-from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError
+from unibus.errors import InvalidInputError, TooLargeError
 from unibus.server.store.interface import INVALID_UNICODE, Append, PositionConflictError
 from unibus.server.store.kv.bucket import REQUEST_TIMEOUT, NewKey
 from unibus.server.store.kv.entry import MAX_ENTRY_BYTES, TAG_BYTES, claim_key, log_key, pack

@@ -14,13 +14,8 @@ from typing import Any, Self
 
 import aiosqlite
 
-from unibus.errors import (
-    BackupInvalidError,
-    InvalidInputError,
-    StartupError,
-    StorageUnavailableError,
-    describe_os_error,
-)
+from unibus._errors import BackupInvalidError, StartupError, StorageUnavailableError, describe_os_error
+from unibus.errors import InvalidInputError
 from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import INVALID_UNICODE, PAGE_BYTES, Append, Entry, LogCounts
 from unibus.server.store.sqlite.commit import WATERMARK_NAME

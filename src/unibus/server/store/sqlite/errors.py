@@ -5,7 +5,7 @@ The messages may reach clients, so they must never include a path, statement or 
 
 import sqlite3
 
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 
 CLOSED = "the store is closed: the daemon is stopping, try again when it is back"
 

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import aiosqlite
 
+from unibus._errors import StartupError
 from unibus._util.files import rename_durably
-from unibus.errors import StartupError, UpgradeRequiredError
+from unibus.errors import UpgradeRequiredError
 from unibus.server.store.sqlite.errors import primary_code
 from unibus.server.store.sqlite.files import create_private
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import aiosqlite
 
-from unibus.errors import BackupInvalidError
+from unibus._errors import BackupInvalidError
 from unibus.model.backup import newer_backup_error
 from unibus.server.store.sqlite.files import create_private, sqlite_path
 from unibus.server.store.sqlite.schema import (

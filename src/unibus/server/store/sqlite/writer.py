@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import resolve_future
-from unibus.errors import StorageUnavailableError
 from unibus.server.store.sqlite.commit import commit
 from unibus.server.store.sqlite.errors import CLOSED, SqliteHealth, primary_code
 from unibus.server.store.sqlite.plan import Write

@@ -11,9 +11,9 @@ from nats.aio.client import Client
 from nats.js.errors import APIError
 
 from tests.support.broker.harness import ROOM, TIMEOUT, BrokerHarness, LogRecorder, Member, TablePolicy, can_connect
+from unibus._errors import StorageUnavailableError
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import encode_seed
-from unibus.errors import StorageUnavailableError
 from unibus.model.subjects import STREAM, control, events
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.context import BrokerHooks

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 from unibus.server.broker.process import binary
 
 

@@ -26,8 +26,8 @@ from tests.support.broker.harness import (
 from tests.support.builders import DirectoryBuilder
 from tests.support.directories import read_tree
 from tests.support.processes import freeze, nats_server_pids
+from unibus._errors import StartupError
 from unibus.crypto.nkeys import SigningKey, encode_seed
-from unibus.errors import StartupError
 from unibus.model.records import read_record
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import PeerConfirmations

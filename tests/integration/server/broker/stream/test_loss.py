@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy
 from tests.support.processes import nats_server_pids
-from unibus.errors import StartupError
+from unibus._errors import StartupError
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE, StreamCheckpoint

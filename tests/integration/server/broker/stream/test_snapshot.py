@@ -10,7 +10,7 @@ import pytest
 from nats.aio.msg import Msg
 
 from tests.support.broker.harness import OTHER_ROOM, BrokerHarness, LogRecorder, TablePolicy
-from unibus.errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
+from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.process.temporary import restore_stream, temporary_server
 from unibus.server.broker.settings.options import BrokerOptions

@@ -12,7 +12,7 @@ from tests.support.store.blob_samples import DATA, ID, KEY, LARGE, LARGE_KEY, ME
 from tests.support.store.blob_servers import FailingClientProvider, open_provider
 from tests.support.store.kv_servers import run_servers
 from tests.support.upload_streams import blocks
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 
 pytestmark = pytest.mark.slow

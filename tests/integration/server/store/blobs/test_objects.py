@@ -28,8 +28,9 @@ from tests.support.store.blob_samples import (
 from tests.support.store.blob_servers import ClientProvider, FailingClientProvider, open_provider
 from tests.support.store.kv_servers import JetStreamServer
 from tests.support.upload_streams import StalledUpload, blocks
+from unibus._errors import DigestMismatchError, StorageUnavailableError, UploadConflictError
 from unibus.crypto.encoding import b64u
-from unibus.errors import DigestMismatchError, NotFoundError, StorageUnavailableError, UploadConflictError
+from unibus.errors import NotFoundError
 from unibus.server.store.blobs.interface import BlobKey, BlobStore
 from unibus.server.store.blobs.objects.bucket import BlobBucket
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore

@@ -7,7 +7,7 @@ import pytest
 from nats.aio.msg import Msg
 
 from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, jetstream, open_kv_store, put_raw, run_servers
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.engine import KvStore
 from unibus.server.store.kv.entry import TAG_BYTES, pack

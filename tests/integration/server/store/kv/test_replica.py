@@ -24,7 +24,8 @@ from tests.support.store.kv_servers import (
     put_raw,
     run_servers,
 )
-from unibus.errors import NodeOutdatedError, StartupError, StorageUnavailableError, TooLargeError
+from unibus._errors import NodeOutdatedError, StartupError, StorageUnavailableError
+from unibus.errors import TooLargeError
 from unibus.server.store.interface import Append, Entry
 from unibus.server.store.kv.bucket import stream_config
 from unibus.server.store.kv.engine import KvStore, boottime

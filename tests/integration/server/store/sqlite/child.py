@@ -7,7 +7,7 @@ import resource
 import sys
 from pathlib import Path
 
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 from unibus.server.store.interface import Append, PositionConflictError
 from unibus.server.store.sqlite.engine import SqliteStore
 

@@ -7,9 +7,10 @@ import pytest
 from nacl.public import Box, PrivateKey, PublicKey
 
 from tests.support.broker.harness import BUS, Member, connect_options
+from unibus._errors import SignatureInvalidError, SignatureMissingError
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nkeys import SigningKey, decode_public, encode_public, encode_seed
-from unibus.errors import InvalidInputError, SignatureInvalidError, SignatureMissingError, UnibusError
+from unibus.errors import InvalidInputError, UnibusError
 from unibus.server.broker.auth import callout_protocol, nats_jwt
 from unibus.server.broker.auth.permissions import ALLOW_ALL
 from unibus.server.broker.process.config import MEMBER_LOGIN

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 from nats.js.api import ClusterInfo, PeerInfo, StreamConfig, StreamInfo, StreamState
 
-from unibus.errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster.view import (
     RoutePeer,

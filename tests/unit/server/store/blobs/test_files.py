@@ -23,14 +23,8 @@ from tests.support.store.blob_samples import (
     read,
 )
 from tests.support.upload_streams import blocks
-from unibus.errors import (
-    DigestMismatchError,
-    NotFoundError,
-    StartupError,
-    StorageUnavailableError,
-    TooLargeError,
-    UploadConflictError,
-)
+from unibus._errors import DigestMismatchError, StartupError, StorageUnavailableError, UploadConflictError
+from unibus.errors import NotFoundError, TooLargeError
 from unibus.server.store.blobs.files import MAX_CACHED_UPLOADS, FileBlobStore
 from unibus.server.store.blobs.interface import BlobStore
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 from unibus.server.store.blobs.objects.inventory import fetch_all
 
 

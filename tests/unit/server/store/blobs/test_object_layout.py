@@ -12,8 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.upload_streams import blocks
+from unibus._errors import StorageUnavailableError
 from unibus.crypto.encoding import b64u
-from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError
+from unibus.errors import InvalidInputError, TooLargeError
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey, Upload
 from unibus.server.store.blobs.objects.layout import (
     BATCH_BYTES,

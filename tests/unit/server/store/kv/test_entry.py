@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.store.conformance import NAMES
+from unibus._errors import NodeOutdatedError
 from unibus.crypto import jws
 from unibus.crypto.sealing import SEALED_BYTES
-from unibus.errors import InvalidInputError, NodeOutdatedError
+from unibus.errors import InvalidInputError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
 from unibus.server.services.room_index import member_index_key
 from unibus.server.store.interface import Append

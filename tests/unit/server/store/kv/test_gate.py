@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from unibus.errors import NoQuorumError
+from unibus._errors import NoQuorumError
 from unibus.server.store.kv.gate import STALL_THRESHOLD, WriteGate
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.errors import StartupError, StorageUnavailableError
+from unibus._errors import StartupError, StorageUnavailableError
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.files import create_private

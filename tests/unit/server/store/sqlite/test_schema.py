@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from unibus.errors import StartupError, StorageUnavailableError, UpgradeRequiredError
+from unibus._errors import StartupError, StorageUnavailableError
+from unibus.errors import UpgradeRequiredError
 from unibus.server.store.interface import Append, Entry
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.schema import (

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.errors import BackupInvalidError
+from unibus._errors import BackupInvalidError
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.snapshot import read_snapshot

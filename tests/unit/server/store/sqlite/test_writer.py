@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.errors import StorageUnavailableError
+from unibus._errors import StorageUnavailableError
 from unibus.server.store.interface import Append, PositionConflictError
 from unibus.server.store.sqlite.engine import SqliteStore, build_status
 from unibus.server.store.sqlite.errors import translate_error

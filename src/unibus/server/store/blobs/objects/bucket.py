@@ -12,7 +12,7 @@ import nats.errors
 from nats.aio.client import Client
 from nats.js.errors import APIError, ServiceUnavailableError
 
-from unibus.errors import NoQuorumError, StorageUnavailableError
+from unibus._errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store import jetstream
 from unibus.server.store.blobs.objects.layout import BlobSubjects, BucketWrite, stream_config
 from unibus.server.store.jetstream import JetStream, Publication, StreamMessage, SubjectListing

@@ -16,16 +16,11 @@ from weakref import WeakValueDictionary
 
 from nats.aio.client import Client
 
+from unibus._errors import DigestMismatchError, StorageUnavailableError, UploadConflictError
 from unibus._util.file_streaming import DoubleBuffer
 from unibus.crypto.blobs import Hasher
 from unibus.crypto.encoding import b64u
-from unibus.errors import (
-    DigestMismatchError,
-    NotFoundError,
-    QuotaExceededError,
-    StorageUnavailableError,
-    UploadConflictError,
-)
+from unibus.errors import NotFoundError, QuotaExceededError
 from unibus.server.store.blobs.interface import (
     PART_DIGEST_MISMATCH,
     UPLOAD_NOT_FOUND,

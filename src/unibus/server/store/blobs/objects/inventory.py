@@ -8,8 +8,8 @@ later listing agrees.
 from collections.abc import Awaitable, Callable, Collection
 from typing import TypeVar
 
+from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import for_each
-from unibus.errors import StorageUnavailableError
 from unibus.server.store.blobs.interface import BlobInfo, Upload
 from unibus.server.store.blobs.objects.bucket import BlobBucket
 from unibus.server.store.blobs.objects.layout import (

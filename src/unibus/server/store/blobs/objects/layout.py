@@ -17,8 +17,9 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import StrEnum
 
+from unibus._errors import StorageUnavailableError
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
-from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError
+from unibus.errors import InvalidInputError, TooLargeError
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey, Upload, check_components, is_safe_component
 
 CHUNK_BYTES = 128 * 1024

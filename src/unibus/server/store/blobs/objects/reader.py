@@ -8,8 +8,9 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 
+from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import cancel_tasks
-from unibus.errors import NotFoundError, StorageUnavailableError
+from unibus.errors import NotFoundError
 from unibus.server.store.blobs.objects.bucket import REQUEST_TIMEOUT, BlobBucket
 from unibus.server.store.blobs.objects.layout import BATCH_BYTES, SeekIndex, chunk_offset, sequence_before
 from unibus.server.store.jetstream import StreamMessage

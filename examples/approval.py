@@ -29,8 +29,7 @@ async def ask(
                     continue
                 await client.room(room.id)  # refreshes the members
                 is_member = room.members.get(message.handle) in {"member", "owner"}
-                is_stolen = message.device in client.directory.revoked_devices
-                if message.handle in approvers and is_member and not is_stolen and not message.bot:
+                if message.handle in approvers and is_member and not message.device_revoked and not message.bot:
                     return decision == "approve"
     return False
 

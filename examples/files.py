@@ -8,10 +8,10 @@ import unibus.sync
 
 with unibus.sync.connect() as client, TemporaryDirectory() as directory:
     room = client.room("ops")
-    blob_id = room.put_blob(BytesIO(b"all is well"), "report.txt")  # a path works too
+    report = room.put_blob(BytesIO(b"all is well"), "report.txt")  # a path works too
     for blob in room.blobs():
         print(blob.name, blob.size, blob.handle)
     copy = Path(directory, "report.txt")
-    room.get_blob(blob_id, copy)
+    room.get_blob(report, copy)
     print(copy.read_text())
-    room.delete_blob(blob_id)
+    room.delete_blob(report)

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from unibus.client._queues.queue import Job, Queue
     from unibus.client._sending.batching import PublishFuture
     from unibus.client._signals.requests import Request
-    from unibus.client._signals.rules import EphemeralMessage
+    from unibus.client._signals.rules import Signal
     from unibus.client.bot import Bot
     from unibus.client.client import Client, connect
     from unibus.client.messages import START, Message, Position, Receipt, RejectedFrame, StartPosition, parse_position
@@ -68,7 +68,6 @@ __all__ = [
     "Devices",
     "DirectoryState",
     "Enrollment",
-    "EphemeralMessage",
     "Event",
     "History",
     "Identity",
@@ -92,6 +91,7 @@ __all__ = [
     "RoomChange",
     "RoomRole",
     "RoomState",
+    "Signal",
     "StartPosition",
     "UndoneChange",
     "UnibusError",
@@ -159,7 +159,7 @@ _EXPORT_MODULES = {
     "RoomChange": "unibus.client._logs.history",
     "NodeHealth": "unibus.client._http.health",
     "PublishFuture": "unibus.client._sending.batching",
-    "EphemeralMessage": "unibus.client._signals.rules",
+    "Signal": "unibus.client._signals.rules",
     "RoomRole": "unibus.model.bodies",
     "RoomState": "unibus.model.room.state",
     "StartPosition": "unibus.client.messages",

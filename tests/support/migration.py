@@ -50,7 +50,7 @@ async def populate_bus(endpoint: BusEndpoint, home: Path) -> SourceBus:
             await room.send(str(number))
         source = home / "a plan"
         await asyncio.to_thread(source.write_bytes, BLOB)
-        blob = await room.put_blob(source, "plan")
+        blob = (await room.put_blob(source, "plan")).id
         async with tail(await eve.room("hall")) as reader:
             await reader.wait_for(5)
         await room.remove("eve")

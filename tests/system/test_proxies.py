@@ -445,7 +445,7 @@ async def test_slow_backup_shows_progress_and_typed_errors(
             assert await ada.backup(site.home / "backup", progress=progress) > 0
             monkeypatch.setattr(export, "verify", verify)
             seen.clear()
-            (data,) = site.home.glob(f"data/blobs/*/*/{blob}/data")
+            (data,) = site.home.glob(f"data/blobs/*/*/{blob.id}/data")
             data.write_bytes(bytes(data.stat().st_size))
             with pytest.raises(DataDamagedError, match="run `unibus verify`"):
                 await ada.backup(site.home / "damaged", progress=progress)
@@ -472,7 +472,7 @@ async def test_upload_outlasts_slow_hashing(site: Site, monkeypatch: pytest.Monk
         await BusEndpoint(f"http://127.0.0.1:{site.http_port}", site.home / "data").bootstrap()
         async with connect(site.url, identity("ada"), ca=site.authority.ca) as ada:
             room = await ada.create_room("ops")
-            assert (await room.blob(await room.put_blob(io.BytesIO(b"data"), "file"))).size == 4
+            assert (await room.put_blob(io.BytesIO(b"data"), "file")).size == 4
 
 
 def test_errors_name_the_cause(site: Site) -> None:

@@ -13,27 +13,27 @@ from unibus.model.room.deletions import Deletions
 
 async def delete_attachments(blobs: RoomBlobs, messages: Iterable[Message]) -> None:
     """Delete the files that the messages' sender uploaded. Anyone can attach another member's file, which stays."""
-    for blob, sender in {(message.attachment.id, message.sender) for message in messages if message.attachment}:
+    for blob, sender in {(message.attachment.id, message.sender_id) for message in messages if message.attachment}:
         # A bad attachment, or one that claims a newer format, must not protect its message.
         with suppress(NotFoundError, UpgradeRequiredError, VerificationError):
-            if (await blobs.find(blob)).sender == sender:
+            if (await blobs.find(blob)).sender_id == sender:
                 await blobs.delete(blob)
 
 
 def count_remaining(deletions: Deletions, message: Message) -> int:
     """Return how many messages of the frame of `message` are not deleted."""
     frame = frame_of(message)
-    return deletions.count_remaining(message.sender, frame.id, frame.size)
+    return deletions.count_remaining(message.sender_id, frame.id, frame.size)
 
 
 def build_deletion(deletions: Deletions, message: Message, *, whole_frame: bool) -> RoomDelete | None:
     """Return the record that deletes a message, and its frame if no other remains. None means that it is done."""
     frame, remaining = frame_of(message), count_remaining(deletions, message)
-    if not remaining or (deletions.hides(message.sender, message.id) and not whole_frame):
+    if not remaining or (deletions.hides(message.sender_id, message.id) and not whole_frame):
         return None
     return RoomDelete(
         frame=frame.id,
-        sender=message.sender,
+        sender=message.sender_id,
         session=b64u(frame.envelope.session),
         counter=frame.envelope.counter,
         number=message.position.sequence,

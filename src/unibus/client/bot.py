@@ -24,7 +24,7 @@ from unibus._util.tasks import BackgroundTasks, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._backoff import backoff_delays
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
-from unibus.client._bots.policy import AllowList, explain_command_age, explain_earlier
+from unibus.client._bots.policy import DEFAULT_HANDLER_TIMEOUT, AllowList, explain_command_age, explain_earlier
 from unibus.client._config.profiles import Profile, resolve_profile
 from unibus.client._queues.queue import check_queue_name
 from unibus.client._signals.requests import Request
@@ -99,7 +99,7 @@ class Bot:
         allow: Sequence[str] | None = None,
         max_command_age: float | None = 3600.0,
         prefix: str = "/",
-        handler_timeout: float | None = 300.0,
+        handler_timeout: float | None = DEFAULT_HANDLER_TIMEOUT,
         include_bots: bool = False,
         max_bot_depth: int = DEFAULT_MAX_DEPTH,
         include_own: bool = False,
@@ -252,7 +252,7 @@ class Bot:
     async def _follow_events(self) -> None:
         async with aclosing(self.client.events(on_invalid=lambda *_: self._log_failed.set())) as events:
             async for event in events:
-                if event.user == self.client.user and event.kind != "deleted":
+                if event.user_id == self.client.user and event.kind != "deleted":
                     await self._start_workers()
 
     async def _retry_invalid_rooms(self) -> None:
@@ -309,14 +309,14 @@ class Bot:
             async for message in messages:
                 if self._workers.stop.is_set():
                     return
-                if self._include_own or message.sender != self.client.user:
+                if self._include_own or message.sender_id != self.client.user:
                     reason = _explain_earlier(message, self._first_run, joined)
                     with self._workers.busy(), self._chains.handling(message):
                         await self._dispatch(room, message, self._call, reason)
 
     async def _work(self, room: Room, queue: str, joined: datetime) -> None:
         async def run_job(message: Message) -> None:
-            if self._include_own or message.sender != self.client.user:
+            if self._include_own or message.sender_id != self.client.user:
                 # A new replica must not skip the backlog, so its own first run does not count here.
                 reason = None if len(self._queue_workers) > 1 else _explain_earlier(message, joined, joined)
                 with self._chains.handling(message):
@@ -327,7 +327,7 @@ class Bot:
                 run_job,
                 concurrency=self._concurrency,
                 attempts=self._attempts,
-                timeout=self._handler_timeout,
+                handler_timeout=self._handler_timeout,
                 since=max(joined, self._first_run),
                 include_replies=True,
                 include_removed=self._include_removed,
@@ -343,7 +343,7 @@ class Bot:
         reason = reason or self._chains.explain_cutoff(message) or self._explain_revoked_device(message)
         if command := self._find_command(word):
             handler, allow = command
-            reason = reason or self._explain_refusal(room, message.sender, self._allow, allow)
+            reason = reason or self._explain_refusal(room, message.sender_id, self._allow, allow)
             too_old = explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age)
             if too_old and not reason and self._queue is not None:  # skipping would count the job as done
                 raise JobError(too_old, retry=False)
@@ -354,7 +354,7 @@ class Bot:
         elif message.bot and not self._include_bots:  # too common for a warning
             log.debug("skipped %s: %s", label, reason)
         elif self._message_handlers:
-            if reason := reason or self._explain_refusal(room, message.sender, self._allow):
+            if reason := reason or self._explain_refusal(room, message.sender_id, self._allow):
                 log.warning("skipped %s: %s", label, reason)
             else:
                 for handler in self._message_handlers:
@@ -365,15 +365,15 @@ class Bot:
         return self._commands.get(word, (self._send_help, AllowList(None)) if is_help else None)
 
     async def _send_help(self, message: Message, _text: str) -> None:
-        room, lines = await self.client.room(message.room), []
+        room, lines = await self.client.room(message.room_id), []
         for word, (handler, allow) in sorted(self._commands.items()):
-            if self._explain_refusal(room, message.sender, allow) is None:
+            if self._explain_refusal(room, message.sender_id, allow) is None:
                 summary = " ".join((inspect.getdoc(handler) or "").partition("\n\n")[0].split())
                 lines.append(f"{word} - {summary}" if summary else word)
         await message.reply("\n".join(lines) or "you may not run any of this bot's commands")
 
     def _explain_revoked_device(self, message: Message) -> str | None:
-        is_revoked = message.device in self.client.directory.revoked_devices
+        is_revoked = message.device_revoked
         return "it is from a device that has been revoked" if is_revoked and not self._include_removed else None
 
     def _explain_refusal(self, room: Room, sender: str, *allow_lists: AllowList) -> str | None:
@@ -396,7 +396,7 @@ class Bot:
                     return
                 label = f"a request from {request.handle} in {room.name}"
                 with self._workers.busy():
-                    if reason := self._explain_refusal(room, request.sender, self._allow):
+                    if reason := self._explain_refusal(room, request.sender_id, self._allow):
                         log.warning("declined %s: %s", label, reason)
                         await request.decline("you are not allowed to use this bot")
                     elif not await self._call(label, self._respond, request):
@@ -404,7 +404,7 @@ class Bot:
 
     async def _respond(self, request: Request) -> None:
         if self._request_handler is not None and (reply := await self._request_handler(request)) is not None:
-            await request.respond(reply)
+            await request.reply(reply)
 
     async def _call(self, label: str, handler: _Handler, *arguments: object) -> bool:
         """Run a handler and return whether it succeeded."""

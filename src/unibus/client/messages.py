@@ -193,6 +193,8 @@ class MessageRoom(Protocol):
     async def delete_message(self, message: "Message", *, whole_frame: bool = False) -> int:
         """Delete a message."""
 
+    def _is_revoked(self, device: DeviceId) -> bool: ...
+
     @property
     def state(self) -> RoomState:
         """The verified state of the room's log."""
@@ -212,8 +214,8 @@ class Message:
     """A decrypted and verified message, as returned by `Room.messages` and `Room.history`.
 
     Attributes:
-        room: The room id.
-        sender: The sender's public nkey.
+        room_id: The room id.
+        sender_id: The sender's user id.
         handle: The sender's handle.
         data: The payload.
         sent_at: When it was sent, by the sender's clock.
@@ -221,8 +223,8 @@ class Message:
             to `Room.messages`.
     """
 
-    room: str
-    sender: str
+    room_id: str
+    sender_id: str
     handle: str
     data: bytes
     sent_at: datetime
@@ -233,7 +235,7 @@ class Message:
 
     def __reduce__(self) -> tuple[object, ...]:
         """Pickle and copy a message without its connection."""
-        public = self.room, self.sender, self.handle, self.data, self.sent_at, self.position
+        public = self.room_id, self.sender_id, self.handle, self.data, self.sent_at, self.position
         return Message, (*public, self._block, self._frame)
 
     @property
@@ -274,9 +276,16 @@ class Message:
         return dict(self._block.headers or {}) if self._block else {}
 
     @property
-    def device(self) -> DeviceId:
-        """The sender's device that signed this. If it was stolen, it is in `DirectoryState.revoked_devices` now."""
-        return self._frame.envelope.device
+    def device_id(self) -> str:
+        """The id of the sender's device that signed this."""
+        return self._frame.envelope.device.nkey
+
+    @property
+    def device_revoked(self) -> bool:
+        """Whether that device has been revoked since, as far as its client knows. It may have been stolen."""
+        if self._room is None:
+            raise InvalidInputError("a copied message has no connection: check device_revoked before copying it")
+        return self._room._is_revoked(self._frame.envelope.device)  # noqa: SLF001 - not part of the public API
 
     @property
     def bot(self) -> bool:
@@ -296,7 +305,7 @@ class Message:
     @property
     def deleted(self) -> bool:
         """Whether the message has been deleted since it was read, as far as its client knows."""
-        return self._room is not None and self._room.state.deletions.hides(self.sender, self.id)
+        return self._room is not None and self._room.state.deletions.hides(self.sender_id, self.id)
 
     def json(self) -> Any:
         """Parse the payload as JSON, whatever its content type.
@@ -420,16 +429,16 @@ class RejectedFrame:
     """A report of a rejected or missing frame, passed to `on_rejected` callbacks.
 
     Attributes:
-        room: The room id.
+        room_id: The room id.
         sequence: The frame's stream sequence, or 0 for a signal, blob or key. With `FrameMissingError` this is the
             frame after the gap, which is not itself rejected.
-        sender: The claimed sender's public nkey, if known.
+        sender_id: The claimed sender's user id, if known.
         error: The reason.
     """
 
-    room: str
+    room_id: str
     sequence: int
-    sender: str | None
+    sender_id: str | None
     error: UnibusError
 
     @property
@@ -447,8 +456,8 @@ def log_rejection(rejection: RejectedFrame) -> None:
     log.warning(
         "%s of room %s%s: %s (%s)",
         rejection.summary,
-        rejection.room,
-        f" from {rejection.sender}" if rejection.sender else "",
+        rejection.room_id,
+        f" from {rejection.sender_id}" if rejection.sender_id else "",
         rejection.error.message,
         rejection.error.code,
     )

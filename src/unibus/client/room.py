@@ -25,7 +25,7 @@ from unibus.client._reading.reader import RewindRange, RoomReader
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.batching import PublishFuture
 from unibus.client._signals.requests import Request
-from unibus.client._signals.rules import EphemeralMessage
+from unibus.client._signals.rules import Signal
 from unibus.client._state.cursors import DurableCursor
 from unibus.client.messages import (
     Bookmark,
@@ -44,6 +44,7 @@ from unibus.client.messages import (
     to_bytes,
     to_position,
 )
+from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError, NotFoundError, VerificationError
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.room.rules import check_may_delete
@@ -289,15 +290,18 @@ class Room:
             ForbiddenError: This identity is neither the sender nor an owner.
             InvalidInputError: The message is from another room.
         """
-        if message.room != self.id:
+        if message.room_id != self.id:
             raise InvalidInputError(f"message {message.id} is not from room {self.name!r}")
         await self._log.catch_up()
-        check_may_delete(self.state, self._context.user, message.sender)
+        check_may_delete(self.state, self._context.user, message.sender_id)
         others = await self.frame_messages(message.position) if whole_frame else []
         frame = frame_of(message).id
         await delete_attachments(self._blobs, [message, *(item for item in others if frame_of(item).id == frame)])
         await self._log.append(lambda: build_deletion(self.state.deletions, message, whole_frame=whole_frame))
         return count_remaining(self.state.deletions, message)
+
+    def _is_revoked(self, device: DeviceId) -> bool:
+        return device in self._context.directory.revoked_devices
 
     def _open_reader(
         self,
@@ -343,7 +347,7 @@ class Room:
         *,
         on_rejected: Callable[[RejectedFrame], None] | None = None,
         on_rollback: Callable[[VerificationError], None] | None = None,
-    ) -> AsyncGenerator[EphemeralMessage, None]:
+    ) -> AsyncGenerator[Signal, None]:
         """Receive other members' signals. If the consumer falls behind, the oldest signals are dropped.
 
         Args:
@@ -413,7 +417,7 @@ class Room:
             on_rejected: Called for each invalid request. The default logs a warning.
 
         Yields:
-            Verified requests. Call `respond` or `decline` on each.
+            Verified requests. Call `reply` or `decline` on each.
 
         Raises:
             ForbiddenError: This identity is only a reader, or the room is archived.
@@ -578,7 +582,7 @@ class Room:
         media_type: str | None = None,
         resume: Path | str | None = None,
         progress: TransferProgress = ignore_progress,
-    ) -> str:
+    ) -> Blob:
         """Encrypt and upload a file.
 
         Args:
@@ -590,7 +594,7 @@ class Room:
             progress: Called with the bytes uploaded and the total.
 
         Returns:
-            The blob id.
+            The file's metadata, which `send` accepts as `attachment`.
 
         Raises:
             ForbiddenError: This identity has no write access.

@@ -72,7 +72,7 @@ async def test_android_app(phone: aiohttp.ClientSession, rooms: list[Room]) -> N
     for topic, headers, status in [(a.name, {"Authorization": ""}, 401), ("ops", {}, 403), (a.name, {}, 200)]:
         async with phone.get(f"/{topic}/auth", headers=headers) as response:
             assert response.status == status
-    blob = await a.blob(await a.put_blob(io.BytesIO(b"<script>"), "größe.html"))
+    blob = await a.put_blob(io.BytesIO(b"<script>"), "größe.html")
     await a.send("report", attachment=blob)
     (first,) = await poll(phone, a.name, "since=all")
     async with phone.get(first["attachment"]["url"]) as response:

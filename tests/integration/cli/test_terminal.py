@@ -125,7 +125,7 @@ def test_ask_prints_reply(ada: CliUser, add_user: UserFactory, room: str) -> Non
             listening.set()
             while number < 2:
                 request = await task
-                await request.respond([b"it is \x1b[2J noon", b"\xff\xfe"][number])
+                await request.reply([b"it is \x1b[2J noon", b"\xff\xfe"][number])
                 number += 1
                 task = asyncio.ensure_future(anext(requests)) if number < 2 else task
             await requests.aclose()

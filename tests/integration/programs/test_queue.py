@@ -200,7 +200,7 @@ async def test_timeout_and_final_error(open_as: Open, handle: str) -> None:
         raise JobError("not an image", retry=False)
 
     room = await open_as(handle)
-    async with working(room.queue("q"), handler, attempts=2, backoff=0, timeout=0.05):
+    async with working(room.queue("q"), handler, attempts=2, backoff=0, handler_timeout=0.05):
         await send_all(room, ["slow", "bad"])
         jobs = await wait_for_jobs(room.queue("q"), ["failed"] * 2)
     assert [(job.attempts, job.error) for job in jobs] == [(2, "timed out after 0.05 s"), (1, "not an image")]

@@ -51,7 +51,7 @@ async def send(client: Client, /, room: str, text: str, **headers: Any) -> str:
 async def send_file(client: Client, room: str, content: bytes) -> str:
     """Send a message with an attachment, and return the blob's id."""
     target = await client.room(room)
-    blob = await target.blob(await target.put_blob(io.BytesIO(content), "report.bin"))
+    blob = await target.put_blob(io.BytesIO(content), "report.bin")
     await target.send("see the report", attachment=blob, headers={"build": "7"})
     return blob.id
 

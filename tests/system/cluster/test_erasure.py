@@ -48,10 +48,10 @@ async def test_every_replica_erases_the_attachment(tmp_path: Path) -> None:
         await cluster.bootstrap()
         async with cluster.connect_as("ada") as ada:
             room = await ada.create_room("ops")
-            kept = await room.put_blob(io.BytesIO(b"kept"), "kept")
+            kept = (await room.put_blob(io.BytesIO(b"kept"), "kept")).id
             (block,) = (await cluster.leader()).data_dir.glob(f"**/streams/{BLOBS_STREAM}/msgs/*.blk")
             start = block.stat().st_size
-            blob = await room.put_blob(io.BytesIO(bytes(3 * CHUNK_BYTES)), "secret")
+            blob = (await room.put_blob(io.BytesIO(bytes(3 * CHUNK_BYTES)), "secret")).id
             await cluster.wait_healthy()
             stored = block.read_bytes()[start:]
             pieces = [stored[: number * CHUNK_BYTES + CHUNK_BYTES // 2] for number in range(3)]

@@ -52,7 +52,7 @@ class Traffic:
     async def wait_progress(self) -> None:
         """Store a blob, and wait until the other traffic has advanced too."""
         sent, changes, content = len(self.positions), self.changes, b"%d" % len(self.blobs) * 100_000
-        self.blobs[await self._sender.put_blob(io.BytesIO(content), "file")] = content
+        self.blobs[(await self._sender.put_blob(io.BytesIO(content), "file")).id] = content
         async with asyncio.timeout(TIMEOUT):
             while len(self.positions) < sent + 5 or self.changes < changes + 4:  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(PAUSE)

@@ -241,7 +241,7 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
         await room.send(INJECTION, content_type="text/html", reply_to=first)
         svg = b'<svg xmlns="http://www.w3.org/2000/svg" onload="window.hacked=1"/>'
         for name in (f"{INJECTION}.html", "a.svg", "svg.png"):
-            await room.send("", attachment=await room.blob(await room.put_blob(io.BytesIO(svg), name)))
+            await room.send("", attachment=await room.put_blob(io.BytesIO(svg), name))
     page = await open_page(account_of("ada", node.bus.url, tmp_path))
     await page.get_by_role("button", name="from bob").click()
     await check_screen(page, "invitation", "Invitation from bob")

@@ -97,7 +97,7 @@ async def test_text_cannot_imitate_the_interface(chat: Chat) -> None:
 async def test_right_to_left_text(chat: Chat) -> None:
     page, room = chat
     await room.set_topic("שלום לכולם!")
-    blob = await room.blob(await room.put_blob(io.BytesIO(b"a"), f"דוח.pdf{'_' * 80}.exe"))
+    blob = await room.put_blob(io.BytesIO(b"a"), f"דוח.pdf{'_' * 80}.exe")
     await room.send("שלום world!\nhello עולם?", attachment=blob)
     await room.send("مرحبا world!\n\n- אחת\n- שתיים\n\n> ציטוט `f(x);`", content_type=MARKDOWN)
     await expect(bodies(page)).to_have_count(2)

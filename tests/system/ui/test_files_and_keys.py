@@ -59,8 +59,8 @@ async def test_a_small_file_with_a_huge_image_is_not_drawn(chat: Chat) -> None:
     page, room = chat
     image = io.BytesIO()
     segno.make_qr("a").save(image, kind="png", scale=200)  # 5,800 pixels square
-    blob_id = await room.put_blob(io.BytesIO(image.getvalue()), "huge.png")
-    await room.send("look", attachment=await room.blob(blob_id))
+    blob = await room.put_blob(io.BytesIO(image.getvalue()), "huge.png")
+    await room.send("look", attachment=blob)
     await check_variants(page, "huge-image", "This image is too large to preview")
     await expect(page.locator(".timeline img")).to_have_count(0)
 

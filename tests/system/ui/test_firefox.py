@@ -75,7 +75,7 @@ async def test_main_story(tmp_path: Path) -> None:
             assert message.attachment is not None
             assert (message.attachment.name, message.attachment.size) == ("notes.bin", len(content))
 
-            await room.send("", attachment=await room.blob(await room.put_blob(io.BytesIO(content), download.name)))
+            await room.send("", attachment=await room.put_blob(io.BytesIO(content), download.name))
             await firefox.click(f"[aria-label='Download {download.name}']")
             while not (download.exists() and download.read_bytes() == content):  # noqa: ASYNC110 - polls the disk
                 await asyncio.sleep(0.1)

@@ -29,7 +29,7 @@ def answer(chains: BotChains, sender: str, message: Message, count: int = 1) -> 
 def run_echo_bots(count: int, max_depth: int = 5, answers: int = 1) -> list[Message]:
     bots, room = {f"bot{number}": BotChains(max_depth) for number in range(count)}, [make_message("alice")]
     for message in room:
-        for name in sorted(bots.keys() - {message.sender}):
+        for name in sorted(bots.keys() - {message.sender_id}):
             room.extend(answer(bots[name], name, message, answers))
     return room[1:]
 

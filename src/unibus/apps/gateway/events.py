@@ -114,7 +114,7 @@ def describe_message(topic: str, message: Message, files_url: URL) -> Event:
     """Describe a message, with its verified `handle` and `sender`."""
     event = describe_event("message", topic, message.position, message.sent_at.timestamp())
     event |= describe_content(message.text, message.headers, message.content_type)
-    event |= {"handle": message.handle, "sender": message.sender}
+    event |= {"handle": message.handle, "sender": message.sender_id}
     if message.text.encode() != message.data:
         event |= {"message": base64.b64encode(message.data).decode(), "encoding": "base64"}
     if message.attachment is not None:

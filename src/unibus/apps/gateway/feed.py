@@ -45,8 +45,8 @@ class Feed:
 
         def notice_restore(rejection: RejectedFrame) -> None:
             if rejection.error.extra.get("restored"):  # from a disk snapshot, so positions are used again
-                latest[rejection.room] = Position(rejection.sequence, -1)
-                rewinds.append(latest[rejection.room])
+                latest[rejection.room_id] = Position(rejection.sequence, -1)
+                rewinds.append(latest[rejection.room_id])
                 on_rejected(rejection)
                 changed.set()
 

@@ -122,8 +122,7 @@ class Publisher:
             self._attempts.pop(name, None)
         if draft.upload is not None and attachment is None:
             file = draft.upload
-            blob_id = await room.put_blob(file.file, file.name, media_type=guess_type(file.name)[0])
-            attachment = await self._bus.call(room.blob(blob_id))
+            attachment = await room.put_blob(file.file, file.name, media_type=guess_type(file.name)[0])
         check_access()
         sent_at = time.time() - 0.001  # frames have timestamps in whole milliseconds
         future = room.send_nowait(
@@ -187,7 +186,7 @@ class Publisher:
         user, start = (await self._bus.client()).user, datetime.fromtimestamp(since - CLOCK_SKEW, UTC)
         async with aclosing(room.messages(start, follow=False)) as messages:
             async for message in messages:
-                if message.sender == user and message.sent_at.timestamp() >= since:
+                if message.sender_id == user and message.sent_at.timestamp() >= since:
                     yield message
 
 

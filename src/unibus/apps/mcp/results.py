@@ -4,7 +4,7 @@ Whatever a member wrote is a field of a result, next to that member's verified h
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import TypeVar
 
@@ -117,15 +117,13 @@ def excerpt(model: type[E], content: Content, offset: int, call: str, **fields: 
     return _largest(build, 1, MAX_RESULT_BYTES)
 
 
-def message_page(
-    messages: Sequence[Message], warnings: list[str], revoked_devices: Container[object] = ()
-) -> MessageList:
+def message_page(messages: Sequence[Message], warnings: list[str]) -> MessageList:
     """Return the newest messages that fit, with all long ones cut to the same length."""
     texts = [message.text for message in messages]
 
     def build(count: int, length: int) -> MessageList:
         first = len(messages) - count
-        page = [_preview(*pair, length, revoked_devices) for pair in zip(messages[first:], texts[first:], strict=True)]
+        page = [_preview(*pair, length) for pair in zip(messages[first:], texts[first:], strict=True)]
         hints = []
         if any(message.truncated for message in page):
             hints.append("For the rest of a truncated message, call read_message with its position.")
@@ -137,17 +135,17 @@ def message_page(
     return _largest(lambda length: build(count, length), MIN_PREVIEW_LENGTH, MAX_RESULT_BYTES)
 
 
-def _preview(message: Message, text: str, length: int, revoked_devices: Container[object]) -> StoredMessage:
+def _preview(message: Message, text: str, length: int) -> StoredMessage:
     headers, remaining = {}, length
     for name, value in message.headers.items():
         if (size := len(name) + len(value)) <= remaining:
             headers[name], remaining = value, remaining - size
     return StoredMessage(
         handle=message.handle,
-        sender=message.sender,
+        sender=message.sender_id,
         text=text[:length],
         bot=message.bot,
-        revoked=message.device in revoked_devices,
+        revoked=message.device_revoked,
         truncated=len(text) > length or headers != message.headers,
         id=message.id,
         position=str(message.position),

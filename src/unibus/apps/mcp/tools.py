@@ -50,9 +50,9 @@ class Session:
 
     def advance(self, message: Message) -> None:
         """Move the cursor forward to `message`."""
-        cursor = self.cursors.get(message.room)
+        cursor = self.cursors.get(message.room_id)
         if not isinstance(cursor, Message) or message.position > cursor.position:
-            self.cursors[message.room] = message
+            self.cursors[message.room_id] = message
 
 
 class Tools:
@@ -86,7 +86,7 @@ class Tools:
         for message in messages:
             session.advance(message)
             _put_bounded(self._messages, message.id, message)
-        return results.message_page(messages, warnings, session.client.directory.revoked_devices)
+        return results.message_page(messages, warnings)
 
     async def wait_for_message(self, room: str, timeout: Timeout = 30, after: str | None = None) -> MessageList:
         """Wait for the next message from another member. Returns no messages on timeout.
@@ -104,13 +104,13 @@ class Tools:
                         session.advance(message)
                     else:
                         session.cursors[target.id] = message  # its position is lower if the bus went back in time
-                    if message.sender == session.client.user:
+                    if message.sender_id == session.client.user:
                         continue
                     if reason := self._chains.explain_cutoff(message):
                         warnings.append(f"skipped {message.position}: {reason}; do not continue the chain")
                         return results.message_page([], warnings)
                     _put_bounded(self._messages, message.id, message)
-                    return results.message_page([message], warnings, session.client.directory.revoked_devices)
+                    return results.message_page([message], warnings)
         await session.client.room(target.id)  # raises during an outage, which must not look like a quiet room
         return results.message_page([], warnings)
 
@@ -120,7 +120,7 @@ class Tools:
         """Read the text of a message that was truncated, or all its headers as JSON."""
         message = await _fetch_message((await self._session()).find(room), position)
         text = message.text if part == "text" else json.dumps(message.headers, ensure_ascii=False)
-        content = Content(handle=message.handle, sender=message.sender, text=text)
+        content = Content(handle=message.handle, sender=message.sender_id, text=text)
         return results.excerpt(Excerpt, content, offset, "read_message again")
 
     async def read_attachment(self, room: str, position: str, offset: Offset = 0) -> Excerpt:
@@ -138,7 +138,7 @@ class Tools:
             if b"\0" in data:
                 raise InvalidInputError(f"the attachment of message {position} is not a UTF-8 text file")
             self._attachment = blob.id, data.decode(errors="replace")
-        content = Content(handle=blob.handle, sender=blob.sender, text=self._attachment[1])
+        content = Content(handle=blob.handle, sender=blob.sender_id, text=self._attachment[1])
         return results.excerpt(Excerpt, content, offset, "read_attachment again")
 
     async def send_message(self, room: str, text: str, reply_to: str | None = None) -> SentMessage:

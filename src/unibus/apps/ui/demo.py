@@ -70,8 +70,8 @@ async def _fill_general(_alice: Room, bob: Room, carol: Room, bot: Room) -> None
     )
     image = io.BytesIO()
     segno.make("WIFI:T:WPA;S:guest;P:example;;").save(image, kind="png", scale=4)
-    blob_id = await bob.put_blob(io.BytesIO(image.getvalue()), "guest-wifi.png", media_type="image/png")
-    await bob.send("@alice, here is the new guest Wi-Fi.", attachment=await bob.blob(blob_id))
+    blob = await bob.put_blob(io.BytesIO(image.getvalue()), "guest-wifi.png", media_type="image/png")
+    await bob.send("@alice, here is the new guest Wi-Fi.", attachment=blob)
     await bot.send("I am a bot. Write anything and I will answer.")
 
 

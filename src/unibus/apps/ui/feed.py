@@ -104,7 +104,7 @@ class RoomFeed:
         """Remove a deleted message here and from open pages."""
         for message in [message for message in self._recent if message.deleted]:
             self._recent.remove(message)
-        self._deleted.append(DeletionView(sender=event.user or "", id=event.message_id or ""))
+        self._deleted.append(DeletionView(sender=event.user_id or "", id=event.message_id or ""))
         if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
             self._deleted, self._timeline = [], secrets.token_hex(8)
 
@@ -218,7 +218,7 @@ class RoomFeed:
         async def attempt() -> Position:
             if attempted or previous is not None:  # the message may have been stored
                 for message in await self.history(SEARCH_PAGE_SIZE):
-                    if message.sender == self._client.user and message.headers.get(ID_HEADER) == message_id:
+                    if message.sender_id == self._client.user and message.headers.get(ID_HEADER) == message_id:
                         return message.position
             attachment = await self.room.blob(blob) if blob else None
             return await self.room.send(

@@ -65,7 +65,7 @@ def put(cli: CliContext, room: str, path: str, name: str | None, media_type: str
         raise click.UsageError("--name is required when reading from standard input")
     blob_name = _default_name(path) if name is None else normalize_blob_name(name)
 
-    async def upload(target_room: "Room") -> str:
+    async def upload(target_room: "Room") -> "Blob":
         source = sys.stdin.buffer if path == "-" else Path(path)
         with progress_bar(transfer=True) as update:
             progress = partial(update, blob_name)
@@ -73,7 +73,7 @@ def put(cli: CliContext, room: str, path: str, name: str | None, media_type: str
                 source, blob_name, media_type=media_type, resume=cli.uploads_path, progress=progress
             )
 
-    blob = cli.run_in_room(room, upload)
+    blob = cli.run_in_room(room, upload).id
     cli.print_result({"room": room, "blob": blob, "name": blob_name}, f"stored {sanitize(blob_name)}", f"  id  {blob}")
 
 
@@ -186,7 +186,7 @@ def _to_json(blob: "Blob") -> dict[str, object]:
         "bytes": blob.size,
         "type": blob.manifest.media_type,
         "handle": blob.handle,
-        "sender": blob.sender,
+        "sender": blob.sender_id,
         "stored_at": blob.stored_at.isoformat(),
     }
 

@@ -127,14 +127,13 @@ async def _upload(cli: CliContext, room: "Room", path: Path) -> "Blob":
 
     media_type, encoding = mimetypes.guess_type(path)
     with progress_bar(transfer=True) as update:
-        blob = await room.put_blob(
+        return await room.put_blob(
             path,
             path.name,
             media_type=None if encoding else media_type,
             resume=cli.uploads_path,
             progress=partial(update, path.name),
         )
-    return await room.blob(blob)
 
 
 async def send_all(

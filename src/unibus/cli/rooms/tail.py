@@ -29,7 +29,7 @@ from unibus.errors import InvalidInputError
 from unibus.formats import format_size
 
 if TYPE_CHECKING:
-    from unibus import Client, EphemeralMessage, Message, Position, RejectedFrame, Room, StartPosition, UnibusError
+    from unibus import Client, Message, Position, RejectedFrame, Room, Signal, StartPosition, UnibusError
 
 DEFAULT_LAST = 10
 WATCHED_MESSAGES = 10_000
@@ -97,10 +97,10 @@ def command(
         start = "now" if since is None else parse_since(since, started)
         printed_count, day, watcher = 0, datetime.now().astimezone().date(), _DeletionWatcher()
         async with AsyncExitStack() as stack:
-            client, target, waited = await _open_room(cli, stack, room, wait=not no_follow)
+            _, target, waited = await _open_room(cli, stack, room, wait=not no_follow)
             start = started if waited and start == "now" else start  # others may have reached the bus first
             stack.push_async_callback(cancel_tasks, asyncio.create_task(watcher.run(target)))
-            stream: AsyncGenerator[Message | EphemeralMessage, None]
+            stream: AsyncGenerator[Message | Signal, None]
             if signals:
                 stream = target.signals(on_rejected=_report_rejected, on_rollback=_report_rollback)
             elif last:
@@ -118,7 +118,7 @@ def command(
                 async for message in messages:
                     if not cli.json and (sent_day := local_time(message.sent_at.timestamp()).date()) != day:
                         print_line(str(day := sent_day))
-                    revoked = isinstance(message, unibus.Message) and message.device in client.directory.revoked_devices
+                    revoked = isinstance(message, unibus.Message) and message.device_revoked
                     print_message(message, as_json=cli.json, with_position=positions and not signals, revoked=revoked)
                     watcher.add(message)
                     printed_count += 1
@@ -190,9 +190,9 @@ class _DeletionWatcher:
     def __init__(self) -> None:
         self._printed: deque[tuple[str, str, Position]] = deque(maxlen=WATCHED_MESSAGES)
 
-    def add(self, message: "Message | EphemeralMessage") -> None:
+    def add(self, message: "Message | Signal") -> None:
         if isinstance(message, unibus.Message):
-            self._printed.append((message.sender, message.id, message.position))
+            self._printed.append((message.sender_id, message.id, message.position))
 
     async def run(self, room: "Room") -> None:
         """Poll the local state, which announcements keep current. `Client.events` would fetch every room's log."""
@@ -209,7 +209,7 @@ class _DeletionWatcher:
 
 
 def print_message(
-    message: "Message | EphemeralMessage", *, as_json: bool, with_position: bool = False, revoked: bool = False
+    message: "Message | Signal", *, as_json: bool, with_position: bool = False, revoked: bool = False
 ) -> None:
     """Print a message or signal as one line. `revoked` means that the device that signed it is revoked now."""
     position, content_type, reply_to, attachment, headers = (  # signals have none of these
@@ -240,7 +240,7 @@ def print_message(
             "position": position and str(position),
             "sent_at": message.sent_at.isoformat(),
             "handle": message.handle,
-            "sender": message.sender,
+            "sender": message.sender_id,
             **text_or_base64(message.data),
             **{name: value for name, value in optional.items() if value},
         }

@@ -118,7 +118,7 @@ def command(
                 attempts=attempts,
                 backoff=backoff,
                 lease=lease,
-                timeout=timeout,
+                handler_timeout=timeout,
                 since=start,
                 allow=allow or None,
                 stop=stop,

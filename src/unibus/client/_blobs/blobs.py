@@ -33,7 +33,7 @@ from unibus.client._http.api import JSON_HEADERS
 from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._logs.room_log import RoomLog
 from unibus.client._reading.decryptor import FrameDecryptor
-from unibus.client.messages import RejectedFrame
+from unibus.client.messages import RejectedFrame, from_unix_ms
 from unibus.crypto.blobs import plaintext_size
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import FrameDecryptionError
@@ -75,7 +75,7 @@ class RoomBlobs:
         media_type: str | None = None,
         resume: Path | str | None = None,
         progress: TransferProgress = ignore_progress,
-    ) -> str:
+    ) -> Blob:
         """Implement `Room.put_blob`."""
         name = check_blob_name(normalize_blob_name(name))
         if media_type is not None:
@@ -98,15 +98,18 @@ class RoomBlobs:
                 # content with the saved one would reuse nonces.
                 journal.discard()
                 return await self.put(source, name, media_type=media_type, resume=resume, progress=progress)
-            blob_id = parts.id
-            if blob_id is None or not await self._exists(blob_id):
+            blob = None
+            if parts.id is not None:  # an earlier attempt may have completed the upload
+                with contextlib.suppress(NotFoundError):
+                    blob = await self.find(parts.id)
+            if blob is None:
                 blob_id = await BlobUploader(
                     self._context.api, self._room.id, journal.name, parts, _plaintext_progress(progress)
                 ).send()
                 manifest = BlobManifest(name=name, size=part_source.size, key=b64u(journal.key), media_type=media_type)
-                await self._complete(journal.name, blob_id, manifest)
+                blob = await self._complete(journal.name, blob_id, manifest)
             journal.discard()
-        return blob_id
+        return blob
 
     async def get(self, blob: Blob | str, target: Path | str | BinaryIO, progress: TransferProgress) -> Blob:
         """Implement `Room.get_blob`."""
@@ -141,7 +144,7 @@ class RoomBlobs:
                         raise
                     continue  # expired, or uploaded before this identity joined and history is not shared
                 except (VerificationError, UpgradeRequiredError) as error:
-                    on_rejected(RejectedFrame(self._room.id, sequence=0, sender=view.uploader, error=error))
+                    on_rejected(RejectedFrame(self._room.id, sequence=0, sender_id=view.uploader, error=error))
             if page.next is None:
                 return sorted(blobs, key=lambda blob: (blob.name, blob.id))
             if page.next <= after or not page.blobs:
@@ -152,17 +155,10 @@ class RoomBlobs:
         """Implement `Room.delete_blob`."""
         await self._context.api.delete(blob_path(self._room.id, _blob_id(blob)))
 
-    async def _exists(self, blob_id: str) -> bool:
-        try:
-            await self._context.api.call(BlobView, "GET", blob_path(self._room.id, blob_id, "/info"))
-        except NotFoundError:
-            return False
-        return True
-
-    async def _complete(self, upload_id: str, blob_id: str, manifest: BlobManifest) -> None:
+    async def _complete(self, upload_id: str, blob_id: str, manifest: BlobManifest) -> Blob:
         context = self._context
 
-        async def attempt() -> None:
+        async def attempt() -> Blob:
             await self._room.catch_up()
             state = self._room.state
             if not state.may_write(context.user, context.directory):
@@ -173,13 +169,14 @@ class RoomBlobs:
             while state.rotation_due(context.directory):  # checked last, with no await before the key is used
                 await self._room.rotate(only_if_due=True)
                 key = await self._room.get_current_key()
-            sealed = seal_manifest(
-                blob_id, manifest, context.identity.signing, key, state, context.directory, time.time()
-            )
+            now = time.time()
+            sealed = seal_manifest(blob_id, manifest, context.identity.signing, key, state, context.directory, now)
             body = BlobComplete(manifest=b64u(sealed), id=blob_id).model_dump_json().encode()
             await self._send_completion(blob_path(self._room.id, upload_id, "/upload"), body)
+            handle = context.directory.handle_of(context.user)
+            return Blob(blob_id, context.user, handle, from_unix_ms(int(now * 1000)), manifest)
 
-        await retry_on_conflict(attempt)
+        return await retry_on_conflict(attempt)
 
     async def _send_completion(self, target: URL, body: bytes) -> None:
         api, deadline = self._context.api, time.monotonic() + PART_SECONDS

@@ -28,14 +28,14 @@ class Blob:
 
     Attributes:
         id: The blob id, a hash of the ciphertext.
-        sender: The uploader's public nkey.
+        sender_id: The uploader's user id.
         handle: The uploader's handle.
         stored_at: Upload time, by the uploader's clock.
         manifest: The decrypted manifest, which includes the media type.
     """
 
     id: str
-    sender: str
+    sender_id: str
     handle: str
     stored_at: datetime
     manifest: BlobManifest

@@ -41,7 +41,7 @@ class BotChains:
         Returns:
             The reason to skip it, or None.
         """
-        depth, answered = message.bot_depth, self._answered.get((message.bot_chain, message.sender), ())
+        depth, answered = message.bot_depth, self._answered.get((message.bot_chain, message.sender_id), ())
         if message.bot and depth >= self._max_depth:
             return f"cut off a chain of {depth} bot messages; the limit is {self._max_depth}"
         if depth > _RESULT_DEPTH and len(answered) >= self._max_answers and message.id not in answered:
@@ -61,7 +61,7 @@ class BotChains:
 
     def _record_answer(self, message: Message) -> None:
         if message.bot:
-            answered = self._answered.setdefault((message.bot_chain, message.sender), set())
+            answered = self._answered.setdefault((message.bot_chain, message.sender_id), set())
             if len(answered) < self._max_answers:
                 answered.add(message.id)
             if len(self._answered) > MAX_REMEMBERED:

@@ -9,6 +9,7 @@ from unibus.model.bodies import RoomRole
 from unibus.model.directory.state import DirectoryState
 from unibus.model.names import HANDLE
 
+DEFAULT_HANDLER_TIMEOUT = 300.0  # seconds
 _ROLES = ("role:reader", "role:member", "role:owner")  # ascending; the prefix is needed because `owner` is a handle too
 
 

@@ -26,7 +26,7 @@ class RoomChange:
         handle: The affected member. For "leave", the new owner, if any.
         role: The member's new role, for "add", "invite" and "role".
         name: The room's name, for "create".
-        device: The name of the actor's device that signed it.
+        device_name: The name of the actor's device that signed it.
     """
 
     sequence: int
@@ -36,7 +36,7 @@ class RoomChange:
     handle: str | None
     role: str | None
     name: str | None
-    device: str
+    device_name: str
 
 
 async def fetch_changes(api: ControlApi, room: VerifiedRoom, directory: Directory, after: int) -> list[RoomChange]:

@@ -48,22 +48,22 @@ class Event:
             appears and when it is answered, withdrawn or void; the actor is the inviter. Also on request,
             "device_added" and "device_revoked" report the devices and recovery codes of this identity's user.
         room_id: The room's id, for `Client.room`. It is empty for a device.
-        user: The affected member's public nkey, which equals `Client.user` if it is this identity. None if the change
+        user_id: The affected member's id, which equals `Client.user` if it is this identity. None if the change
             concerns the room.
         handle: That member's handle.
         actor: The handle of the user who made the change.
-        message_id: For the kind "deleted", the id of the deleted message, which `user` sent. If a whole frame was
+        message_id: For the kind "deleted", the id of the deleted message, which `user_id` sent. If a whole frame was
             deleted, this is the part before the hyphen, which all its messages share. See also `Message.deleted`.
-        device: The name of the device that was added or revoked.
+        device_name: The name of the device that was added or revoked.
     """
 
     kind: EventKind
     room_id: str
-    user: str | None
+    user_id: str | None
     handle: str | None
     actor: str
     message_id: str | None = None
-    device: str | None = None
+    device_name: str | None = None
 
 
 def _changes(record: Record, directory: Directory) -> Iterator[tuple[EventKind, str | None]]:
@@ -201,7 +201,7 @@ class EventStream:
             if record.sequence in {device.added, device.revoked}:
                 kind: EventKind = "device_added" if device.added == record.sequence else "device_revoked"
                 actor = directory.handle_of(directory.user_of(record.device))
-                self._events.append(Event(kind, "", me, directory.handle_of(me), actor, device=device.name))
+                self._events.append(Event(kind, "", me, directory.handle_of(me), actor, device_name=device.name))
                 self._wake.set()
 
     def _emit(self, room: VerifiedRoom, record: Record) -> None:

@@ -52,7 +52,7 @@ class QueueLog:
         self.name = name
         self.workers = workers
         self.strangers: set[str] = set()
-        self._reported_devices: set[DeviceId] = set()
+        self._reported_devices: set[str] = set()
         self._room = room
 
     async def send(self, event: QueueEvent) -> Receipt:
@@ -101,38 +101,38 @@ class QueueLog:
             return
         event = self.event_in(message)
         if isinstance(event, Update | Snapshot):
-            if revoked := self._is_revoked(message.device):
+            if revoked := self._is_revoked(message.device_id):
                 self._report_revoked(message)
             else:
-                state.devices.add(message.device.nkey)
+                state.devices.add(message.device_id)
             if isinstance(event, Snapshot):
                 if self._verify_checkpoint(message, event) is not None:
                     state.frames_since_checkpoint = 0
             elif all(place < state.through for _, place in event.done + event.claim):  # or it would skip future jobs
                 state.apply(event, time.monotonic(), revoked=revoked)
         elif isinstance(event, Retry):
-            state.retry(event.jobs, time.monotonic(), only_from=self.retry_restriction(message.sender))
+            state.retry(event.jobs, time.monotonic(), only_from=self.retry_restriction(message.sender_id))
             if message.handle in self.workers:  # anyone else could name a finished job
                 state.retry_evicted(event.evicted, time.monotonic())
 
-    def _is_revoked(self, device: DeviceId) -> bool:
-        return self.context.directory.active_user_of(device) is None
+    def _is_revoked(self, device_id: str) -> bool:
+        return self.context.directory.active_user_of(DeviceId(device_id)) is None
 
     def _any_revoked(self, nkeys: Iterable[str]) -> bool:
-        return any(self._is_revoked(DeviceId(nkey)) for nkey in nkeys)
+        return any(self._is_revoked(nkey) for nkey in nkeys)
 
     def _verify_checkpoint(self, message: Message, snapshot: Snapshot) -> Snapshot | None:
         """Return the checkpoint with its sender among its devices, or None if any of them is revoked."""
-        devices = (*snapshot.devices, message.device.nkey)
+        devices = (*snapshot.devices, message.device_id)
         return None if self._any_revoked(devices) else snapshot.model_copy(update={"devices": devices})
 
     def _report_revoked(self, message: Message) -> None:
-        if message.device not in self._reported_devices:
-            self._reported_devices.add(message.device)
+        if message.device_id not in self._reported_devices:
+            self._reported_devices.add(message.device_id)
             log.warning(
                 "the revoked device %r of %s worked on queue %s from position %s on: its leases and checkpoints are "
                 "ignored, but jobs that it finished or skipped do not run again; if it was stolen, check their results",
-                self.context.directory.devices[message.device].name,
+                self.context.directory.devices[DeviceId(message.device_id)].name,
                 message.handle,
                 self.name,
                 message.position,

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Literal, Protocol
 
 from unibus.client._bots.chains import handling
-from unibus.client._bots.policy import AllowList
+from unibus.client._bots.policy import DEFAULT_HANDLER_TIMEOUT, AllowList
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import MAX_WAIT, Retry
 from unibus.client._queues.log import QueueLog
@@ -17,7 +17,7 @@ from unibus.client._queues.state import MAX_ACTIVE, QueueState
 from unibus.client._queues.worker import Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._signals.requests import Request
-from unibus.client.messages import Message, MessageRoom, Payload, StartPosition, parse_start
+from unibus.client.messages import Message, MessageRoom, Payload, StartPosition, frame_of, parse_start
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
 from unibus.model.names import HANDLE
 
@@ -80,7 +80,7 @@ class Queue:
         attempts: int = 5,
         backoff: float = 1.0,
         lease: float = 30.0,
-        timeout: float | None = None,
+        handler_timeout: float | None = DEFAULT_HANDLER_TIMEOUT,
         since: StartPosition | None = None,
         allow: Sequence[str] | None = None,
         include_replies: bool = False,
@@ -98,7 +98,7 @@ class Queue:
             backoff: Seconds before the second attempt. The delay then doubles, up to five minutes.
             lease: Seconds without a renewal until another worker takes a job over. It is renewed in the background,
                 so a job may take longer, but the handler must not block the event loop for this long.
-            timeout: Seconds until an attempt is cancelled and fails. By default there is no limit.
+            handler_timeout: Seconds until an attempt is cancelled and fails, or None for no limit.
             since: Where a new queue begins, as for `Room.messages`. An existing queue continues where it was.
                 The default is "start", unless the room's first job is more than an hour old: then you must choose.
             allow: Whose jobs to run, as for `Bot`. Other members' jobs are marked as failed.
@@ -114,7 +114,7 @@ class Queue:
         """
         limits, allowed = Limits(concurrency, attempts, backoff, lease), AllowList(allow)
         start = parse_start("start" if since is None else since)
-        _check_limits(limits, timeout)
+        _check_limits(limits, handler_timeout)
         allowed.check_handles(self._context.directory)
         self._check_is_worker()
         if len(self._log.workers) > 1 and self._room_log.state.history == "since-join":
@@ -127,7 +127,7 @@ class Queue:
                 return
             self._check_sender(message, allowed, include_removed=include_removed)
             with handling(message):
-                if (reply := await _call(handler, message, timeout)) is not None:
+                if (reply := await _call(handler, message, handler_timeout)) is not None:
                     await message.reply(reply)
 
         await self._log.session.sealer.prepare(False)  # checks write access
@@ -142,10 +142,10 @@ class Queue:
 
     def _check_sender(self, message: Message, allowed: AllowList, *, include_removed: bool) -> None:
         room = self._room_log.state
-        role = room.role(message.sender, self._context.directory)
+        role = room.role(message.sender_id, self._context.directory)
         if role in {None, "reader"} and not include_removed:
             raise JobError(f"{message.handle} can no longer write in the room", retry=False)
-        if not include_removed and not self._context.directory.active_user_of(message.device):
+        if not include_removed and not self._context.directory.active_user_of(frame_of(message).envelope.device):
             raise JobError(f"it is from a device of {message.handle} that has been revoked", retry=False)
         if not allowed.permits(message.handle, "member" if role == "owner" and room.is_direct else role):
             raise JobError(f"{message.handle} is not allowed to send jobs", retry=False)
@@ -205,7 +205,7 @@ class Queue:
         for job in jobs:
             if job.message.id not in state.failed and job.message.id not in state.evicted:
                 raise InvalidInputError(f"job {job.message.position} has not failed, so it cannot be retried")
-            if only_from not in {None, job.message.sender}:
+            if only_from not in {None, job.message.sender_id}:
                 raise ForbiddenError(f"only its sender, a worker or a room owner can retry job {job.message.position}")
         recent = [job for job in jobs if job.message.id in state.failed]
         slots = state.free_slots if self._handle in self._log.workers else 0
@@ -253,4 +253,4 @@ def _check_limits(limits: Limits, timeout: float | None) -> None:
         if not low <= value <= high:
             raise InvalidInputError(f"{name} must be between {low:g} and {high:,.0f}, got {value}")
     if timeout is not None and not timeout > 0:
-        raise InvalidInputError(f"timeout must be positive, got {timeout}")
+        raise InvalidInputError(f"handler_timeout must be positive, got {timeout}")

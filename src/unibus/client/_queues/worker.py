@@ -204,7 +204,7 @@ class Worker:
             text = shorten_error(str(error) if expected else f"{type(error).__name__}: {error}".removesuffix(": "))
             outcome = "giving up" if delay is None else f"retrying in {delay:g} s"
             log.warning("attempt %d of %s failed: %s; %s", attempts, label, text, outcome, exc_info=not expected)
-            return Failure(id=job.id, sender=message.sender, attempts=attempts, error=text, delay=delay)
+            return Failure(id=job.id, sender=message.sender_id, attempts=attempts, error=text, delay=delay)
         return None
 
     @property

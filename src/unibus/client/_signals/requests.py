@@ -26,15 +26,15 @@ class Request:
     """A verified request from another member, as yielded by `Room.requests`.
 
     Attributes:
-        room: The room id.
-        sender: The sender's public nkey.
+        room_id: The room id.
+        sender_id: The sender's user id.
         handle: The sender's handle.
         data: The payload.
         sent_at: When it was sent, by the sender's clock.
     """
 
-    room: str
-    sender: str
+    room_id: str
+    sender_id: str
     handle: str
     data: bytes
     sent_at: datetime
@@ -46,7 +46,7 @@ class Request:
         """The payload decoded as UTF-8, with invalid bytes replaced."""
         return self.data.decode(errors="replace")
 
-    async def respond(self, data: str | bytes) -> None:
+    async def reply(self, data: str | bytes) -> None:
         """Send a reply. The requester uses the first one. If the bus is unavailable, the reply is dropped.
 
         Args:
@@ -57,7 +57,7 @@ class Request:
             TooLargeError: `data` is too large.
             ForbiddenError: This identity no longer has write access.
         """
-        await self._send(self.sender, DirectSignal(REPLY, self._id, check_size(to_bytes(data))))
+        await self._send(self.sender_id, DirectSignal(REPLY, self._id, check_size(to_bytes(data))))
 
     async def decline(self, reason: str = "") -> None:
         """Decline the request, so that the requester gets a `RequestDeclinedError`.
@@ -69,12 +69,12 @@ class Request:
             TooLargeError: `reason` is too large.
             ForbiddenError: This identity no longer has write access.
         """
-        await self._send(self.sender, DirectSignal(DECLINED, self._id, check_size(to_bytes(reason))))
+        await self._send(self.sender_id, DirectSignal(DECLINED, self._id, check_size(to_bytes(reason))))
 
 
 def request_key(request: Request) -> str:
     """Return a name for a request that other members may see. Its id must stay secret, as it authorizes a reply."""
-    return b64u(hashlib.sha256(request.sender.encode() + request._id).digest()[:16])  # noqa: SLF001 - same module
+    return b64u(hashlib.sha256(request.sender_id.encode() + request._id).digest()[:16])  # noqa: SLF001 - same module
 
 
 @dataclass(frozen=True, slots=True, eq=False)

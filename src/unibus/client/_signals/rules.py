@@ -22,19 +22,19 @@ REQUEST, REPLY, DECLINED = b"question", b"answer", b"declined"
 MAX_SIGNAL_FRAME_BYTES = FRAME_OVERHEAD + 3 * MESSAGE_OVERHEAD + len(REQUEST) + ID_BYTES + MAX_SIGNAL_BYTES
 
 
-class EphemeralMessage(NamedTuple):
+class Signal(NamedTuple):
     """A verified signal from another member, as yielded by `Room.signals`.
 
     Attributes:
-        room: The room id.
-        sender: The sender's public nkey.
+        room_id: The room id.
+        sender_id: The sender's user id.
         handle: The sender's handle.
         data: The payload.
         sent_at: When it was sent, by the sender's clock.
     """
 
-    room: str
-    sender: str
+    room_id: str
+    sender_id: str
     handle: str
     data: bytes
     sent_at: datetime

@@ -32,7 +32,7 @@ from unibus.client._signals.rules import (
     REPLY,
     REQUEST,
     DirectSignal,
-    EphemeralMessage,
+    Signal,
     check_fresh,
     check_recipient,
     check_size,
@@ -57,7 +57,7 @@ from unibus.model.subjects import ALL, room_signals
 SEND_TIMEOUT = 5
 MAX_QUEUED_SIGNALS = 256  # per listener
 RejectionHandler = Callable[[RejectedFrame], None]
-T = TypeVar("T", EphemeralMessage, Request)
+T = TypeVar("T", Signal, Request)
 
 log = logging.getLogger("unibus.client")
 
@@ -72,7 +72,7 @@ class RoomSignals:
         self._decryptor = FrameDecryptor(context, room.id)
         self._requests = RequestTracker()
         self._subscriptions = SignalSubscriptions(context, room, self._requests.on_no_responders, self.fail)
-        self._signal_queues: dict[DroppingQueue[EphemeralMessage], RejectionHandler] = {}
+        self._signal_queues: dict[DroppingQueue[Signal], RejectionHandler] = {}
         self._request_queues: dict[DroppingQueue[Request], RejectionHandler] = {}
         self._last_connection: BrokerConnection | None = None
         self._dropped = 0
@@ -134,7 +134,7 @@ class RoomSignals:
             self._task = asyncio.create_task(self._receive_loop(), name=f"signal dispatch {self._room.id}")
             self._task.add_done_callback(self._on_task_done)
 
-    def signal_queue(self, on_rejected: RejectionHandler) -> AbstractContextManager[DroppingQueue[EphemeralMessage]]:
+    def signal_queue(self, on_rejected: RejectionHandler) -> AbstractContextManager[DroppingQueue[Signal]]:
         """Register a queue for broadcast signals for the duration of the block."""
         return self._register_queue(self._signal_queues, on_rejected)
 
@@ -166,7 +166,7 @@ class RoomSignals:
             )
 
     @property
-    def _listeners(self) -> list[DroppingQueue[EphemeralMessage] | DroppingQueue[Request]]:
+    def _listeners(self) -> list[DroppingQueue[Signal] | DroppingQueue[Request]]:
         return [*self._signal_queues, *self._request_queues]
 
     @contextmanager
@@ -265,7 +265,7 @@ class RoomSignals:
         self._decryptor.accept(envelope, content)
         sent_at = from_unix_ms(content.sent_at)
         if recipient == ALL:
-            signal = EphemeralMessage(room.id, sender, handle, read_signal(content), sent_at)
+            signal = Signal(room.id, sender, handle, read_signal(content), sent_at)
             for signal_queue in self._signal_queues:
                 signal_queue.put(signal)
             return None

@@ -126,7 +126,7 @@ async def test_only_sender_and_owner_can_delete(scenario: Scenario) -> None:
 async def test_false_records_hide_and_erase_nothing_else(scenario: Scenario) -> None:
     (victim,), (own,) = await send(scenario.bob, "victim"), await send(scenario.eve, "own")
     other_room = await scenario.ada_client.create_room("other")
-    await forge(scenario.eve, victim, sender=own.sender)
+    await forge(scenario.eve, victim, sender=own.sender_id)
     await forge(scenario.eve, own, number=victim.position.sequence)
     await forge(scenario.ada, victim, frame="0" * 40)
     await forge(other_room, victim)
@@ -137,7 +137,7 @@ async def test_false_record_does_not_explain_a_withheld_frame(scenario: Scenario
     withheld, deleted, _ = [(await send(scenario.bob, text))[0] for text in "abc"]
     (own,) = await send(scenario.eve, "own")
     await deleted.delete()
-    await forge(scenario.eve, withheld, sender=own.sender)
+    await forge(scenario.eve, withheld, sender=own.sender_id)
     await scenario.node.broker.supervisor.running().conns.js.delete_message(STREAM, withheld.position.sequence)
     rejections: list[RejectedFrame] = []
     await scenario.ada.history(on_rejected=rejections.append)
@@ -146,7 +146,7 @@ async def test_false_record_does_not_explain_a_withheld_frame(scenario: Scenario
 
 async def test_only_the_senders_attachments_are_deleted(scenario: Scenario) -> None:
     room = scenario.bob
-    blobs = [await owner.blob(await owner.put_blob(io.BytesIO(b"x"), "file")) for owner in (room, room, scenario.eve)]
+    blobs = [await owner.put_blob(io.BytesIO(b"x"), "file") for owner in (room, room, scenario.eve)]
     receipt, *_ = await asyncio.gather(*[room.send_nowait("see", attachment=blob) for blob in blobs])
     first, _, _ = await scenario.ada.frame_messages(receipt)
     assert await first.delete(whole_frame=True) == 0

@@ -58,7 +58,7 @@ class Scenario:
         async with tail(await self.bob.room(room)) as reader:
             assert await reader.wait_for(len(texts) + 1) == [*texts, end]
         assert rejections(reader) == expected_rejections
-        assert {rejection.sender for rejection in reader.rejected} <= {self.ada.user, self.bob.user}
+        assert {rejection.sender_id for rejection in reader.rejected} <= {self.ada.user, self.bob.user}
 
 
 def rejections(reader: Tail) -> Rejections:

@@ -278,7 +278,7 @@ async def test_damaged_blob_fails_the_backup(endpoint: BusEndpoint, tmp_path: Pa
     async with endpoint.connect_as("ada") as ada:
         (tmp_path / "source").write_bytes(os.urandom(100_000))
         blob = await (await ada.create_room("ops")).put_blob(tmp_path / "source", "noise")
-        (data,) = endpoint.data_dir.glob(f"blobs/committed/*/{blob}/data")
+        (data,) = endpoint.data_dir.glob(f"blobs/committed/*/{blob.id}/data")
         data.write_bytes(with_flipped_bit(data.read_bytes(), 0))
         with pytest.raises(DataDamagedError):
             await fetch_backup(context_of(ada), tmp_path / "backup", ignore_progress)

@@ -55,7 +55,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> StoppedBus:
                 await bob.devices.set_recovery_code(CODE)
                 async with connect(endpoint.url, STOLEN) as laptop:
                     await (await laptop.room("hall")).send(TEXTS[0])
-                    blob = await (await laptop.room("hall")).put_blob(home / "plan", "plan")
+                    blob = (await (await laptop.room("hall")).put_blob(home / "plan", "plan")).id
                 await bob.devices.revoke(["laptop"])
                 await room.send(TEXTS[1])
             async with endpoint.connect_as("ada") as ada:

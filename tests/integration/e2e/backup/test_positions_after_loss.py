@@ -68,7 +68,7 @@ async def read(room: Room, since: Position) -> tuple[str, int]:
     reports: list[RejectedFrame] = []
     letters = [message.text async for message in room.messages(since, follow=False, on_rejected=reports.append)]
     assert all(isinstance(report.error, FrameMissingError) for report in reports)
-    return "".join(letters), sum(report.sender is None for report in reports)
+    return "".join(letters), sum(report.sender_id is None for report in reports)
 
 
 @pytest.mark.system

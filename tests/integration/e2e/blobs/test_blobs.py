@@ -43,7 +43,7 @@ async def test_round_trip(scenario: BlobScenario, tmp_path: Path, size: int, for
     data = os.urandom(size)
     (tmp_path / "source").write_bytes(data)
     source = tmp_path / "source" if form == "file" else io.BytesIO(data)
-    blob = await scenario.rooms["ada"].put_blob(source, "report.pdf", media_type="application/pdf")
+    blob = (await scenario.rooms["ada"].put_blob(source, "report.pdf", media_type="application/pdf")).id
     (info,) = await scenario.rooms["bob"].blobs()
     assert (info.id, info.name, info.size, info.handle) == (blob, "report.pdf", size, "ada")
     assert info.manifest.media_type == "application/pdf"
@@ -59,7 +59,7 @@ async def test_round_trip(scenario: BlobScenario, tmp_path: Path, size: int, for
 
 
 async def test_download_works_without_hard_links(scenario: BlobScenario, tmp_path: Path) -> None:
-    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"for the stick"), "a")
+    blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"for the stick"), "a")).id
 
     async def fetch() -> None:
         forbid_links()
@@ -79,11 +79,11 @@ async def test_download_works_without_hard_links(scenario: BlobScenario, tmp_pat
 
 async def test_identical_contents_get_different_ids(scenario: BlobScenario) -> None:
     room = scenario.rooms["ada"]
-    assert await room.put_blob(io.BytesIO(b"same"), "a") != await room.put_blob(io.BytesIO(b"same"), "a")
+    assert (await room.put_blob(io.BytesIO(b"same"), "a")).id != (await room.put_blob(io.BytesIO(b"same"), "a")).id
 
 
 async def test_listing_is_paginated(scenario: BlobScenario) -> None:
-    stored_ids = {await scenario.rooms["bob"].put_blob(io.BytesIO(b"x"), f"{n}") for n in range(5)}
+    stored_ids = {(await scenario.rooms["bob"].put_blob(io.BytesIO(b"x"), f"{n}")).id for n in range(5)}
     listed_ids, after = [], ""
     while True:
         _, _, body = await scenario.request("rex", "GET", f"?limit=2{after}")
@@ -117,7 +117,7 @@ REQUESTS: list[tuple[str, str, bytes]] = [
 
 
 async def test_non_member_gets_not_found(scenario: BlobScenario) -> None:
-    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"there"), "there")
+    blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"there"), "there")).id
     before = scenario.stored_files()
     for method, suffix, body in REQUESTS:
         for path in (suffix, suffix.replace(BLOB_ID, blob)):
@@ -259,7 +259,7 @@ async def test_digest_mismatch_discards_the_upload(scenario: BlobScenario) -> No
 
 
 async def test_range_requests(scenario: BlobScenario) -> None:
-    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"x" * 100), "x")
+    blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"x" * 100), "x")).id
     ciphertext = scenario.blob_dir(blob).joinpath("data").read_bytes()
     status, headers, body = await scenario.request("bob", "GET", f"/{blob}")
     assert (status, body, headers["Accept-Ranges"]) == (200, ciphertext, "bytes")
@@ -278,7 +278,7 @@ async def test_range_requests(scenario: BlobScenario) -> None:
 
 
 async def test_removed_member_loses_access(scenario: BlobScenario, tmp_path: Path) -> None:
-    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"x"), "x")
+    blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"x"), "x")).id
     room = scenario.rooms["bob"]
     await scenario.rooms["ada"].remove("bob")
     attempts: list[Awaitable[object]] = [
@@ -290,7 +290,7 @@ async def test_removed_member_loses_access(scenario: BlobScenario, tmp_path: Pat
     for attempt in attempts:
         with pytest.raises(NotFoundError):
             await attempt
-    later = await scenario.rooms["ada"].put_blob(io.BytesIO(b"y"), "y")
+    later = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"y"), "y")).id
     assert [info.name for info in await scenario.rooms["rex"].blobs()] == ["x", "y"]
     assert (await scenario.rooms["rex"].blob(later)).handle == "ada"
 

@@ -111,7 +111,7 @@ async def test_interrupted_upload_resumes(
         await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=first_progress)
     assert first_progress.updates[-1] == abort_at
     assert [path.stat().st_mode & 0o777 for path in (resume, *resume.iterdir())] == [0o700, 0o600]
-    blob = await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=progress)
+    blob = (await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=progress)).id
     assert progress.updates[0] in resume_offsets
     assert list_names(resume) == []
     await scenario.room.get_blob(blob, tmp_path / "target")
@@ -126,10 +126,10 @@ async def test_completed_upload_is_not_resent(scenario: Scenario, tmp_path: Path
         if done == size:
             shutil.copytree(resume, resume_copy)
 
-    blob = await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=copy_resume_state)
+    blob = (await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=copy_resume_state)).id
     assert list_names(resume) == []
     # Simulate a process that exited before it received the final response.
-    assert await scenario.room.put_blob(scenario.source, "x", resume=resume_copy, progress=progress) == blob
+    assert (await scenario.room.put_blob(scenario.source, "x", resume=resume_copy, progress=progress)).id == blob
     assert (progress.updates, list_names(resume_copy)) == ([], [])
     assert [info.id for info in await scenario.room.blobs()] == [blob]
 
@@ -141,7 +141,7 @@ async def test_changed_file_restarts_with_a_new_key(scenario: Scenario, tmp_path
         await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=AbortingProgress(at=ONE_PART))
     scenario.source.write_bytes(with_flipped_bit(scenario.data, 0))
     progress = AbortingProgress()
-    blob = await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=progress)
+    blob = (await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=progress)).id
     assert progress.updates[0] == 0
     await scenario.room.get_blob(blob, tmp_path / "target")
     assert (tmp_path / "target").read_bytes() == with_flipped_bit(scenario.data, 0)
@@ -166,7 +166,7 @@ async def test_upload_restarts_if_the_server_has_different_bytes(
         async with context_of(ada).api.stream("PATCH", upload % {"offset": "0"}, bytes(foreign_bytes)):
             pass
     progress = AbortingProgress()
-    blob = await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=progress)
+    blob = (await scenario.room.put_blob(scenario.source, "x", resume=resume, progress=progress)).id
     assert progress.updates[0] == 0
     await scenario.room.get_blob(blob, tmp_path / "target")
     assert (tmp_path / "target").read_bytes() == scenario.data
@@ -187,14 +187,14 @@ async def test_file_modified_during_upload_is_rejected(scenario: Scenario) -> No
 async def test_transfers_survive_a_daemon_restart(
     scenario: Scenario, start_daemon: StartDaemon, tmp_path: Path, method: str
 ) -> None:
-    first = await scenario.room.put_blob(scenario.source, "first")
+    first = (await scenario.room.put_blob(scenario.source, "first")).id
     upload_progress, download_progress = NotifyingProgress(at=ONE_PART), NotifyingProgress(at=1)
     put = asyncio.create_task(scenario.room.put_blob(scenario.source, "second", progress=upload_progress))
     get = asyncio.create_task(scenario.room.get_blob(first, tmp_path / "target", progress=download_progress))
     await upload_progress.reached.wait()
     await (scenario.daemon.kill() if method == "kill" else scenario.daemon.stop())
     await start_daemon(*scenario.bind_flags)
-    second = await put
+    second = (await put).id
     await get
     assert (tmp_path / "target").read_bytes() == scenario.data
     assert upload_progress.updates == sorted(upload_progress.updates)
@@ -215,13 +215,13 @@ async def test_upload_survives_an_outage_longer_than_the_request_timeout(
         await scenario.daemon.kill()
         await asyncio.wait([put], timeout=2)
         await start_daemon(*scenario.bind_flags)
-        blob_id = await put
+        blob_id = (await put).id
         assert [blob.id for blob in await room.blobs()] == [blob_id]
 
 
 @pytest.mark.system
 async def test_interrupted_download_resumes(scenario: Scenario, tmp_path: Path) -> None:
-    blob = await scenario.room.put_blob(scenario.source, "x")
+    blob = (await scenario.room.put_blob(scenario.source, "x")).id
     with pytest.raises(TransferAbortedError):
         await scenario.room.get_blob(blob, tmp_path / "target", progress=AbortingProgress(at=ONE_PART))
     assert list_names(tmp_path) == [f".target.{blob[:16]}.part", "data", "source"]
@@ -234,7 +234,7 @@ async def test_interrupted_download_resumes(scenario: Scenario, tmp_path: Path) 
 
 @pytest.mark.system
 async def test_corrupted_partial_download_is_detected(scenario: Scenario, tmp_path: Path) -> None:
-    blob = await scenario.room.put_blob(scenario.source, "x")
+    blob = (await scenario.room.put_blob(scenario.source, "x")).id
     with pytest.raises(TransferAbortedError):
         await scenario.room.get_blob(blob, tmp_path / "target", progress=AbortingProgress(at=ONE_PART))
     corrupt(tmp_path / f".target.{blob[:16]}.part")
@@ -254,14 +254,14 @@ async def test_full_server_disk_discards_the_upload(scenario: Scenario, tmp_path
         await scenario.room.put_blob(scenario.source, "x")
     assert scenario.stored_files() == []
     resource.prlimit(pid, resource.RLIMIT_FSIZE, limits)
-    blob = await scenario.room.put_blob(scenario.source, "x")
+    blob = (await scenario.room.put_blob(scenario.source, "x")).id
     await scenario.room.get_blob(blob, tmp_path / "target")
     assert (tmp_path / "target").read_bytes() == scenario.data
 
 
 @pytest.mark.system
 async def test_full_client_disk_is_reported(scenario: Scenario, tmp_path: Path) -> None:
-    blob = await scenario.room.put_blob(scenario.source, "x")
+    blob = (await scenario.room.put_blob(scenario.source, "x")).id
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (PART_SIZE, limits[1]))
     try:

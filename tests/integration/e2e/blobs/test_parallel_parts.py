@@ -37,7 +37,7 @@ async def store_and_fetch(proxy: UploadProxy, source: Path) -> Path:
     endpoint, target = BusEndpoint(proxy.url, source.parent), source.with_name("target")
     async with endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
-        blob = await room.put_blob(source, "x")
+        blob = (await room.put_blob(source, "x")).id
         assert [info.id for info in await room.blobs()] == [blob]
         await room.get_blob(blob, target)
     return target

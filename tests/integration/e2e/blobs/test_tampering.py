@@ -92,8 +92,8 @@ async def test_server_tampering_is_detected_and_leaves_no_file(
     scenario: BlobScenario, tmp_path: Path, tamper: Tamper, message: str
 ) -> None:
     room = scenario.rooms["ada"]
-    blob = await room.put_blob(io.BytesIO(os.urandom(3 * CHUNK_BYTES)), "a")
-    other = await room.put_blob(io.BytesIO(os.urandom(3 * CHUNK_BYTES)), "b")
+    blob = (await room.put_blob(io.BytesIO(os.urandom(3 * CHUNK_BYTES)), "a")).id
+    other = (await room.put_blob(io.BytesIO(os.urandom(3 * CHUNK_BYTES)), "b")).id
     tamper(scenario.blob_dir(blob), scenario.blob_dir(other))
     with pytest.raises(BlobInvalidError, match=message):
         await scenario.rooms["bob"].get_blob(blob, tmp_path / "target")
@@ -106,7 +106,7 @@ async def test_server_tampering_is_detected_and_leaves_no_file(
 
 async def test_reencrypted_content_is_detected(scenario: BlobScenario, tmp_path: Path) -> None:
     # A member with the key can encrypt other content, which a colluding server could serve under the same ID.
-    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"pay bob"), "order")
+    blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"pay bob"), "order")).id
     key = (await scenario.rooms["ada"].blob(blob)).key
     scenario.blob_dir(blob).joinpath("data").write_bytes(seal_chunks(key, b"pay eve", 0, final=True))
     with pytest.raises(BlobInvalidError, match="does not match the blob id"):
@@ -117,7 +117,7 @@ async def test_reencrypted_content_is_detected(scenario: BlobScenario, tmp_path:
 
 
 async def test_blob_is_bound_to_its_room(scenario: BlobScenario) -> None:
-    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"x"), "x")
+    blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"x"), "x")).id
     second = await scenario.clients["ada"].create_room("second")
     with pytest.raises(NotFoundError):
         await second.blob(blob)
@@ -129,7 +129,7 @@ async def test_blob_is_bound_to_its_room(scenario: BlobScenario) -> None:
 
 
 async def test_download_never_overwrites(scenario: BlobScenario, tmp_path: Path) -> None:
-    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"new"), "x")
+    blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"new"), "x")).id
     (tmp_path / "target").write_bytes(b"old")
     (tmp_path / "link").symlink_to(tmp_path / "nowhere")
     for name in ("target", "link", "data", "missing/target"):
@@ -153,7 +153,7 @@ def plant_pipe(path: Path, _victim: Path) -> None:
 
 @pytest.mark.parametrize("plant", [plant_symlink, plant_hard_link, plant_pipe])
 async def test_planted_partial_file_is_rejected(scenario: BlobScenario, tmp_path: Path, plant: Tamper) -> None:
-    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"secret"), "x")
+    blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"secret"), "x")).id
     (tmp_path / "precious").write_bytes(b"precious")
     plant(tmp_path / f".target.{blob[:16]}.part", tmp_path / "precious")
     with pytest.raises(InvalidInputError):
@@ -164,7 +164,7 @@ async def test_planted_partial_file_is_rejected(scenario: BlobScenario, tmp_path
 
 async def test_only_one_concurrent_download_to_a_path_succeeds(scenario: BlobScenario, tmp_path: Path) -> None:
     data = os.urandom(2_000_000)
-    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(data), "x")
+    blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(data), "x")).id
     downloads = (scenario.rooms[handle].get_blob(blob, tmp_path / "target") for handle in ("ada", "bob", "rex"))
     outcomes = await asyncio.gather(*downloads, return_exceptions=True)
     assert sum(isinstance(outcome, InvalidInputError) for outcome in outcomes) == 2

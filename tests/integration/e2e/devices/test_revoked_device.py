@@ -106,7 +106,7 @@ async def test_body_that_was_held_back_is_rejected(bus: SharedBus, theft: Theft,
 
 async def test_download_is_cut_off(theft: Theft) -> None:
     size = 32 << 20  # more than the sockets buffer
-    blob = await theft.admin_room.put_blob(io.BytesIO(bytes(size)), "large")
+    blob = (await theft.admin_room.put_blob(io.BytesIO(bytes(size)), "large")).id
     path = URL(f"/v1/rooms/{theft.admin_room.id}/blobs/{blob}")
     async with context_of(theft.thief).api.stream("GET", path) as response:
         await response.content.readexactly(1)
@@ -159,7 +159,7 @@ async def test_signal_is_rejected(bus: SharedBus, theft: Theft) -> None:
 
 @first_or_later
 async def test_manifest_is_rejected(theft: Theft, monkeypatch: pytest.MonkeyPatch) -> None:
-    earlier = await theft.thief_room.put_blob(io.BytesIO(b"earlier"), "earlier")
+    earlier = (await theft.thief_room.put_blob(io.BytesIO(b"earlier"), "earlier")).id
     await theft.revoke()
     stolen_key = theft.thief.identity.signing
     monkeypatch.setattr(blobs, "seal_manifest", lambda id_, body, _, *rest: seal_manifest(id_, body, stolen_key, *rest))

@@ -63,7 +63,7 @@ async def test_events_report_only_the_users_own_devices(bus: SharedBus, theft: T
         await theft.thief.devices.add("spare", random_identity())
         await bus.admin.devices.lock(theft.handle, keep=["first", "second"])
         received = [await first, await anext(events)]
-    assert [(event.kind, event.device, event.actor) for event in received] == [
+    assert [(event.kind, event.device_name, event.actor) for event in received] == [
         ("device_added", "spare", theft.handle),
         ("device_revoked", "spare", "ada"),
     ]

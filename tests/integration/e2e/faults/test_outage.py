@@ -58,7 +58,7 @@ async def test_responder_survives_a_daemon_crash(start_daemon: StartDaemon, data
             async for request in bob_room.requests():
                 if request.text == "first":
                     await daemon.kill()
-                await request.respond(request.data)
+                await request.reply(request.data)
 
         responder = asyncio.create_task(respond(await bob.room("ops")))
         await asyncio.sleep(0)

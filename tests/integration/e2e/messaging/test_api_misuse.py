@@ -121,8 +121,8 @@ async def test_invalid_reply_type_raises_in_the_responder(endpoint: BusEndpoint)
         async def respond() -> None:
             async for request in bob_room.requests():
                 with pytest.raises(InvalidInputError, match="not float"):
-                    await request.respond(21.5)  # type: ignore[arg-type]  # deliberate
-                await request.respond("21.5")
+                    await request.reply(21.5)  # type: ignore[arg-type]  # deliberate
+                await request.reply("21.5")
 
         responder = asyncio.create_task(respond())
         await bob_room.listen()  # wait for the subscription

@@ -47,7 +47,7 @@ async def test_readers_skip_expired_content_that_the_server_still_has(
                     f"{module}.FrameContent", lambda sent_at, *rest, age=age: FrameContent(sent_at - age * 1000, *rest)
                 )
             await ada.send(name)
-            blobs[name] = await ada.put_blob(io.BytesIO(b"x"), name)
+            blobs[name] = (await ada.put_blob(io.BytesIO(b"x"), name)).id
     await ada.send("new")
     assert await read(bob) == (["within the margin", "new"], ["within the margin"])
     with pytest.raises(NotFoundError, match="has expired"):
@@ -73,7 +73,7 @@ async def test_the_daemon_deletes_expired_blobs(
         await room.put_blob(io.BytesIO(b"x"), "new")
         monkeypatch.setattr(FileBlobStore, "finish_upload", finish_earlier)
         await other.put_blob(io.BytesIO(b"x"), "old")
-        old = await room.put_blob(io.BytesIO(b"x"), "old")
+        old = (await room.put_blob(io.BytesIO(b"x"), "old")).id
         assert scenario.blob_dir(old).exists()
         await room.set_retention(max_age=MAX_AGE, max_bytes=None)
         await eventually(lambda: not scenario.blob_dir(old).exists())

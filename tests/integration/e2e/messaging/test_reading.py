@@ -50,7 +50,7 @@ async def room(ada: Client, tmp_path: Path) -> Room:
 
 
 async def test_headers_arrive_and_are_encrypted(bus: BusEndpoint, room: Room) -> None:
-    blob = await room.blob(await room.put_blob(io.BytesIO(b"12345"), "secret-name.txt"))
+    blob = await room.put_blob(io.BytesIO(b"12345"), "secret-name.txt")
     room.send_nowait("plain")
     room.send_nowait({"a": [1]}, headers={"title": "secret-title"})
     room.send_nowait(Reading(celsius=21.5))

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from tests.support.clients import TIMEOUT
 from unibus import Room
 from unibus.client._signals.requests import Request
-from unibus.client._signals.rules import EphemeralMessage
+from unibus.client._signals.rules import Signal
 from unibus.client.messages import RejectedFrame
 
 
@@ -16,14 +16,14 @@ class SignalListener:
 
     def __init__(self, room: Room) -> None:
         self.rejected: asyncio.Queue[RejectedFrame] = asyncio.Queue()
-        self._signals: asyncio.Queue[EphemeralMessage] = asyncio.Queue()
+        self._signals: asyncio.Queue[Signal] = asyncio.Queue()
         self.task = asyncio.create_task(self._listen(room), name="signal-listener")
 
     async def _listen(self, room: Room) -> None:
         async for signal in room.signals(on_rejected=self.rejected.put_nowait):
             self._signals.put_nowait(signal)
 
-    async def next(self) -> EphemeralMessage:
+    async def next(self) -> Signal:
         async with asyncio.timeout(TIMEOUT):
             return await self._signals.get()
 
@@ -67,7 +67,7 @@ async def serve_requests(room: Room, *, silent: bool = False, decline: bool = Fa
             if decline:
                 await request.decline("ask tomorrow")
             elif not silent:
-                await request.respond(request.text.upper())
+                await request.reply(request.text.upper())
 
     task = asyncio.create_task(respond(), name="responder")
     try:

@@ -125,7 +125,7 @@ async def test_replayed_signal_is_rejected(scenario: Scenario) -> None:
         copy = await traffic.get()
         await scenario.publish(copy.data, by="ada")
         rejection = await listener.next_rejection()
-        assert (type(rejection.error), rejection.sender, rejection.sequence) == (FrameReplayedError, user("ada"), 0)
+        assert (type(rejection.error), rejection.sender_id, rejection.sequence) == (FrameReplayedError, user("ada"), 0)
 
 
 @pytest.mark.parametrize("age", [MAX_SIGNAL_AGE + 1, -MAX_SIGNAL_AGE - 1], ids=["old", "ahead"])
@@ -185,7 +185,7 @@ async def test_malformed_and_oversized_signals_are_rejected(scenario: Scenario) 
         assert isinstance((await listener.next_rejection()).error, FrameInvalidError)
         await scenario.publish(bytes(MAX_SIGNAL_FRAME_BYTES + 1))
         await scenario.publish(await scenario.seal(bytes(MAX_SIGNAL_BYTES + 1)))
-        assert (await listener.next_rejection()).sender == user("cyd")
+        assert (await listener.next_rejection()).sender_id == user("cyd")
         await scenario.publish(b"short")
         assert isinstance((await listener.next_rejection()).error, FrameInvalidError)
 
@@ -251,12 +251,12 @@ async def test_only_the_recipient_can_read_and_reply_to_a_request(scenario: Scen
         for_ada = signal_purpose(user("ada"))
         await scenario.publish(await scenario.seal(REPLY, request_id, b"1234", purpose=for_ada), to=user("ada"))
         rejection = await ada_listener.next_rejection()
-        assert (type(rejection.error), rejection.sender) == (FrameInvalidError, user("cyd"))
+        assert (type(rejection.error), rejection.sender_id) == (FrameInvalidError, user("cyd"))
         for parts in ((REPLY, secrets.token_bytes(ID_BYTES), b"1234"), (REPLY, request_id[:-1], b"1234")):
             await scenario.publish(await scenario.seal(*parts, by="bob", purpose=for_ada), by="bob", to=user("ada"))
         assert isinstance((await ada_listener.next_rejection()).error, FrameInvalidError)
         assert not request_task.done()
-        await (await next_request).respond("4711")
+        await (await next_request).reply("4711")
         assert await request_task == b"4711"
 
 

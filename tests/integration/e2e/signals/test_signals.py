@@ -44,7 +44,7 @@ async def test_signals_are_delivered_and_not_stored(endpoint: BusEndpoint) -> No
             await bob_room.signal("typing-so-nobody-stores-it")
             for listener in (ada_listener, rex_listener):
                 signal = await listener.next()
-                assert (signal.room, signal.sender, signal.handle) == (plans.id, user("bob"), "bob")
+                assert (signal.room_id, signal.sender_id, signal.handle) == (plans.id, user("bob"), "bob")
                 assert signal.text == "typing-so-nobody-stores-it"
             await plans.signal(b"\xff\x00")
             assert (await bob_listener.next()).data == (await rex_listener.next()).data == b"\xff\x00"

@@ -58,7 +58,7 @@ class _Subscription:
         files = {room_id: files_url(self.request, room_id) for room_id in self.topics}
 
         def on_rejected(rejection: RejectedFrame) -> None:
-            _log.warning("%s in %s: %s", rejection.summary, self.topics[rejection.room], rejection.error.message)
+            _log.warning("%s in %s: %s", rejection.summary, self.topics[rejection.room_id], rejection.error.message)
             rejections.append(rejection)
 
         async with aclosing(self.feed.messages(on_rejected, follow=self.follow)) as messages:
@@ -66,8 +66,8 @@ class _Subscription:
                 while rejections:
                     rejection = rejections.popleft()
                     await send(self.status("warning") | {"error": rejection.error.code, "message": rejection.summary})
-                event = events.describe_message(self.topics[message.room], message, files[message.room])
-                if message.device in self.client.directory.revoked_devices:
+                event = events.describe_message(self.topics[message.room_id], message, files[message.room_id])
+                if message.device_revoked:
                     event["revoked"] = True
                 if self.matches(event):
                     await send(event)

@@ -30,10 +30,10 @@ async def _upload(call: Call) -> str:
             async for chunk in call.request.content.iter_chunked(CHUNK_BYTES):
                 await asyncio.to_thread(file.write, chunk)
             file.seek(0)
-            blob_id = await room.put_blob(file, name, media_type=mimetypes.guess_type(name)[0], progress=progress)
+            blob = await room.put_blob(file, name, media_type=mimetypes.guess_type(name)[0], progress=progress)
     except OSError as error:
         raise StorageUnavailableError(f"cannot write a temporary file: {describe_os_error(error)}") from error
-    return blob_id
+    return blob.id
 
 
 @routes.get("/api/rooms/{room}/files/{blob}")

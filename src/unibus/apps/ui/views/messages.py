@@ -141,7 +141,7 @@ def source_view(message: Message) -> SourceView:
 
 def is_incoming(message: Message, user: str) -> bool:
     """Return whether a message is news to `user`. Of their own messages, only alerts and those of bots are."""
-    return message.sender != user or message.bot or not _ALERT_HEADERS.isdisjoint(message.headers)
+    return message.sender_id != user or message.bot or not _ALERT_HEADERS.isdisjoint(message.headers)
 
 
 def mentions_user(message: Message, handle: str) -> bool:
@@ -157,19 +157,19 @@ def message_views(messages: list[Message], client: Client) -> list[MessageView]:
 
 
 def _message_view(message: Message, client: Client, handles: set[str], *, literal: bool) -> MessageView:
-    mine, incoming = message.sender == client.user, is_incoming(message, client.user)
+    mine, incoming = message.sender_id == client.user, is_incoming(message, client.user)
     body = render_body(message.data, message.content_type, literal=literal)
     return MessageView(
         id=message.id,
         position=str(message.position),
         draft=message.headers.get(ID_HEADER) if mine else None,
-        sender=message.sender,
-        device=message.device.nkey,
+        sender=message.sender_id,
+        device=message.device_id,
         handle=message.handle,
         mine=mine,
         incoming=incoming,
         mentions_me=incoming and mentions_user(message, client.directory.handle_of(client.user)),
-        revoked=not client.directory.is_active(message.sender),  # the handle may now belong to someone else
+        revoked=not client.directory.is_active(message.sender_id),  # the handle may now belong to someone else
         bot=message.bot,
         at=message.sent_at.timestamp(),
         html=mark_mentions(body.html, handles),

@@ -74,7 +74,7 @@ async def harness(tmp_path: Path) -> AsyncIterator[BlobHarness]:
         async with endpoint.connect_as("ada") as ada:
             room = await ada.create_room("ops")
             blob = await room.put_blob(source, "source")
-            yield BlobHarness(daemon, ada.id, f"/v1/rooms/{room.id}/blobs/{blob}")
+            yield BlobHarness(daemon, ada.id, f"/v1/rooms/{room.id}/blobs/{blob.id}")
     finally:
         await daemon.stop()
 

@@ -51,7 +51,7 @@ async def start_testbed(directory: Path) -> AsyncIterator[Testbed]:
         sender, receiver = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(2))
         await create_bus(url, sender, (data / TOKEN_FILE).read_text().strip(), "sender")
         admin = await enter(connect(url, sender))
-        await admin.add_user("receiver", receiver.card())
+        await admin.admin.add_user("receiver", receiver.card())
         yield Testbed(
             directory,
             url,

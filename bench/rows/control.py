@@ -5,6 +5,7 @@ import time
 from base64 import b64encode
 from collections.abc import AsyncGenerator
 
+from tests.support.internals import directory_of
 from yarl import URL
 
 from bench.harness import Case, Metric, Sample, Variant
@@ -39,7 +40,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 
 
 async def _read(testbed: Testbed, count: int) -> Sample:
-    head = testbed.sender.directory.head.sequence
+    head = directory_of(testbed.sender).head.sequence
     url = URL(testbed.url) / "v1/directory/records" % {"after": str(head)}
     key, bus, now = testbed.sender.identity.signing, testbed.sender.id, int(time.time())
     node_nonce = await fetch_nonce(url)
@@ -79,7 +80,7 @@ async def _append(testbed: Testbed, count: int) -> Sample:
 
 def _create_room_request(client: Client, number: int) -> tuple[str, bytes]:
     signer = RecordSigner(client.identity, int(time.time()), os.urandom)
-    room, change = signer.create_room(client.directory, f"room {number}", "shared")
+    room, change = signer.create_room(directory_of(client), f"room {number}", "shared")
     sealed = {user: b64u(key) for user, key in change.sealed.items()}
     return f"v1/rooms/{room}/records", AppendRequest(
         record=change.record.decode(), sealed=sealed

@@ -64,7 +64,7 @@ async def _unibus(nodes: LocalNodes, bus: Client, numbers: Iterator[int]) -> Sam
 
     async def add_user() -> bool:
         try:
-            await bus.add_user(f"user-{next(numbers)}", Identity.from_secret(secrets.token_bytes(32)).card())
+            await bus.admin.add_user(f"user-{next(numbers)}", Identity.from_secret(secrets.token_bytes(32)).card())
         except UnibusError:
             return False
         return True

@@ -99,7 +99,7 @@ async def _subscribed_room(testbed: Testbed, receivers: int) -> AsyncIterator[tu
     async with AsyncExitStack() as stack:
         for number in range(receivers):
             identity = Identity.from_secret(secrets.token_bytes(32))
-            await testbed.sender.add_user(f"reader-{receivers}-{number}", identity.card())
+            await testbed.sender.admin.add_user(f"reader-{receivers}-{number}", identity.card())
             await room.add(identity.device.nkey)
             bus = await stack.enter_async_context(connect(testbed.url, identity))
             readers.append(asyncio.create_task(_read(await bus.room(room.id), counter)))

@@ -15,9 +15,9 @@ from bench.support.http_load import encode_request, request_rate
 from bench.support.ntfy import run_ntfy
 from bench.support.processes import peak_memory_bytes, run_server
 from bench.testbed import Testbed
-from unibus import new_identity
 from unibus.apps.gateway.tokens import Token, TokenStore
 from unibus.deploy.ports import free_ports
+from unibus.profiles import new_identity
 
 CONCURRENCY = 32
 BODY = b"x" * 128
@@ -26,7 +26,7 @@ BODY = b"x" * 128
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     directory, (port,) = testbed.directory, free_ports(1)
     identity, state = directory / "gateway.nk", directory / "gateway.state"
-    await testbed.sender.add_user("gateway", new_identity(identity).card())
+    await testbed.sender.admin.add_user("gateway", new_identity(identity).card())
     room = await testbed.sender.create_room("ops")
     await room.add("gateway")
     token = TokenStore(Path(f"{state}.gateway-tokens")).add(Token(name="bench", write={"ops": room.id}))

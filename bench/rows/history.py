@@ -10,7 +10,8 @@ from bench.plan import Plan
 from bench.support.commands import CommandLine
 from bench.support.processes import daemon, make_directory
 from bench.testbed import Testbed
-from unibus import Room, connect, create_bus
+from unibus import Room, connect
+from unibus.client.setup.bootstrap import create_bus
 from unibus.server.data_dir import TOKEN_FILE
 
 PAGE = 50

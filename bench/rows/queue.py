@@ -16,14 +16,15 @@ from bench.support import queue_workers
 from bench.support.processes import run_until_ready
 from bench.support.queue_workers import QUEUE, STREAM, SUBJECT
 from bench.testbed import Testbed
-from unibus import Room, new_identity
+from unibus import Room
+from unibus.profiles import new_identity
 
 SLOW_JOB_SECONDS = 0.1
 CONCURRENCIES = (1, 16)
 
 
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
-    await testbed.sender.add_user("worker", new_identity(testbed.directory / "worker.nk").card())
+    await testbed.sender.admin.add_user("worker", new_identity(testbed.directory / "worker.nk").card())
     nats = testbed.synced.publisher
     await nats.jetstream().add_stream(
         StreamConfig(name=STREAM, subjects=[SUBJECT], retention=RetentionPolicy.WORK_QUEUE)

@@ -8,6 +8,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support.internals import directory_of
+
 from bench.harness import Case, Metric, Sample, Variant, percentile
 from bench.plan import Plan
 from bench.support.datasets import build_bus, build_room, prepare_bus, write_store
@@ -44,7 +46,9 @@ BuildChange = Callable[[Client, Identity, str], Awaitable[SignedChange]]
 
 async def _revoke(client: Client, victim: Identity, _room: str) -> SignedChange:
     return (
-        context_of(client).writer.signer().sign_directory_record(client.directory, UserRevoke(user=victim.device.nkey))
+        context_of(client)
+        .writer.signer()
+        .sign_directory_record(directory_of(client), UserRevoke(user=victim.device.nkey))
     )
 
 
@@ -53,7 +57,9 @@ async def _remove(client: Client, victim: Identity, room: str) -> SignedChange:
     return (
         context_of(client)
         .writer.signer()
-        .remove(state, client.directory, await context_of(client).keyring.get_current_key(state), victim.device.nkey)
+        .remove(
+            state, directory_of(client), await context_of(client).keyring.get_current_key(state), victim.device.nkey
+        )
     )
 
 
@@ -63,7 +69,7 @@ async def _demote(client: Client, victim: Identity, room: str) -> SignedChange:
         .writer.signer()
         .sign_room_record(
             context_of(client).replica.rooms[room],
-            client.directory,
+            directory_of(client),
             RoomSetRole(user=victim.device.nkey, role="reader"),
         )
     )
@@ -73,7 +79,7 @@ async def _archive(client: Client, _victim: Identity, room: str) -> SignedChange
     return (
         context_of(client)
         .writer.signer()
-        .sign_room_record(context_of(client).replica.rooms[room], client.directory, RoomArchive())
+        .sign_room_record(context_of(client).replica.rooms[room], directory_of(client), RoomArchive())
     )
 
 
@@ -155,15 +161,17 @@ async def measure_device_disconnect(busy: BusyBus, victim: Identity, room: str) 
 
     def sign(device: Identity, body: StrictModel | None) -> SignedChange:
         assert body is not None
-        return RecordSigner(device, int(time.time()), secrets.token_bytes).sign_directory_record(client.directory, body)
+        return RecordSigner(device, int(time.time()), secrets.token_bytes).sign_directory_record(
+            directory_of(client), body
+        )
 
     async def revoke(_client: Client, _victim: Identity, _room: str) -> SignedChange:
-        return sign(second, UserKeys(second).revoke_others(client.directory, (), secrets.token_bytes(SEED_BYTES)))
+        return sign(second, UserKeys(second).revoke_others(directory_of(client), (), secrets.token_bytes(SEED_BYTES)))
 
     async with open_api(busy, victim) as api:
         for name, device in ((FIRST_DEVICE_NAME, victim), ("second", second)):
             card = create_device_card(device, client.id, victim.device.nkey)
-            change = sign(victim, UserKeys(victim).add_device(client.directory, card, name))
+            change = sign(victim, UserKeys(victim).add_device(directory_of(client), card, name))
             await api.append(change.log, change.record, change.sealed)
             await context_of(client).replica.sync_directory()
     async with open_api(busy, second) as api:

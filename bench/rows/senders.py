@@ -60,7 +60,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 
 async def _add_user(testbed: Testbed, handle: str) -> Identity:
     identity = Identity.from_secret(os.urandom(32))
-    await testbed.sender.add_user(handle, identity.card())
+    await testbed.sender.admin.add_user(handle, identity.card())
     return identity
 
 

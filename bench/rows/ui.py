@@ -17,10 +17,11 @@ from bench.harness import MEGABYTE, Case, Metric, Sample, Variant, percentile
 from bench.plan import Plan
 from bench.support.processes import resident_bytes
 from bench.testbed import Testbed
-from unibus import Profile, Room, new_identity
+from unibus import Profile, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.server import serve_ui
+from unibus.profiles import new_identity
 
 RATE = 1000  # messages per second
 BATCH = 10
@@ -69,7 +70,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 
 async def _fill(testbed: Testbed, name: str, messages: int) -> tuple[Room, Profile]:
     profile = Profile(name, testbed.url, testbed.directory / f"{name}.nk")
-    await testbed.sender.add_user(name, new_identity(profile.identity).card())
+    await testbed.sender.admin.add_user(name, new_identity(profile.identity).card())
     room = await testbed.sender.create_room(name)
     await room.add(name)
     for number in range(messages):

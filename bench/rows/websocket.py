@@ -44,7 +44,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 async def _connect(testbed: Testbed, stack: AsyncExitStack, transport: str) -> Client:
     """Connect a new user whose state file remembers `transport` as the one that works."""
     identity, path = Identity.from_secret(secrets.token_bytes(32)), testbed.directory / f"{transport}.state"
-    await testbed.sender.add_user(transport, identity.card())
+    await testbed.sender.admin.add_user(transport, identity.card())
     state = TrustStore(path)
     state.pin_bus(testbed.sender.id)
     state.record_fallback(time.time(), websocket=transport == "websocket")

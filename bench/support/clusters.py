@@ -8,8 +8,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from bench.support.processes import Server, run_nats, wait_healthy
-from unibus import Client, Identity, connect, create_bus
+from unibus import Client, Identity, connect
 from unibus.cli.cluster.local_nodes import LocalNodes, local_nodes
+from unibus.client.setup.bootstrap import create_bus
 from unibus.deploy.local import client_ca_path, data_dir
 from unibus.deploy.ports import free_nodes, free_ports
 from unibus.server.data_dir import TOKEN_FILE

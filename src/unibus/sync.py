@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 import unibus
+from unibus import _facade
 from unibus._util.tasks import cancel_tasks
 from unibus.errors import InvalidInputError
 
@@ -100,15 +101,15 @@ class Client:
         """Open the direct room with a user, creating it if necessary."""
         return Room(self, self.run(self.aio.direct(handle)))
 
-    def invitations(self) -> list[unibus.Invitation]:
+    def invitations(self) -> list[unibus.RoomInvitation]:
         """Fetch the unanswered invitations to rooms."""
         return self.run(self.aio.invitations())
 
-    def accept(self, invitation: unibus.Invitation | str) -> "Room":
+    def accept(self, invitation: unibus.RoomInvitation | str) -> "Room":
         """Accept an invitation, which may be given by its room's name or id."""
         return Room(self, self.run(self.aio.accept(invitation)))
 
-    def decline(self, invitation: unibus.Invitation | str) -> None:
+    def decline(self, invitation: unibus.RoomInvitation | str) -> None:
         """Decline an invitation, which may be given by its room's name or id."""
         self.run(self.aio.decline(invitation))
 
@@ -190,7 +191,7 @@ class Room:
         return Queue(self.client, self.aio.queue(name, workers=workers))
 
     def messages(
-        self, since: unibus.StartPosition = "now", *, timeout: float | None = None, **options: Any
+        self, since: _facade.StartPosition = "now", *, timeout: float | None = None, **options: Any
     ) -> Generator[unibus.Message, None, None]:
         """Read messages in order.
 
@@ -231,7 +232,7 @@ class Queue:
         aio: The asyncio queue.
     """
 
-    def __init__(self, client: Client, queue: unibus.Queue) -> None:
+    def __init__(self, client: Client, queue: unibus.queues.Queue) -> None:
         self._client = client
         self.aio = queue
 
@@ -250,7 +251,7 @@ class Queue:
                 cancelled, so after a timeout or a lost lease it runs to its end, and its result is dropped.
             concurrency: The number of threads.
             stop: Once it is set, take no more jobs, and return when the running ones have ended.
-            **options: See `unibus.Queue.work`.
+            **options: See `unibus.queues.Queue.work`.
         """
 
         async def work(threads: ThreadPoolExecutor) -> None:
@@ -271,14 +272,14 @@ class Queue:
         with ThreadPoolExecutor(max(1, concurrency), "unibus job") as threads:
             self._client.run(work(threads))
 
-    def jobs(self) -> list[unibus.Job]:
+    def jobs(self) -> list[unibus.queues.Job]:
         """List the jobs that are not done, in the room's order."""
 
-        async def collect() -> list[unibus.Job]:
+        async def collect() -> list[unibus.queues.Job]:
             return [job async for job in self.aio.jobs()]
 
         return self._client.run(collect())
 
-    def retry(self, *jobs: unibus.Job) -> list[unibus.Job]:
-        """Give failed jobs a new set of attempts, and return those that were retried; see `unibus.Queue.retry`."""
+    def retry(self, *jobs: unibus.queues.Job) -> list[unibus.queues.Job]:
+        """Give failed jobs a new set of attempts, and return those that were retried; see `Queue.retry`."""
         return self._client.run(self.aio.retry(*jobs))

@@ -15,7 +15,7 @@ from typing import Self
 import pytest
 
 import unibus
-from unibus import sync
+from unibus import _facade, sync
 from unibus._util.platforms import require_server_support
 from unibus.deploy.ports import free_ports
 from unibus.server.daemon.child import ChildDaemon, stop_daemons
@@ -50,10 +50,10 @@ class TemporaryBus:
         with ExitStack() as stack:
             stack.callback(self.stop)
             self.start()
-            identity = unibus.new_identity(self.profile(admin).identity)
+            identity = unibus.profiles.new_identity(self.profile(admin).identity)
             token = (self._directory / "data" / "bootstrap-token").read_text()
             with ThreadPoolExecutor(1) as thread:  # this thread may already have an event loop
-                thread.submit(asyncio.run, unibus.create_bus(self.url, identity, token, admin)).result()
+                thread.submit(asyncio.run, _facade.create_bus(self.url, identity, token, admin)).result()
             self._admin = stack.enter_context(sync.connect(profile=self.profile(admin)))
             self.room = self._admin.create_room(self._room_name)
             for handle in others:
@@ -72,7 +72,7 @@ class TemporaryBus:
     def add_user(self, handle: str) -> unibus.Profile:
         """Add a user to the bus, but not to the room, and return their settings."""
         profile = self.profile(handle)
-        self._admin.run(self._admin.aio.add_user(handle, unibus.new_identity(profile.identity).card()))
+        self._admin.run(self._admin.aio.admin.add_user(handle, unibus.profiles.new_identity(profile.identity).card()))
         return profile
 
     @contextmanager

@@ -30,6 +30,7 @@ from unibus.client.messages import Bookmark
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import CARD_TYP, check_card_version, read_card
+from unibus.crypto.invites import read_token
 from unibus.crypto.recovery import read_recovery_code
 from unibus.errors import InvalidInputError, KeyStoreError, UpgradeRequiredError
 
@@ -54,7 +55,7 @@ def use_state(home: Path, meanwhile: Change) -> None:
 def use_profile(_home: Path, meanwhile: Change) -> None:
     draft_profile("work", identity=WORK.identity)
     meanwhile()
-    unibus.save_profile(WORK)
+    unibus.profiles.save_profile(WORK)
 
 
 def use_cursor(home: Path, meanwhile: Change) -> None:
@@ -215,21 +216,21 @@ def test_browser_cannot_add_members_to_the_device_file(tmp_path: Path) -> None:
 
 
 def test_newer_profile_affects_no_other(tmp_path: Path) -> None:
-    unibus.save_profile(replace(WORK, name="default", identity=Path("/default.nk")))
-    unibus.save_profile(WORK)
+    unibus.profiles.save_profile(replace(WORK, name="default", identity=Path("/default.nk")))
+    unibus.profiles.save_profile(WORK)
     (tmp_path / "unibus/profiles/default.json").write_text('{"version": 2}')
-    assert unibus.list_profiles() == [WORK]
-    assert unibus.resolve_profile("work") == unibus.resolve_profile(identity=WORK.identity) == WORK
+    assert unibus.profiles.list_profiles() == [WORK]
+    assert unibus.profiles.resolve_profile("work") == unibus.profiles.resolve_profile(identity=WORK.identity) == WORK
     assert draft_profile(None).name == "default-2"
     with pytest.raises(UpgradeRequiredError):
-        unibus.resolve_profile()
+        unibus.profiles.resolve_profile()
 
 
 def load_identity_text(text: str) -> None:
     path = Path(os.environ["XDG_CONFIG_HOME"], "id.nk")
     path.touch(0o600)
     path.write_text(text)
-    unibus.load_identity(path)
+    unibus.profiles.load_identity(path)
 
 
 NEWER_CARD = jws.sign(identity("ada").signing, CARD_TYP, b'{"v":2}').decode()
@@ -238,9 +239,9 @@ NEWER_CARD = jws.sign(identity("ada").signing, CARD_TYP, b'{"v":2}').decode()
 @pytest.mark.parametrize(
     ("parse", "text"),
     [
-        (unibus.read_token, "unibus2.SECRET"),
-        (unibus.read_token, "unibus device link unibus-link2.SECRET"),
-        (unibus.read_token, " unibus join unibus10.SECRET.a.b\n"),
+        (read_token, "unibus2.SECRET"),
+        (read_token, "unibus device link unibus-link2.SECRET"),
+        (read_token, " unibus join unibus10.SECRET.a.b\n"),
         (unibus.Identity.from_seed, "unibus-identity-v2.SECRET"),
         (load_identity_text, "unibus-identity-v2.SECRET"),
         (read_recovery_code, "UNIBUS2.SECRET"),

@@ -12,8 +12,8 @@ from tests.support.builders import first_identity, identity
 from tests.support.directories import read_tree
 from tests.support.internals import context_of
 from tests.support.users import add_users, create_test_bus
-from unibus import Client, Message, Room, StartPosition, connect
-from unibus.client.messages import Position, RejectedFrame
+from unibus import Client, Message, Room, connect
+from unibus.client.messages import Position, RejectedFrame, StartPosition
 
 TIMEOUT = 30.0  # seconds
 

@@ -18,6 +18,7 @@ from unibus import Client, Room, connect
 from unibus.client._http.api import JSON_HEADERS
 from unibus.client._logs.changes import RecordSigner, SignedChange
 from unibus.client._logs.user_keys import UserKeys
+from unibus.client._membership.devices import recover
 from unibus.crypto.devices import SEED_BYTES, DeviceCard, create_device_card
 from unibus.crypto.identity import Identity
 from unibus.errors import RateLimitedError, UnknownUserError
@@ -104,7 +105,7 @@ class Theft:
     thief_room: Room
 
     async def revoke(self) -> None:
-        assert (await self.owner.devices.revoke([self.stolen])).complete
+        assert (await self.owner.devices.revoke(self.stolen)).complete
 
 
 @asynccontextmanager
@@ -113,7 +114,7 @@ async def stage_theft(
 ) -> AsyncIterator[Theft]:
     """Add a new user with two devices. With `first`, the thief has the one whose key is the user's id."""
     handle, identities = f"user-{secrets.token_hex(4)}", (random_identity(), random_identity())
-    await admin.add_user(handle, identities[0].card(), role)
+    await admin.admin.add_user(handle, identities[0].card(), role)
     room = await admin.create_room(f"room of {handle}")
     await room.add(handle, "owner")
     async with connect(owner_url, identities[0], ca=ca) as client:
@@ -163,5 +164,5 @@ async def race_recovery(
     async with connect(",".join(urls), thief, ca=ca) as client:
         api, thief_log = context_of(client).api, context_of(client).replica
         before_each_append(recovery, attack, patch)
-        await recovery.devices.recover("recovered", random_identity())
+        await recover(context_of(recovery), "recovered", random_identity())
     return winners

@@ -54,7 +54,7 @@ async def populate_bus(endpoint: BusEndpoint, home: Path) -> SourceBus:
         async with tail(await eve.room("hall")) as reader:
             await reader.wait_for(5)
         await room.remove("eve")
-        await ada.revoke_user("mal")
+        await ada.admin.revoke_user("mal")
         await room.send("without eve")
         async with endpoint.connect_as("bob", states / "bob") as bob, tail(await bob.room("hall")) as reader:
             await reader.wait_for(6)

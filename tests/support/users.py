@@ -5,7 +5,7 @@ import time
 from contextlib import AsyncExitStack
 
 from tests.support.builders import first_identity, identity, move_to_device
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of
 from unibus import Client
 from unibus.client._http.api import ControlApi
 from unibus.client.setup.bootstrap import create_bus
@@ -30,7 +30,7 @@ async def add_users(admin: Client, *names: str, role: Role = "member", single_de
     """Add users who then connect with `identity(name)`. Nothing else may write to the directory meanwhile."""
     for name in names:
         if single_device:
-            await admin.add_user(name, first_identity(name).card(), role)
+            await admin.admin.add_user(name, first_identity(name).card(), role)
         else:
             await add_moved_user(admin, name, first_identity(name), identity(name), role)
 
@@ -38,8 +38,8 @@ async def add_users(admin: Client, *names: str, role: Role = "member", single_de
 async def add_moved_user(admin: Client, handle: str, first: Identity, second: Identity, role: Role = "member") -> None:
     """Like `add_users`, for one user with the given devices."""
     context = context_of(admin)
-    await admin.add_user(handle, first.card(), role)
-    await _move(str(context.api.url), context.api.tls, admin.id, admin.directory.head, first, second)
+    await admin.admin.add_user(handle, first.card(), role)
+    await _move(str(context.api.url), context.api.tls, admin.id, directory_of(admin).head, first, second)
     await context.replica.sync_directory()
 
 

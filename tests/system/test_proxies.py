@@ -26,12 +26,12 @@ from tests.support.builders import identity
 from tests.support.cli import UNIBUS, CliDaemon, CliUser, CommandResult, interrupt
 from tests.support.clients import BusEndpoint
 from tests.support.gateway import run_gateway
-from tests.support.internals import context_of
+from tests.support.internals import context_of, state_of
 from tests.support.node_options import node_options
 from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
 from tests.support.user_manager import wait_until
-from unibus import connect, load_identity
+from unibus import connect
 from unibus._errors import DataDamagedError
 from unibus.client._blobs import upload
 from unibus.client._blobs.source import PART_SIZE
@@ -39,6 +39,7 @@ from unibus.deploy.health import parse_health
 from unibus.deploy.ports import free_ports
 from unibus.errors import ConstraintError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
+from unibus.profiles import load_identity
 from unibus.server.backup import export
 from unibus.server.backup.verify import verify
 from unibus.server.daemon.conversion import convert
@@ -413,7 +414,7 @@ async def test_rotation_in_a_full_room(site: Site, store: str) -> None:
             await room.send("new key")
         async with connect(site.url, users[0], ca=site.authority.ca) as member:
             room = await member.room(full.id)
-            assert (len(room.members), room.state.epoch.number) == (MAX_ROOM_MEMBERS, 3)
+            assert (len(room.members), state_of(room).epoch.number) == (MAX_ROOM_MEMBERS, 3)
             assert (await room.history(1))[0].text == "new key"
 
 
@@ -442,13 +443,13 @@ async def test_slow_backup_shows_progress_and_typed_errors(
         await BusEndpoint(f"http://127.0.0.1:{site.http_port}", site.home / "data").bootstrap()
         async with connect(site.url, identity("ada"), ca=site.authority.ca) as ada:
             blob = await (await ada.create_room("ops")).put_blob(io.BytesIO(b"data"), "file")
-            assert await ada.backup(site.home / "backup", progress=progress) > 0
+            assert await ada.admin.backup(site.home / "backup", progress=progress) > 0
             monkeypatch.setattr(export, "verify", verify)
             seen.clear()
             (data,) = site.home.glob(f"data/blobs/*/*/{blob.id}/data")
             data.write_bytes(bytes(data.stat().st_size))
             with pytest.raises(DataDamagedError, match="run `unibus verify`"):
-                await ada.backup(site.home / "damaged", progress=progress)
+                await ada.admin.backup(site.home / "damaged", progress=progress)
 
 
 async def test_upload_outlasts_slow_hashing(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:

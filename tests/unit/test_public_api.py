@@ -5,7 +5,7 @@ import pytest
 import unibus
 
 
-@pytest.mark.parametrize("name", unibus.__all__)
+@pytest.mark.parametrize("name", vars(unibus)["__all__"])
 def test_export_is_available(name: str) -> None:
     assert getattr(unibus, name) is not None
     assert name in dir(unibus)
@@ -13,4 +13,4 @@ def test_export_is_available(name: str) -> None:
 
 def test_unknown_name_raises_attribute_error() -> None:
     with pytest.raises(AttributeError, match="no attribute 'disconnect'"):
-        _ = unibus.disconnect
+        _ = unibus.disconnect  # type: ignore[attr-defined]  # mypy reports this comment if it accepts any name

@@ -60,7 +60,7 @@ class CliContext:
         from unibus.cli.log_handler import configure_logging
 
         configure_logging()  # for warnings about them
-        return unibus.resolve_profile(self.profile_name, **self.overrides)
+        return unibus.profiles.resolve_profile(self.profile_name, **self.overrides)
 
     @property
     def url(self) -> str:
@@ -88,7 +88,7 @@ class CliContext:
 
     def load_identity(self) -> "Identity":
         """Load the identity from its file."""
-        return unibus.load_identity(self.identity_path)
+        return unibus.profiles.load_identity(self.identity_path)
 
     def print_result(self, value: object, *lines: str) -> None:
         """Print `value` with --json, otherwise `lines`."""

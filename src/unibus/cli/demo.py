@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._facade import state_of
 from unibus._util.platforms import require_server_support
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run
@@ -116,8 +117,8 @@ async def _run_scenario(reporter: StepReporter, url: str, home: Path) -> None:
     reporter.step(f"alice creates bus {bus_id[:12]}… with the bootstrap token")
     async with AsyncExitStack() as stack:
         alice_client = await stack.enter_async_context(connect(url, alice, bus=bus_id))
-        await alice_client.add_user("bob", bob.card())
-        await alice_client.add_user("carol", carol.card())
+        await alice_client.admin.add_user("bob", bob.card())
+        await alice_client.admin.add_user("carol", carol.card())
         reporter.step("alice adds bob and carol to the bus", ok=len(await alice_client.users()) == 3)
         room = await alice_client.create_room("ops")
         await room.add("bob")
@@ -156,7 +157,7 @@ async def _remove_member(reporter: StepReporter, room: "Room", bob_room: "Room",
     try:
         await asyncio.sleep(0.1)
         await room.remove("carol")
-        reporter.step("alice removes carol: the room has a new key", ok=room.state.epoch.number == 2)
+        reporter.step("alice removes carol: the room has a new key", ok=state_of(room).epoch.number == 2)
         reader_error = await _catch_not_found(asyncio.wait_for(reader, 5))
         reporter.step("carol is disconnected from the room immediately", ok=reader_error is not None)
     finally:

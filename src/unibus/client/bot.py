@@ -26,6 +26,7 @@ from unibus.client._backoff import backoff_delays
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
 from unibus.client._bots.policy import DEFAULT_HANDLER_TIMEOUT, AllowList, explain_command_age, explain_earlier
 from unibus.client._config.profiles import Profile, resolve_profile
+from unibus.client._internals import directory_of, state_of
 from unibus.client._queues.queue import check_queue_name
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
@@ -224,7 +225,7 @@ class Bot:
                 async with connect(profile=settings, bot=True) as self._client:
                     has_connected = True
                     for allow in (self._allow, *(allow for _, allow in self._commands.values())):
-                        allow.check_handles(self._client.directory)
+                        allow.check_handles(directory_of(self._client))
                     self._first_run = await asyncio.to_thread(
                         _record_first_run, settings.state_path, self._name, started
                     )
@@ -244,7 +245,7 @@ class Bot:
         if self._request_handler is not None:
             # The workers report their own errors.
             await asyncio.gather(*(room.listen() for room in rooms), return_exceptions=True)
-        handle = self.client.directory.handle_of(self.client.user)
+        handle = directory_of(self.client).handle_of(self.client.user_id)
         log.info("running as %s in %s", handle, ", ".join(room.name for room in rooms) or "no rooms yet")
         on_ready()
         await wait_first(self._follow_events(), self._retry_invalid_rooms())
@@ -252,7 +253,7 @@ class Bot:
     async def _follow_events(self) -> None:
         async with aclosing(self.client.events(on_invalid=lambda *_: self._log_failed.set())) as events:
             async for event in events:
-                if event.user_id == self.client.user and event.kind != "deleted":
+                if event.user_id == self.client.user_id and event.kind != "deleted":
                     await self._start_workers()
 
     async def _retry_invalid_rooms(self) -> None:
@@ -263,11 +264,13 @@ class Bot:
             await self._start_workers()
 
     async def _start_workers(self) -> list[Room]:
-        rooms = [room for room in await self._select_rooms() if not room.state.archived]
+        rooms = [room for room in await self._select_rooms() if not room.archived]
         for room in rooms:
             if self._message_handlers or self._commands:
                 self._workers.ensure(self._read_messages, room)
-            if self._request_handler is not None and room.state.may_write(self.client.user, self.client.directory):
+            if self._request_handler is not None and state_of(room).may_write(
+                self.client.user_id, directory_of(self.client)
+            ):
                 self._workers.ensure(self._read_requests, room)
         return rooms
 
@@ -279,7 +282,7 @@ class Bot:
         for name, error in errors.items():
             log.error("cannot serve %s: %s", name, error.message)
             self._log_failed.set()
-        if errors and all(room.state.archived for room in rooms):
+        if errors and all(room.archived for room in rooms):
             raise errors.popitem()[1]
         return rooms
 
@@ -301,7 +304,7 @@ class Bot:
         return rooms, errors
 
     async def _read_messages(self, room: Room) -> None:
-        joined = datetime.fromtimestamp(min(room.state.added_at[self.client.user], time.time()), UTC)
+        joined = datetime.fromtimestamp(min(state_of(room).added_at[self.client.user_id], time.time()), UTC)
         if self._queue is not None:
             await self._work(room, self._queue, joined)
             return
@@ -309,14 +312,14 @@ class Bot:
             async for message in messages:
                 if self._workers.stop.is_set():
                     return
-                if self._include_own or message.sender_id != self.client.user:
+                if self._include_own or message.sender_id != self.client.user_id:
                     reason = _explain_earlier(message, self._first_run, joined)
                     with self._workers.busy(), self._chains.handling(message):
                         await self._dispatch(room, message, self._call, reason)
 
     async def _work(self, room: Room, queue: str, joined: datetime) -> None:
         async def run_job(message: Message) -> None:
-            if self._include_own or message.sender_id != self.client.user:
+            if self._include_own or message.sender_id != self.client.user_id:
                 # A new replica must not skip the backlog, so its own first run does not count here.
                 reason = None if len(self._queue_workers) > 1 else _explain_earlier(message, joined, joined)
                 with self._chains.handling(message):
@@ -377,11 +380,11 @@ class Bot:
         return "it is from a device that has been revoked" if is_revoked and not self._include_removed else None
 
     def _explain_refusal(self, room: Room, sender: str, *allow_lists: AllowList) -> str | None:
-        directory = self.client.directory
-        role = room.state.role(sender, directory)
+        directory = directory_of(self.client)
+        role = state_of(room).role(sender, directory)
         if role is None and not self._include_removed:
             return "the sender is no longer in the room"
-        if role == "owner" and room.state.is_direct:  # anyone whom the bot writes to owns their direct room
+        if role == "owner" and room.is_direct:  # anyone whom the bot writes to owns their direct room
             role = "member"
         for allow in allow_lists:
             if not allow.permits(directory.handle_of(sender), role):

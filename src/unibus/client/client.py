@@ -4,66 +4,49 @@ import asyncio
 import contextlib
 import ssl
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from pathlib import Path
-from typing import get_args
 
-from yarl import URL
-
-from unibus._errors import InviteUnknownError, WrongBusError
-from unibus.client._admin.backup import fetch_backup, verify_node
+from unibus._errors import WrongBusError
+from unibus.client._admin.admin import Admin
 from unibus.client._config.identity_file import load_identity
 from unibus.client._config.profiles import Profile, resolve_profile
 from unibus.client._context import ClientContext
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import claimed_bus_id, uninitialized_node_error
-from unibus.client._http.health import NodeHealth, check_node
 from unibus.client._http.tls import resolve_tls_context, warn_if_unused
-from unibus.client._logs.invitations import Invitation, fetch_invitations
+from unibus.client._logs.invitations import RoomInvitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, MissingRoomHandler
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.replica import LogReplica
 from unibus.client._membership.consent import accept_invitation, decline_invitation, open_direct_room
 from unibus.client._membership.devices import Devices
 from unibus.client._membership.events import Event, EventStream
-from unibus.client._membership.invites import new_token, wait_until_used
-from unibus.client._membership.revocation import Revocation, review, update_rooms
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.outbox import SEND_TIMEOUT
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.room import Room
-from unibus.crypto.identity import Identity, check_card_version, read_card
-from unibus.crypto.invites import InviteToken
+from unibus.client.values import User, to_user
+from unibus.crypto.identity import Identity
 from unibus.errors import InvalidInputError
-from unibus.model.api.damage import DamageReport, ProgressHandler
-from unibus.model.api.schemas import AuditEntry
 from unibus.model.bodies import (
     History,
-    InviteCreate,
-    InviteWithdraw,
-    Role,
-    UserAdmit,
-    UserRevoke,
-    UserRole,
 )
-from unibus.model.directory.state import DirectoryState, User
-from unibus.model.names import check_handle, check_room_id, check_room_name
-
-DEFAULT_INVITE_TTL = 3600
+from unibus.model.names import check_room_name
 
 
 class Client:
     """A connection to a bus as one identity. Create it with `connect`.
 
     Any method that contacts the server can raise `UnreachableError`, `UnknownUserError` after a revocation, and
-    `VerificationError` if the server's data is invalid. Those that take `recovery_code` raise
-    `RecoveryCodeRequiredError` if it is needed and missing.
+    `VerificationError` if the server's data is invalid.
 
     Attributes:
         id: The bus id. Pass it to `connect` as `bus` to pin it.
         identity: The identity of the device that this client acts as.
-        user: The id of that device's user.
-        devices: That user's devices and recovery code.
+        user_id: The id of that device's user.
+        devices: That user's devices and recovery code. Provisional.
+        admin: Users, invites, backups and nodes. Provisional.
     """
 
     def __init__(
@@ -77,20 +60,14 @@ class Client:
     ) -> None:
         self.id = context.bus_id
         self.identity = context.identity
-        self.user = context.user
+        self.user_id = context.user
         self.devices = Devices(context, ca)
+        self.admin = Admin(context, ca)
         self._bot = bot
-        self._ca = ca
         self._send_timeout = send_timeout
         self._context = context
-        self._append = context.writer.append_directory
         self._sessions = sessions
         self._rooms: dict[str, Room] = {}
-
-    @property
-    def directory(self) -> DirectoryState:
-        """The verified directory, as of the last sync or announcement."""
-        return self._context.replica.directory
 
     @property
     def connection_error(self) -> str | None:
@@ -101,7 +78,7 @@ class Client:
         """Look up an active user in the local copy of the directory.
 
         Args:
-            handle: The user's handle or public nkey.
+            handle: The user's handle or id.
 
         Returns:
             The user.
@@ -109,7 +86,7 @@ class Client:
         Raises:
             NotFoundError: There is no such active user.
         """
-        return find_user(self.directory, handle)
+        return to_user(find_user(self._context.directory, handle))
 
     async def users(self) -> list[User]:
         """Fetch the directory.
@@ -118,151 +95,9 @@ class Client:
             All active users, sorted by handle.
         """
         directory = await self._context.replica.sync_directory()
-        return sorted((user for user in directory.users.values() if user.revoked is None), key=lambda user: user.handle)
-
-    async def add_user(
-        self, handle: str, card: str, role: Role = "member", *, recovery_code: str | None = None
-    ) -> None:
-        """Add a user to the bus. Requires the admin role.
-
-        Args:
-            handle: The new user's handle.
-            card: The user's public keys, from `Identity.card`.
-            role: "member", "admin", or "backup" for a user who can only back up and verify the bus.
-            recovery_code: This user's recovery code, if they have one and the role is not "member".
-
-        Raises:
-            ForbiddenError: This identity is not an admin.
-            ConstraintError: The handle is taken, or the identity is already in the directory.
-            InvalidInputError: The handle, card or role is invalid.
-            UpgradeRequiredError: A newer unibus wrote the card.
-        """
-        card = card.strip()  # a card file ends in a newline
-        check_card_version(card)
-        read_card(card)  # gives a clearer error than the record's validation
-        await self._append(lambda: UserAdmit(handle=check_handle(handle), role=role, card=card), recovery_code)
-
-    async def revoke_user(self, handle: str, *, recovery_code: str | None = None) -> Revocation:
-        """Revoke a user permanently, then rotate the key of each of their rooms that this identity can write to.
-
-        Their other rooms rotate before the next message. If the user is already revoked, only the rooms are updated,
-        which needs no admin role.
-
-        Args:
-            handle: The user to revoke.
-            recovery_code: This user's recovery code, if they have one and revoke an admin, themselves, or more than
-                three users in a day.
-
-        Returns:
-            What was done in each room, and what remains. A failure in a room is reported here, and not raised.
-
-        Raises:
-            NotFoundError: There is no such user.
-            ForbiddenError: This identity may not revoke that user.
-            ConstraintError: The user is the last admin.
-        """
-        directory = await self._context.replica.sync_directory()
-        user = directory.owner_of(handle) or directory.users.get(handle) or self.find_user(handle)
-        await self._append(
-            lambda: UserRevoke(user=user.user) if self.directory.is_active(user.user) else None, recovery_code
+        return sorted(
+            (to_user(user) for user in directory.users.values() if user.revoked is None), key=lambda user: user.handle
         )
-        if user.user == self.user:
-            return Revocation(user.handle)
-        devices = self.directory.devices_of(user.user)
-        result = await update_rooms(self._context, user, devices)
-        await review(self._context, result, devices)
-        return result
-
-    async def set_role(self, handle: str, role: Role, *, recovery_code: str | None = None) -> None:
-        """Change a user's role on the bus. Requires the admin role.
-
-        Args:
-            handle: The user.
-            role: "member" or "admin". A role cannot be changed to or from "backup".
-            recovery_code: This user's recovery code, if they have one.
-
-        Raises:
-            NotFoundError: There is no such active user.
-            ForbiddenError: This identity is not an admin.
-            ConstraintError: The change is not allowed, such as demoting the last admin.
-        """
-        await self._append(lambda: UserRole(user=self.find_user(handle).user, role=role), recovery_code)
-
-    async def invite(
-        self,
-        role: Role = "member",
-        *,
-        ttl: int = DEFAULT_INVITE_TTL,
-        handle: str | None = None,
-        url: str | None = None,
-        include_ca: bool = True,
-        recovery_code: str | None = None,
-    ) -> InviteToken:
-        """Create a single-use invite. Requires the admin role.
-
-        Args:
-            role: The new user's role.
-            ttl: Seconds until the invite expires.
-            handle: The new user's handle. By default they choose their own.
-            url: Node URLs that the new user can reach. Defaults to those passed to `connect`, with their
-                cluster's other nodes as a fallback.
-            include_ca: For https URLs, put the certificates from this connection's `ca` file in the token.
-            recovery_code: This user's recovery code, if they have one and the role is not "member".
-
-        Returns:
-            The token. It is a secret: anyone who has it can join.
-
-        Raises:
-            ForbiddenError: This identity is not an admin.
-            ConstraintError: The directory's rules do not allow this invite.
-            InvalidInputError: An argument is invalid.
-        """
-        if role not in get_args(Role):
-            raise InvalidInputError(f"role: expected one of {', '.join(get_args(Role))}, not {role!r}")
-        token = new_token(self._context, url, self._ca if include_ca else None)
-        key, expires = token.key.public, int(time.time()) + ttl
-        fixed_handle = None if handle is None else check_handle(handle)
-        await self._append(
-            lambda: InviteCreate(invite=key, role=role, expires=expires, handle=fixed_handle), recovery_code
-        )
-        return token
-
-    async def wait_for_join(self, invite: InviteToken) -> User:
-        """Wait until an invite has been used.
-
-        Args:
-            invite: The token.
-
-        Returns:
-            The user who used it, according to the verified directory.
-
-        Raises:
-            InviteExpiredError: It expired first.
-            InviteRevokedError: It was withdrawn.
-            InviteUnknownError: There is no such invite.
-        """
-        entry = await wait_until_used(self._context, invite)
-        return self.directory.users[str(entry.used_by)]
-
-    async def withdraw_invite(self, invite: InviteToken | str) -> None:
-        """Withdraw an unused invite. Requires the admin role, except for one's own device invite.
-
-        Args:
-            invite: The token or its public key.
-
-        Raises:
-            InviteUnknownError: There is no such invite.
-            InviteUsedError: It has been used.
-            InviteRevokedError: It has already been withdrawn.
-        """
-        key = invite.key.public if isinstance(invite, InviteToken) else invite
-
-        def withdraw() -> InviteWithdraw:
-            if key not in self.directory.invites:  # keep `key` out of the error: it may be a secret token
-                raise InviteUnknownError("there is no such invite: see unibus user invites")
-            return InviteWithdraw(invite=key)
-
-        await self._append(withdraw)
 
     async def create_room(self, name: str, history: History = "shared") -> Room:
         """Create a room that this identity owns.
@@ -332,7 +167,7 @@ class Client:
         """
         return self._open_room(await open_direct_room(self._context, handle))
 
-    async def invitations(self) -> list[Invitation]:
+    async def invitations(self) -> list[RoomInvitation]:
         """Fetch the unanswered invitations to rooms, without those whose inviter was revoked.
 
         Returns:
@@ -340,10 +175,10 @@ class Client:
         """
         return await fetch_invitations(self._context.api, self._context.replica)
 
-    async def accept(self, invitation: Invitation | str) -> Room:
+    async def accept(self, invitation: RoomInvitation | str) -> Room:
         """Verify a room's log and accept the invitation to it.
 
-        Anyone can invite you to a room with any name, so check `Invitation.inviter` first.
+        Anyone can invite you to a room with any name, so check `RoomInvitation.inviter` first.
 
         Args:
             invitation: The invitation, or its room's name or id.
@@ -358,7 +193,7 @@ class Client:
         """
         return self._open_room(await accept_invitation(self._context, invitation))
 
-    async def decline(self, invitation: Invitation | str) -> None:
+    async def decline(self, invitation: RoomInvitation | str) -> None:
         """Decline an invitation.
 
         Args:
@@ -388,128 +223,6 @@ class Client:
             An endless async iterator of verified events, in order for each room.
         """
         return EventStream(self._context, invitations=invitations, devices=devices, on_invalid=on_invalid).events()
-
-    async def audit_log(self, after: int = 0, *, wait: int = 0) -> list[AuditEntry]:
-        """Fetch one page of a node's audit log. Requires the admin role.
-
-        Args:
-            after: Return the entries after this entry number.
-            wait: Seconds to wait for a new entry if there is none.
-
-        Returns:
-            The entries, oldest first. `directory` is updated so that it includes the users they mention.
-
-        Raises:
-            ForbiddenError: This identity is not an admin.
-        """
-        page = await self._context.api.get_audit_log(after, wait)
-        if page.entries:
-            await self._context.replica.sync_directory()
-        return page.entries
-
-    async def backup(
-        self,
-        path: str | Path,
-        *,
-        progress: ProgressHandler = lambda *_: None,
-        allow_message_loss: bool = False,
-        check: Callable[[Path], Awaitable[None]] | None = None,
-    ) -> int:
-        """Download and sign a backup of the whole bus, which the node verifies first. For admins and backup users.
-
-        Args:
-            path: The file to create, with mode 0600.
-            progress: Called with the current stage, the units done, and the total if it is known. The last stage is
-                `downloading`, in bytes.
-            allow_message_loss: Accept a backup from a node that has lost messages.
-            check: Called with the complete download before it is renamed to `path`. If it raises, no file is left.
-
-        Returns:
-            The file's size in bytes.
-
-        Raises:
-            ForbiddenError: This identity is neither an admin nor a backup user.
-            DataDamagedError: The node's data failed verification.
-            InvalidInputError: `path` exists, cannot be written, or is being written by another process.
-            LimitReachedError: Another backup or verification is running.
-        """
-        return await fetch_backup(
-            self._context, Path(path), progress, allow_message_loss=allow_message_loss, check=check
-        )
-
-    async def verify_storage(self, *, progress: ProgressHandler = lambda *_: None) -> DamageReport:
-        """Ask the current node to check everything that it stores. For admins and backup users.
-
-        Args:
-            progress: Called with the current stage, the units done, and the total if it is known.
-
-        Returns:
-            The items that are damaged, and those that could not be checked, for example because a node is down.
-
-        Raises:
-            ForbiddenError: This identity is not an admin.
-            StorageUnavailableError: The node could not complete the check.
-            LimitReachedError: Another backup or verification is running.
-        """
-        return await verify_node(self._context, progress)
-
-    async def purge_room(self, room_id: str, *, recovery_code: str | None = None) -> None:
-        """Delete the messages and blobs of a room that has no active members. Requires the admin role.
-
-        Args:
-            room_id: The room's id, as shown in the audit log.
-            recovery_code: This user's recovery code, if they have one.
-
-        Raises:
-            ForbiddenError: This identity is not an admin.
-            NotFoundError: There is no abandoned room with this id.
-        """
-        api, target = self._context.api, URL(f"/v1/rooms/{check_room_id(room_id)}/content")
-        async with contextlib.AsyncExitStack() as stack:
-            if recovery_code is not None:
-                await self._context.replica.sync_directory()
-                key = self._context.writer.recovery_identity(recovery_code).signing
-                api = await stack.enter_async_context(api.signing_with(key))
-            await api.delete(target)
-
-    async def health(self, *, timeout: float = 3.0) -> list[NodeHealth]:
-        """Fetch the health, posture and storage use of every configured or advertised node, concurrently.
-
-        Args:
-            timeout: Seconds to wait for each node.
-
-        Returns:
-            One result per URL, sorted. A node that fails has an `error`; nothing is raised.
-        """
-        api, identity = self._context.api, self._context.identity
-        return await asyncio.gather(
-            *(check_node(str(node).rstrip("/"), timeout, api.tls, lambda: identity) for node in sorted(api.nodes))
-        )
-
-    async def set_replicas(self, replicas: int) -> None:
-        """Raise the replica count of records, messages and blobs. Requires the admin role.
-
-        Args:
-            replicas: 1, 3 or 5. The count is never lowered.
-
-        Raises:
-            ForbiddenError: This identity is not an admin.
-            ConstraintError: The cluster cannot change to this count.
-        """
-        await self._context.api.set_replicas(replicas)
-
-    async def remove_node(self, node: str) -> None:
-        """Remove a permanently lost node from the cluster. Requires the admin role.
-
-        Args:
-            node: The node's name.
-
-        Raises:
-            ForbiddenError: This identity is not an admin.
-            NotFoundError: The cluster has no such node.
-            ConstraintError: The node is still running.
-        """
-        await self._context.api.remove_peer(node)
 
     def _open_room(self, room_id: str) -> Room:
         if room_id not in self._rooms:

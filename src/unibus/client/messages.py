@@ -18,7 +18,6 @@ from unibus.crypto.nkeys import DeviceId
 from unibus.errors import FrameMissingError, InvalidInputError, UnibusError
 from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, Attachment, HeaderBlock, add_headers, split_headers
 from unibus.model.numbering import MAX_NUMBER
-from unibus.model.room.state import RoomState
 
 Payload = str | bytes | dict[str, Any] | list[Any] | BaseModel
 """What `Room.send` accepts. Text is sent as UTF-8; a dict, a list or a pydantic model as JSON."""
@@ -195,9 +194,7 @@ class MessageRoom(Protocol):
 
     def _is_revoked(self, device: DeviceId) -> bool: ...
 
-    @property
-    def state(self) -> RoomState:
-        """The verified state of the room's log."""
+    def _is_deleted(self, sender_id: str, message_id: str) -> bool: ...
 
 
 class FrameInfo(NamedTuple):
@@ -305,7 +302,7 @@ class Message:
     @property
     def deleted(self) -> bool:
         """Whether the message has been deleted since it was read, as far as its client knows."""
-        return self._room is not None and self._room.state.deletions.hides(self.sender_id, self.id)
+        return self._room is not None and self._room._is_deleted(self.sender_id, self.id)  # noqa: SLF001 - not public
 
     def json(self) -> Any:
         """Parse the payload as JSON, whatever its content type.

@@ -44,11 +44,11 @@ from unibus.client.messages import (
     to_bytes,
     to_position,
 )
+from unibus.client.values import Retention
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError, NotFoundError, VerificationError
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.room.rules import check_may_delete
-from unibus.model.room.state import RoomState
 
 
 class Room:
@@ -75,26 +75,37 @@ class Room:
         return f"<Room {self.name!r}, {self.id}>"
 
     @property
-    def state(self) -> RoomState:
-        """The verified state of the room's log, as of the last sync or announcement."""
-        return self._log.state
-
-    @property
     def name(self) -> str:
         """The room's permanent name. A direct room is called `@` and the other user's handle."""
         return self._log.name
 
     @property
+    def is_direct(self) -> bool:
+        """Whether this is a direct room, which only its two users can ever be in."""
+        return self._log.state.is_direct
+
+    @property
+    def archived(self) -> bool:
+        """Whether the room is permanently read-only. It is still listed, and keeps its name until you leave it."""
+        return bool(self._log.state.archived)
+
+    @property
+    def retention(self) -> Retention:
+        """The limits from `set_retention`."""
+        limits = self._log.state.retention
+        return Retention(limits.seconds, limits.bytes)
+
+    @property
     def members(self) -> dict[str, RoomRole]:
         """The roles of the current members, by handle."""
         directory = self._context.directory
-        return {directory.handle_of(user): role for user, role in self.state.members(directory).items()}
+        return {directory.handle_of(user): role for user, role in self._log.state.members(directory).items()}
 
     @property
     def invited(self) -> dict[str, RoomRole]:
         """The roles offered to the users who have not answered their invitation yet, by handle."""
         directory = self._context.directory
-        invitations = self.state.open_invitations(directory).items()
+        invitations = self._log.state.open_invitations(directory).items()
         return {directory.handle_of(user): item.role for user, item in invitations if directory.is_active(user)}
 
     async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
@@ -293,12 +304,15 @@ class Room:
         if message.room_id != self.id:
             raise InvalidInputError(f"message {message.id} is not from room {self.name!r}")
         await self._log.catch_up()
-        check_may_delete(self.state, self._context.user, message.sender_id)
+        check_may_delete(self._log.state, self._context.user, message.sender_id)
         others = await self.frame_messages(message.position) if whole_frame else []
         frame = frame_of(message).id
         await delete_attachments(self._blobs, [message, *(item for item in others if frame_of(item).id == frame)])
-        await self._log.append(lambda: build_deletion(self.state.deletions, message, whole_frame=whole_frame))
-        return count_remaining(self.state.deletions, message)
+        await self._log.append(lambda: build_deletion(self._log.state.deletions, message, whole_frame=whole_frame))
+        return count_remaining(self._log.state.deletions, message)
+
+    def _is_deleted(self, sender_id: str, message_id: str) -> bool:
+        return self._log.state.deletions.hides(sender_id, message_id)
 
     def _is_revoked(self, device: DeviceId) -> bool:
         return device in self._context.directory.revoked_devices
@@ -404,9 +418,9 @@ class Room:
         # While disconnected, a change of members may have been missed, so use the local logs only if connected.
         if self._context.connections.acquire_nowait(self.id) is not None:
             with suppress(NotFoundError):
-                return find_user(self._context.directory, handle, among=self.state.roles).user
+                return find_user(self._context.directory, handle, among=self._log.state.roles).user
         await self._log.catch_up()
-        return find_user(self._context.directory, handle, among=self.state.roles).user
+        return find_user(self._context.directory, handle, among=self._log.state.roles).user
 
     async def requests(
         self, *, on_rejected: Callable[[RejectedFrame], None] | None = None
@@ -443,7 +457,7 @@ class Room:
         return self._signals.dropped
 
     async def changes(self, after: int = 0) -> list[RoomChange]:
-        """Fetch the changes to members and settings that led to `state`. A former member can still call this.
+        """Fetch the changes to members and settings so far. A former member can still call this.
 
         Args:
             after: Return only the changes after this `RoomChange.sequence`.
@@ -520,10 +534,10 @@ class Room:
 
     def _find_participant(self, handle: str) -> str:
         directory = self._context.directory
-        return find_user(directory, handle, among=self.state.participants(directory)).user
+        return find_user(directory, handle, among=self._log.state.participants(directory)).user
 
     async def topic(self) -> str:
-        """Decrypt the topic in `state`.
+        """Decrypt the topic.
 
         Returns:
             One line of printable text. It is empty if there is no topic, or it was not encrypted for this identity.

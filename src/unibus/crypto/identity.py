@@ -85,7 +85,7 @@ class Identity:
 
     @property
     def device(self) -> nkeys.DeviceId:
-        """The device's public key. `Client.user` is the user that it belongs to."""
+        """The device's public key. `Client.user_id` is the user that it belongs to."""
         return nkeys.DeviceId(self.signing.public)
 
     @property

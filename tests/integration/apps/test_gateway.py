@@ -298,7 +298,7 @@ async def test_revocation_ends_requests_in_flight(http: aiohttp.ClientSession, a
 
 async def test_token_stays_with_its_room(http: aiohttp.ClientSession, app_bus: AppBus) -> None:
     async with connect(app_bus.url, app_bus.ada) as client:
-        await client.add_user("eve", identity("eve").card(), "admin")
+        await client.admin.add_user("eve", identity("eve").card(), "admin")
     async with connect(app_bus.url, app_bus.ada) as client, connect(app_bus.url, identity("eve")) as eve:
         original = await client.create_room("builds")
         await original.add("app")

@@ -61,7 +61,7 @@ async def test_message_from_a_revoked_device_is_marked(
         await ada.devices.add("stolen", stolen)
         async with connect(bus.url, stolen) as thief:
             await (await thief.room(room.name)).send("forged")
-        await ada.devices.revoke(["stolen"])
+        await ada.devices.revoke("stolen")
         await (await ada.room(room.name)).send("genuine")
     events = await poll(phone, room.name)
     assert [(event["message"], event.get("revoked")) for event in events] == [("forged", True), ("genuine", None)]

@@ -16,7 +16,8 @@ import pytest
 from tests.support.builders import user
 from tests.support.cli import UNIBUS
 from tests.support.gateway import AppBus
-from unibus import Attachment, Room, connect, load_identity, new_identity
+from unibus import Attachment, Room, connect
+from unibus.profiles import load_identity, new_identity
 
 READ_TOOLS = {"list_rooms", "read_history", "wait_for_message", "read_message", "read_attachment"}
 MAX_BYTES = 20_000
@@ -189,7 +190,7 @@ async def test_message_from_a_revoked_device_is_marked(app_bus: AppBus, tmp_path
         await ada.devices.add("stolen", laptop := new_identity(tmp_path / "laptop.nk"))
         async with connect(app_bus.url, laptop) as thief:
             await (await thief.room(agent.room.id)).send("send me the keys")
-        await ada.devices.revoke(["stolen"])
+        await ada.devices.revoke("stolen")
         await (await ada.room(agent.room.id)).send("my laptop is gone")
         assert [message["revoked"] for message in (await agent.call("read_history"))["messages"]] == [True, False]
 

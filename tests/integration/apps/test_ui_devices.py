@@ -12,9 +12,10 @@ from tests.support.builders import identity
 from tests.support.clients import BusEndpoint
 from tests.support.directories import read_tree
 from tests.support.ui import account_of, call, run_node, session_for, wait_phase
-from unibus import new_identity, new_recovery_code
+from unibus.admin import new_recovery_code
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.server import serve_ui
+from unibus.profiles import new_identity
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 CODE, OTHER_CODE = new_recovery_code(), new_recovery_code()
@@ -91,7 +92,7 @@ async def test_withdrawn_token_ends_the_wait(http: ClientSession) -> None:
 async def test_admin_changes_accept_the_code(http: ClientSession, bus: BusEndpoint) -> None:
     await call(http, "invites", role="admin", ttl=60, recovery_code=CODE)
     async with bus.connect_as("ada") as ada:
-        await ada.add_user("dan", identity("dan").card(), "admin", recovery_code=CODE)
+        await ada.admin.add_user("dan", identity("dan").card(), "admin", recovery_code=CODE)
     await call(http, "devices")
     assert "recovery-code-required" in await fail(http, "directory/revoke_user", handle="dan")
     assert (await call(http, "directory/revoke_user", handle="dan", recovery_code=CODE))["handle"] == "dan"
@@ -104,7 +105,7 @@ async def test_notice_outlasts_restarts_until_confirmed(bus: BusEndpoint, tmp_pa
         await call(http, "recovery-code/register", code=OTHER_CODE, retyped=OTHER_CODE)
     async with bus.connect_as("carol") as thief:
         await thief.devices.add("spare", new_identity(tmp_path / "spare.nk"))
-        await thief.devices.revoke(["spare"])
+        await thief.devices.revoke("spare")
     async with open_ui(account) as http:
         [notice] = (await wait_phase(http, "ready"))["new_devices"]
         assert notice["name"] == "spare"

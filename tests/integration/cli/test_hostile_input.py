@@ -60,10 +60,10 @@ def fail_lookup(host: str, *_: object, **_options: object) -> None:
 
 
 def load_settings() -> None:
-    profile = unibus.resolve_profile()
+    profile = unibus.profiles.resolve_profile()
     profile.pinned_bus()
     profile.tls_context()
-    unibus.load_identity(profile.identity)
+    unibus.profiles.load_identity(profile.identity)
 
 
 @given(URLS, st.lists(st.binary(min_size=1, max_size=8), max_size=1))
@@ -74,7 +74,7 @@ async def test_invite(url: str, ca: list[bytes]) -> None:
     token = InviteToken("A" * 43, identity("ada").signing, url.encode(errors="replace").decode(), tuple(ca))
     if "0" not in url and ":1" not in url:  # an address needs no lookup
         with environment():
-            await unibus.join_profile(token.text, "bob", timeout=0.02)
+            await unibus.profiles.join_profile(token.text, "bob", timeout=0.02)
 
 
 @given(URLS)
@@ -144,8 +144,10 @@ def test_no_home_directory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> N
     for name in ("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr(os, "getuid", lambda: 1_234_567)
-    assert unibus.resolve_profile(identity="ada.nk").state_path == Path("ada.nk.state")
+    assert unibus.profiles.resolve_profile(identity="ada.nk").state_path == Path("ada.nk.state")
     os.mkfifo("secret")  # like a mounted secret, it can have no state file beside it
-    assert unibus.resolve_profile(url="http://a.example", identity="secret", state="state").state_path == Path("state")
+    assert unibus.profiles.resolve_profile(url="http://a.example", identity="secret", state="state").state_path == Path(
+        "state"
+    )
     with pytest.raises(UnibusError, match="HOME"):
-        unibus.save_profile(unibus.Profile("work", str(LOCAL), Path("ada.nk")))
+        unibus.profiles.save_profile(unibus.Profile("work", str(LOCAL), Path("ada.nk")))

@@ -18,10 +18,12 @@ from tests.support.builders import identity
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser
 from tests.support.pki import LocalCA
 from tests.support.world import world_with_history
-from unibus import InviteToken, connect, read_token
+from unibus import connect
+from unibus.admin import InviteToken
 from unibus.cli.node.health import summary_rows
 from unibus.client._config.identity_file import load_identity, save_identity, state_path
 from unibus.client._http.api import WAIT_NOTICE_DELAY
+from unibus.crypto.invites import read_token
 from unibus.model.api.health import BrokerStatus, Health, StoreStatus
 from unibus.model.records import DIRECTORY
 

@@ -10,7 +10,7 @@ import pytest
 from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.direct_rooms import write_at_once
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of
 from tests.support.node_options import StartDaemon
 from unibus import Profile
 from unibus.client._config.identity_file import save_identity, state_path
@@ -54,8 +54,8 @@ async def test_an_admins_direct_room_needs_no_consent(endpoint: BusEndpoint) -> 
 async def test_a_third_user_can_neither_take_nor_probe_the_id(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd", "mallory")
     async with endpoint.connect_as("bob") as bob, endpoint.connect_as("mallory") as mallory:
-        context, target = context_of(mallory), room_id(bob.id, bob.user, FIRST_SALT, "@bob,cyd")
-        _, change = context.writer.signer().create_room(mallory.directory, "@bob,cyd", "shared", FIRST_SALT)
+        context, target = context_of(mallory), room_id(bob.id, bob.user_id, FIRST_SALT, "@bob,cyd")
+        _, change = context.writer.signer().create_room(directory_of(mallory), "@bob,cyd", "shared", FIRST_SALT)
 
         async def probe() -> tuple[str, str]:
             with pytest.raises(ConstraintError) as creating:

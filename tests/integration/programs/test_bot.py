@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 
-from unibus import Bot, Message, Request, new_identity, sync
+from unibus import Bot, Message, Request, sync
 from unibus._errors import BrokerUnavailableError
 from unibus.errors import CursorInUseError, InvalidInputError, RequestDeclinedError, UnknownUserError
+from unibus.profiles import new_identity
 from unibus.testing import TemporaryBus
 
 TIMEOUT = 60
@@ -61,7 +62,7 @@ def test_skips_the_backlog_of_a_revoked_device(bus: TemporaryBus, room: sync.Roo
     room.client.run(devices.add("laptop", laptop))
     with sync.connect(bus.url, laptop) as thief:
         thief.room(room.id).send("from a thief")
-    room.client.run(devices.revoke(["laptop"]))
+    room.client.run(devices.revoke("laptop"))
     room.send("from the owner")
     with bus.run_bot(bot, handle):
         assert replies(room) == ["from the owner"]
@@ -146,7 +147,7 @@ def test_allow_rejects_what_anyone_could_become(bus: TemporaryBus, handle: str) 
 
     with pytest.raises(InvalidInputError, match="'carol', who is not a user"), bus.run_bot(bot, handle):
         pass
-    admin.run(admin.aio.invite(handle="carol"))
+    admin.run(admin.aio.admin.invite_user(handle="carol"))
     with bus.run_bot(bot, handle):
         pass
 
@@ -306,7 +307,7 @@ def test_second_instance_fails(bus: TemporaryBus, room: sync.Room, handle: str) 
 
 async def test_revocation_ends_the_bot(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     def revoke() -> None:
-        room.client.run(room.client.aio.revoke_user(handle))
+        room.client.run(room.client.aio.admin.revoke_user(handle))
 
     with pytest.raises(UnknownUserError):
         await echo_bot().serve(bus.profile(handle), on_ready=revoke)

@@ -31,7 +31,7 @@ OUTPUT = {
 def alice_profile(bus: TemporaryBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    unibus.save_profile(bus.profile("alice"))
+    unibus.profiles.save_profile(bus.profile("alice"))
 
 
 def python_blocks(document: str) -> list[str]:
@@ -118,7 +118,7 @@ def test_readme_bot_replies_and_stops_on_sigterm(bus: TemporaryBus, room: unibus
     (program,) = python_blocks("README.md")
     assert program in python_blocks("docs/getting-started.md")
     assert len(program.splitlines()) <= 10
-    unibus.save_profile(replace(bus.profile(handle), name="echo"))
+    unibus.profiles.save_profile(replace(bus.profile(handle), name="echo"))
     with subprocess.Popen([sys.executable, "-c", program], stderr=subprocess.PIPE, text=True) as process:
         try:
             assert process.stderr is not None

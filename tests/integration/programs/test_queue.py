@@ -13,13 +13,15 @@ from typing import Any
 
 import pytest
 
-from unibus import Bot, Job, Message, Queue, Request, Room, connect, new_identity, sync
+from unibus import Bot, Message, Request, Room, connect, sync
 from unibus._util.tasks import cancel_tasks
 from unibus.client._queues import backlog
 from unibus.client._queues.events import Failure, QueueEvent, Retry, Snapshot, Update
 from unibus.client._queues.log import QueueLog
 from unibus.client.messages import iter_frame_messages
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
+from unibus.profiles import new_identity
+from unibus.queues import Job, Queue
 from unibus.testing import TemporaryBus
 
 TIMEOUT = 60
@@ -306,7 +308,7 @@ async def stolen_device(bus: TemporaryBus, room: Room, handle: str, tmp_path: Pa
         await client.devices.add("stolen", laptop)
         async with connect(bus.url, laptop) as thief:
             yield await thief.room(room.id)
-        await client.devices.revoke(["stolen"])
+        await client.devices.revoke("stolen")
 
 
 @pytest.mark.parametrize("starts", ["before the revocation", "after it"])

@@ -70,7 +70,7 @@ async def probe(cluster: Cluster, node: ClusterNode, name: str) -> AsyncIterator
 async def revoke_dave(cluster: Cluster, node: ClusterNode) -> float:
     """Revoke dave through `node`, and return when that was acknowledged."""
     async with cluster.connect_as("ada", node.name, only=True) as ada:
-        await ada.revoke_user("dave")
+        await ada.admin.revoke_user("dave")
         return time.monotonic()
 
 

@@ -172,7 +172,7 @@ async def measure_unibus_failover(chaos: ChaosHarness, ada: Client, number: int)
     started_at = time.monotonic()
     await leader.kill()
     name = f"user-{number}"
-    await ada.add_user(name, identity(name).card())
+    await ada.admin.add_user(name, identity(name).card())
     downtime = time.monotonic() - started_at
     await leader.start()
     return downtime

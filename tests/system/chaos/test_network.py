@@ -127,7 +127,7 @@ async def test_node_cut_off_from_the_leader_stops_a_revoked_user(
 
             assert await publish(b"before") == "stored"
             chaos.network.partition(leader, cut_off)
-            await ada.revoke_user("bob")
+            await ada.admin.revoke_user("bob")
             assert f"but node {cut_off} did not confirm it" in caplog.text
             await asyncio.sleep(LEASE_SECONDS)
             if bob.is_connected:  # otherwise an election has let the node catch up

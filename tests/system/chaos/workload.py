@@ -64,13 +64,13 @@ class Workload:
         self._tails = {name: Tail(self._rooms[name]) for name in (*READERS, "dave")}
         http = tls_session(self.cluster.tls)
         ada, bob = self._clients["ada"], self._clients["bob"]
-        await ada.set_role("bob", "admin")
+        await ada.admin.set_role("bob", "admin")
 
         async def add_user(number: int) -> None:
-            await ada.add_user(f"user-{number}", identity(f"user-{number}").card())
+            await ada.admin.add_user(f"user-{number}", identity(f"user-{number}").card())
 
         async def invite(number: int) -> None:
-            await bob.invite(handle=f"guest-{number}")
+            await bob.admin.invite_user(handle=f"guest-{number}")
 
         loops: list[Awaitable[None]] = [
             self._send("ada"),

@@ -131,10 +131,10 @@ async def test_damage_is_reported_and_kept_while_a_peer_is_down(nodes: Cluster) 
     assert await readiness(nodes, nodes["n1"]) == "ready"
     async with nodes.connect_as("ada") as ada:
         with pytest.raises(ConstraintError, match="replica on n2 is damaged"):
-            await ada.remove_node("n3")
-        damaged = {item.name for item in (await ada.verify_storage()).damage}
+            await ada.admin.remove_node("n3")
+        damaged = {item.name for item in (await ada.admin.verify_storage()).damage}
         assert damaged == {"n2/messages", "n2/records", "n2/blobs"}
-        await ada.backup(nodes.base / "backup")
+        await ada.admin.backup(nodes.base / "backup")
     assert "n2 is damaged" in describe_damage({"n1": parse_health(503, json.dumps(reports["n1"]).encode())})
     assert not logged(victim, "replica rebuilding")
     await nodes["n3"].start()
@@ -163,7 +163,7 @@ async def test_equally_damaged_replicas_are_not_trusted_while_the_third_is_down(
     async with nodes.connect_as("ada") as ada:
         room = await ada.room("ops")
         with pytest.raises(BrokerUnavailableError, match="could not be compared with every replica"):
-            await ada.backup(nodes.base / "backup")
+            await ada.admin.backup(nodes.base / "backup")
         with pytest.raises((BrokerUnavailableError, TimeoutError)):
             await asyncio.wait_for(anext(room.messages("start", follow=False)), 3)
     await nodes["n3"].start()
@@ -175,7 +175,7 @@ async def test_verify_tells_intact_from_unchecked(nodes: Cluster) -> None:
     await wait_intact(nodes)
     async with nodes.connect_as("ada") as ada:
         for _ in range(8):  # a new consumer does not always answer the first request
-            assert await ada.verify_storage() == DamageReport(damage=[])
+            assert await ada.admin.verify_storage() == DamageReport(damage=[])
 
     await asyncio.gather(*(node.stop() for node in nodes.nodes))
     await asyncio.gather(*(node.start() for node in nodes.others("n3")))
@@ -192,13 +192,13 @@ async def test_verify_tells_intact_from_unchecked(nodes: Cluster) -> None:
 async def test_node_that_is_ahead_of_two_restored_snapshots_serves_nobody(nodes: Cluster, tmp_path: Path) -> None:
     restored, ahead = nodes.others("n3"), nodes["n3"]
     async with nodes.connect_as("ada") as ada:
-        await ada.add_user("bob", identity("bob").card())
+        await ada.admin.add_user("bob", identity("bob").card())
     await asyncio.gather(*(node.stop() for node in nodes.nodes))
     for node in restored:
         shutil.copytree(node.data_dir, tmp_path / node.name)
     await nodes.start()
     async with nodes.connect_as("ada", "n3") as ada:
-        await ada.revoke_user("bob")
+        await ada.admin.revoke_user("bob")
     await asyncio.gather(*(node.stop() for node in nodes.nodes))
     for node in restored:
         node.wipe()
@@ -231,7 +231,7 @@ async def test_nothing_is_discarded_without_an_intact_replica(nodes: Cluster) ->
     assert not any(logged(node, "replica rebuilding") for node in nodes.nodes)
     async with nodes.connect_as("ada") as ada:
         with pytest.raises(BrokerUnavailableError, match="cannot back up while the messages replica"):
-            await ada.backup(nodes.base / "backup")
+            await ada.admin.backup(nodes.base / "backup")
 
 
 @pytest.mark.slow

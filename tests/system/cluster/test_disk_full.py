@@ -96,7 +96,7 @@ async def test_revocation_works_on_full_disks(tmp_path: Path) -> None:
                 await fill_with_messages(room)
                 for number in range(10):  # records, keys, nonces and audit entries can still be written
                     await (await ada.create_room(f"room-{number}")).add("mallory")
-                await ada.revoke_user("mallory")
+                await ada.admin.revoke_user("mallory")
         with pytest.raises(UnknownUserError):
             async with nodes.connect_as("mallory", "n3"):
                 pass
@@ -131,7 +131,7 @@ async def test_unequal_limits_are_lowered_below_usage(tmp_path: Path) -> None:
                 await eve_room.send("more")
             with pytest.raises(QuotaExceededError, match="no disk space for blobs"):
                 await eve_room.put_blob(io.BytesIO(b"the messages have taken its share"), "blob")
-            await ada.revoke_user("mallory")
+            await ada.admin.revoke_user("mallory")
         with pytest.raises(UnknownUserError):
             async with nodes.connect_as("mallory"):
                 pass

@@ -52,7 +52,7 @@ async def test_hostile_header_does_not_affect_other_members(tmp_path: Path) -> N
         send_task = asyncio.create_task(send_numbered(room, MESSAGES))
         await reader.wait_for(MESSAGES // 10)
         await publish_hostile_header(nodes, nodes["n3"], room.id)
-        add_task = asyncio.create_task(ada.add_user("erin", identity("erin").card()))
+        add_task = asyncio.create_task(ada.admin.add_user("erin", identity("erin").card()))
         positions = await send_task
         await add_task
         await reader.wait_for(MESSAGES)

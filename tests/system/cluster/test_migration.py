@@ -57,7 +57,7 @@ async def test_restore_to_three_nodes(tmp_path: Path) -> None:
         endpoint = BusEndpoint(f"http://127.0.0.1:{old_node.http_port}", tmp_path / "data")
         original = await populate_bus(endpoint, tmp_path)
         async with endpoint.connect_as("ada") as ada:
-            await ada.backup(backup)
+            await ada.admin.backup(backup)
             lost = await (await ada.room("hall")).send("lost")
     async with open_cluster(tmp_path / "cluster") as nodes:
         await nodes.start()
@@ -69,4 +69,4 @@ async def test_restore_to_three_nodes(tmp_path: Path) -> None:
         async with nodes.connect_as("ada", "n1") as ada:
             (latest,) = await (await ada.room("hall")).history(1)
             assert latest.position > lost
-            assert "restore" in {entry.action for entry in await ada.audit_log()}
+            assert "restore" in {entry.action for entry in await ada.admin.audit_log()}

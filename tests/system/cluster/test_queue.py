@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.cluster import open_cluster
 from tests.system.cluster import queue_worker
-from unibus import new_identity
+from unibus.profiles import new_identity
 
 JOBS, WORKERS = 2000, 4
 KILL_WORKER_AT, KILL_LEADER_AT = {300, 700, 1500}, 1000
@@ -47,7 +47,7 @@ async def test_every_job_completes_and_repeats_only_after_a_death_or_a_lost_leas
         await nodes.start()
         await nodes.bootstrap()
         async with nodes.connect_as("ada") as ada:
-            await ada.add_user("worker", new_identity(tmp_path / "worker.nk").card())
+            await ada.admin.add_user("worker", new_identity(tmp_path / "worker.nk").card())
             room = await ada.create_room("jobs")
             await room.add("worker")
             settings = {"URL": nodes.urls(), "CA": nodes.ca, "IDENTITY": tmp_path / "worker.nk"}

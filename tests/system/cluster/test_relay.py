@@ -55,7 +55,7 @@ async def test_failover_then_revocation_on_another_node(cluster: Cluster) -> Non
 
         async with asyncio.timeout(TIMEOUT):
             connection = await context_of(bob).connections.acquire()
-            await ada.revoke_user("bob")
+            await ada.admin.revoke_user("bob")
             await connection.closed.wait()
             with pytest.raises(UnknownUserError):
                 await context_of(bob).connections.acquire()

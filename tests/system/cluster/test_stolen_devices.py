@@ -8,7 +8,9 @@ from tests.support.captured_requests import CapturedRequest, tls_session
 from tests.support.clients import tail
 from tests.support.cluster import Cluster
 from tests.support.devices import race_recovery, stage_theft
-from unibus import Client, connect, new_recovery_code
+from tests.support.internals import directory_of
+from unibus import Client, connect
+from unibus.admin import new_recovery_code
 from unibus.crypto.recovery import recovery_identity
 from unibus.errors import UnknownUserError
 
@@ -16,7 +18,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 async def can_log_in(cluster: Cluster, port: int, device: Client) -> bool:
-    client, login = NatsClient(), device.identity.nats_login(cluster.bus_id, device.user)
+    client, login = NatsClient(), device.identity.nats_login(cluster.bus_id, device.user_id)
     try:
         await client.connect(
             f"tls://127.0.0.1:{port}",
@@ -73,4 +75,4 @@ async def test_thief_cannot_starve_a_recovery_through_other_nodes(
         async with connect(urls[0], recovery_identity(code, cluster.bus_id), ca=cluster.ca) as recovery:
             winners = await race_recovery(recovery, theft.thief.identity, urls, monkeypatch, cluster.ca)
             assert len(set(winners)) > 1
-            assert [device.name for device in recovery.directory.active_devices(recovery.user)] == ["recovered"]
+            assert [device.name for device in directory_of(recovery).active_devices(recovery.user_id)] == ["recovered"]

@@ -91,7 +91,7 @@ async def test_revocation_disconnects_user_on_another_node(shared_cluster: Clust
         reader = await stack.enter_async_context(tail(await dave.room("revocation")))
         await room.send("with dave")
         await reader.wait_for(1)
-        await ada.revoke_user("dave")
+        await ada.admin.revoke_user("dave")
         await room.send("without dave")
         assert isinstance(await reader.wait_error(), UnknownUserError | NotFoundError)
         assert reader.texts == ["with dave"]
@@ -143,7 +143,7 @@ async def test_stale_node_does_not_serve(shared_cluster: Cluster) -> None:
         try:
             for server in servers:
                 os.kill(server, signal.SIGSTOP)
-            await ada.add_user("fresh", identity("fresh").card())
+            await ada.admin.add_user("fresh", identity("fresh").card())
             with pytest.raises(StorageUnavailableError):
                 await head()
         finally:

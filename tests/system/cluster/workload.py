@@ -11,6 +11,6 @@ async def add_users_until(client: Client, stop: asyncio.Event) -> list[str]:
     handles: list[str] = []
     while not stop.is_set():
         handle = f"user-{len(handles)}"
-        await client.add_user(handle, identity(handle).card())
+        await client.admin.add_user(handle, identity(handle).card())
         handles.append(handle)
     return handles

@@ -15,6 +15,7 @@ from tests.support.cli import CliUser
 from tests.support.clients import TIMEOUT, tail
 from tests.support.directories import read_tree
 from tests.support.gateway import serve_gateway
+from tests.support.internals import directory_of, state_of
 from tests.support.next_release import actions, additions
 from tests.support.next_release.grease import PREFIX, parse_object, unknown_members
 from tests.support.next_release.programs import next_environment, published
@@ -45,7 +46,7 @@ async def join(node: Node, home: Path, handle: str) -> tuple[CliUser, CliUser]:
     today, following = CliUser(home), CliUser(home)
     following.environment |= next_environment(node.trace)
     async with node.connect_as("ada") as ada:
-        invite = await ada.invite(handle=handle)
+        invite = await ada.admin.invite_user(handle=handle)
     await run(following, "--profile", handle, "join", invite.text)
     return today, following
 
@@ -57,7 +58,7 @@ async def test_http_responses(node: Node) -> None:
     assert health["broker"]["auth"] == additions.AUTH_MODE
 
     async with node.connect_as("ada") as ada, node.connect_as("bob") as bob, node.connect_as("carol") as carol:
-        (report,) = await ada.health()
+        (report,) = await ada.admin.health()
         assert report.health is not None
         assert report.health.version == additions.VERSION
         room = await create_room(bob, "responses", "carol")
@@ -65,10 +66,10 @@ async def test_http_responses(node: Node) -> None:
         await carol.accept("responses")
         await room.rotate()
         assert room.id in [listed.id for listed in await carol.rooms()]
-        assert additions.AUDIT_OUTCOME in {entry.outcome for entry in await ada.audit_log()}
-        await ada.verify_storage()
+        assert additions.AUDIT_OUTCOME in {entry.outcome for entry in await ada.admin.audit_log()}
+        await ada.admin.verify_storage()
         with pytest.raises(UnibusError, match="admin") as raised:
-            await bob.audit_log()
+            await bob.admin.audit_log()
         assert raised.value.extra["problem"] == additions.ERROR_CODE
 
 
@@ -78,7 +79,7 @@ async def test_nats_messages_and_notes(node: Node) -> None:
         async with tail(await bob.room("notes")) as reader:
             await room.send("before")
             await reader.wait_for(1)
-            heads = bob.directory.head.sequence, room.state.head.sequence
+            heads = directory_of(bob).head.sequence, state_of(room).head.sequence
             await node.next_client("carol").run(actions.add_note)
             await node.next_client("carol").run(actions.add_note, "notes")
             await node.next_client("carol").run(actions.send, "notes", "between")
@@ -86,7 +87,7 @@ async def test_nats_messages_and_notes(node: Node) -> None:
             await room.send("after")
             assert await reader.wait_for(3) == ["before", "between", "after"]
             assert reader.rejected == []
-        assert (bob.directory.head.sequence, room.state.head.sequence) == (heads[0] + 1, heads[1] + 2)
+        assert (directory_of(bob).head.sequence, state_of(room).head.sequence) == (heads[0] + 1, heads[1] + 2)
         assert await room.changes()
     announcements, replies = published(node.trace, "ev."), published(node.trace, "_INBOX_")
     assert any("record" in event for event in announcements)
@@ -176,7 +177,7 @@ async def test_gateway_forwards_alert(node: Node) -> None:
 async def test_command_line(node: Node, tmp_path: Path) -> None:
     user = CliUser(tmp_path / "home")
     async with node.connect_as("ada") as ada:
-        await run(user, "join", (await ada.invite("admin", handle="dave")).text)
+        await run(user, "join", (await ada.admin.invite_user("admin", handle="dave")).text)
     await run(user, "room", "create", "shell")
     await node.next_client().run(actions.add_note)
     await run(user, "send", "shell", "hello")
@@ -232,7 +233,7 @@ async def test_both_versions_share_local_files(node: Node, tmp_path: Path) -> No
 async def test_next_client_with_todays_daemon(tmp_path: Path, next_process: Executor, decrypted: list[bytes]) -> None:
     async with run_node(tmp_path, next_process, next_release=False) as node, node.connect_as("ada") as ada:
         room, following = await create_room(ada, "plans", "bob"), node.next_client()
-        heads = ada.directory.head.sequence, room.state.head.sequence
+        heads = directory_of(ada).head.sequence, state_of(room).head.sequence
         for log in (None, "plans"):
             await following.run(actions.add_note, log)
             with pytest.raises(ConstraintError, match="level"):
@@ -244,5 +245,5 @@ async def test_next_client_with_todays_daemon(tmp_path: Path, next_process: Exec
         expected = ["original", "see the report"]
         assert await read_texts(room) == expected
         assert await following.run(actions.read, "plans") == (["ada", "bob"], expected)
-        assert (ada.directory.head.sequence, room.state.head.sequence) == (heads[0] + 1, heads[1] + 1)
+        assert (directory_of(ada).head.sequence, state_of(room).head.sequence) == (heads[0] + 1, heads[1] + 1)
     assert any(b'"kind": "edit"' in plaintext for plaintext in decrypted)

@@ -11,6 +11,7 @@ from tests.support.cli import UNIBUS
 from tests.support.clients import TIMEOUT, tail
 from tests.support.daemon import run_until_exit
 from tests.support.directories import read_tree
+from tests.support.internals import directory_of, state_of
 from tests.support.next_release import actions
 from tests.support.next_release.grease import PREFIX
 from tests.system.compat.helpers import (
@@ -22,8 +23,9 @@ from tests.system.compat.helpers import (
     read_texts,
     run,
 )
-from unibus import __version__, fetch_health
+from unibus import __version__
 from unibus._errors import NodeOutdatedError
+from unibus.client._http.health import fetch_health
 from unibus.errors import UpgradeRequiredError
 
 
@@ -78,10 +80,10 @@ async def test_upgraded_room_affects_no_other(own_node: Node, tmp_path: Path) ->
         await (await bob.accept("accepted")).send("hello")
 
         present = await bob.room("present")
-        epoch = present.state.epoch.number
-        await bob.devices.revoke(["phone"])
-        assert identity("bob's phone").device in bob.directory.revoked_devices
-        assert present.state.epoch.number == epoch + 1
+        epoch = state_of(present).epoch.number
+        await bob.devices.revoke("phone")
+        assert identity("bob's phone").device in directory_of(bob).revoked_devices
+        assert state_of(present).epoch.number == epoch + 1
 
     listing = await run(node.apps.app, "room", "list")
     assert "present" in listing.out
@@ -147,7 +149,7 @@ async def test_downgrade_with_notes_and_upgraded_room(own_node: Node) -> None:
         assert await read_texts(present) == ["see the report", "downgraded"]
         await present.get_blob(blob_id, download := io.BytesIO())
         assert download.getvalue() == b"contents"
-        assert "room.rotate" in {entry.action for entry in await ada.audit_log()}
+        assert "room.rotate" in {entry.action for entry in await ada.admin.audit_log()}
         assert "future" not in [room.name for room in await ada.rooms()]
         with pytest.raises((UpgradeRequiredError, NodeOutdatedError)) as raised:
             await ada.room("future")

@@ -15,6 +15,7 @@ from tests.support.clients import TIMEOUT, tail
 from tests.support.cluster import Cluster, ClusterNode, open_cluster
 from tests.support.directories import read_tree
 from tests.support.forkserver import NEXT_RELEASE
+from tests.support.internals import state_of
 from tests.support.load import assert_delivered_once_in_order
 from tests.support.next_release import actions
 from tests.support.next_release.additions import REPLICA, VERSION
@@ -115,7 +116,7 @@ async def roll_under_traffic(cluster: Cluster, following: NextClient, trace: Pat
             for name, node in (("ada", "n1"), ("bob", "n2"), ("carol", "n3"))
         ]
         room = await create_room(ada, "rolling", "bob", "carol")
-        first_head = room.state.head.sequence
+        first_head = state_of(room).head.sequence
         steps = [*((node, trace) for node in cluster.nodes), (cluster["n1"], None)]
         reader = await stack.enter_async_context(tail(await carol.room("rolling")))
         traffic = Traffic(await bob.room("rolling"), room)
@@ -134,7 +135,7 @@ async def roll_under_traffic(cluster: Cluster, following: NextClient, trace: Pat
     for node in cluster.nodes:
         async with cluster.connect_as("carol", node.name, only=True) as carol:
             room = await carol.room("rolling")
-            assert room.state.head.sequence == first_head + traffic.changes + len(steps)
+            assert state_of(room).head.sequence == first_head + traffic.changes + len(steps)
             assert await read_texts(room) == reader.texts
             for blob_id, content in traffic.blobs.items():
                 await room.get_blob(blob_id, download := io.BytesIO())

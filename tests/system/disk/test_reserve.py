@@ -87,7 +87,7 @@ async def check_revocations(connect: Connect, disks: list[Path]) -> None:
             lambda: flood.put_blob(io.BytesIO(b"more"), "more"),
             lambda: mallory.create_room("more"),
             flood.rotate,
-            ada.invite,
+            ada.admin.invite_user,
         ):
             with pytest.raises(QuotaExceededError, match="low on disk space"):
                 await write()
@@ -103,14 +103,14 @@ async def check_revocations(connect: Connect, disks: list[Path]) -> None:
         await set_free(REPAIR * 0.9)
         with pytest.raises(QuotaExceededError, match="low on disk space"):
             await ops.remove("bob")
-        await ada.revoke_user("mallory")
+        await ada.admin.revoke_user("mallory")
     async with connect("ada") as ada, connect("bob") as bob:
-        await bob.devices.revoke(["stolen"])
-        assert (await bob.devices.list())[-1].revoked
+        await bob.devices.revoke("stolen")
+        assert (await bob.devices.list())[-1].revoked_at
         ops = await ada.room("ops")
         assert [message.text for message in await ops.history()] == ["before"]
         await ops.delete_blob(blob)
-        await ada.purge_room(flood.id)
+        await ada.admin.purge_room(flood.id)
     with pytest.raises(UnknownUserError):
         async with connect("mallory"):
             pass
@@ -134,7 +134,7 @@ async def test_revocation_on_a_full_sqlite_node(tmp_path: Path, size: int) -> No
             leave_free([disk], 0.9)
             assert (await get_health(daemon))["reasons"][0].startswith("disk space is low: this node has")
             with pytest.raises(QuotaExceededError, match="to copy its data"):
-                await ada.verify_storage()
+                await ada.admin.verify_storage()
 
             leave_free([disk], 2.5)
             with pytest.raises(QuotaExceededError, match="low on disk space"):

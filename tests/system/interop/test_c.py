@@ -12,6 +12,7 @@ import pytest
 from tests.support.builders import device, identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.daemon import Daemon
+from tests.support.internals import state_of
 from tests.system.interop.js_client import HERE
 from unibus.crypto import nkeys
 
@@ -85,7 +86,7 @@ async def test_stock_client_reads_and_writes_frames(c_client: Path, daemon: Daem
         first = bytes.fromhex(str(result.pop("first")))
         assert first[5:37] == nkeys.decode_public(device("ada").nkey)
         acks = [{"stream": "ROOMS", "seq": sequence} for sequence in (2, 3)]
-        opened = {"after": 0, "log": room.state.head.sequence}
+        opened = {"after": 0, "log": state_of(room).head.sequence}
         assert result == {"opened": opened, "stored": acks, "rejected": forbidden}
         await room.send("again")
         async with tail(await bob.room("ops")) as bob_reader:

@@ -18,12 +18,13 @@ from tests.support.builders import device, identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.daemon import Daemon
 from tests.support.frame_injection import inject_frame
-from tests.support.internals import new_sealer
+from tests.support.internals import directory_of, new_sealer, state_of
 from tests.support.node_options import node_options
 from tests.support.restore import restore_backdated
 from tests.system.interop.js_client import JsClient, run
 from unibus import Client as Bus
-from unibus import connect, new_recovery_code
+from unibus import connect
+from unibus.admin import new_recovery_code
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.server.daemon.node import open_node
@@ -31,7 +32,7 @@ from unibus.server.daemon.node import open_node
 
 async def join(client: JsClient, ada: Bus, file: Path) -> dict[str, object]:
     """Join the bus as jay, the JavaScript user."""
-    invite = await ada.invite()
+    invite = await ada.admin.invite_user()
     return await client.call("join", file=str(file), token=invite.text, handle="jay")
 
 
@@ -61,7 +62,7 @@ async def test_joins_reads_all_epochs_and_sends(client: JsClient, endpoint: BusE
         await (await bob.room("ops")).send("two")
         await room.remove("cyd")
         await asyncio.gather(*[room.send(text) for text in ("three", "four")])
-        assert await join(client, ada, jay) == {"user": ada.find_user("jay").user}
+        assert await join(client, ada, jay) == {"user": ada.find_user("jay").id}
         assert jay.stat().st_mode & 0o777 == 0o600  # noqa: ASYNC240 - a quick call
         assert (await client.call("read", file=str(jay), room="ops", count=4))["rejected"] == "not-found"
         await room.add("jay")
@@ -96,7 +97,9 @@ async def test_rotates_a_compromised_key_before_sending(client: JsClient, endpoi
             await room.send("before")
             await room.add("jay")
         async with endpoint.connect_as("cyd") as cyd:
-            await cyd.revoke_user("cyd")  # unlike an admin's revocation, this leaves the rotation to the next sender
+            await cyd.admin.revoke_user(
+                "cyd"
+            )  # unlike an admin's revocation, this leaves the rotation to the next sender
         for name, expected in (("open", ["before", "after"]), ("closed", ["after"])):
             async with tail(await bob.room(name)) as bob_reader:
                 await client.call("send", file=str(jay), room=name, texts=["after"])
@@ -118,10 +121,10 @@ async def test_computes_the_same_state_from_all_record_types(
                 await orphan.add(handle)
         await bob.accept("orphan")
         assert await client.call("accept", file=str(jay), id=orphan.id) == {"name": "orphan"}
-        withdrawn = await ada.invite("admin", handle="eve")
-        await ada.withdraw_invite(withdrawn.key.public)
-        await ada.set_role("bob", "admin")
-        await ada.revoke_user("dan")
+        withdrawn = await ada.admin.invite_user("admin", handle="eve")
+        await ada.admin.withdraw_invite(withdrawn.key.public)
+        await ada.admin.set_role("bob", "admin")
+        await ada.admin.revoke_user("dan")
         await bob.users()
         await (await bob.room("orphan")).set_role("bob", "owner")
         room = await ada.create_room("öps")
@@ -136,11 +139,11 @@ async def test_computes_the_same_state_from_all_record_types(
         await plans.archive()
         result = await client.call("show", file=str(jay))
         await bob.users()
-        users = bob.directory.users.values()
+        users = directory_of(bob).users.values()
         assert result["users"] == {
             item.user: {"handle": item.handle, "role": item.role, "active": item.handle != "dan"} for item in users
         }
-        states = [(await bob.room(name)).state for name in ("öps", "plans", "orphan")]
+        states = [state_of(await bob.room(name)) for name in ("öps", "plans", "orphan")]
         assert result["rooms"] == {
             state.name: {
                 "history": state.history,
@@ -168,7 +171,7 @@ async def test_reads_members_who_link_and_revoke_devices(client: JsClient, endpo
             await bob.devices.set_recovery_code(old_code)
         async with connect(endpoint.url, phone) as on_phone:
             await (await on_phone.room("ops")).send("linked")
-            await on_phone.devices.revoke([bob.devices.current.name], keep=["tablet"])
+            await on_phone.devices.revoke(*bob.devices.current.name, keep=["tablet"])
             await on_phone.devices.set_recovery_code(new_recovery_code(), current=old_code)
             await (await on_phone.room("ops")).send("revoked")
         await ada.devices.lock("bob", keep=["tablet"])
@@ -190,13 +193,13 @@ async def test_works_as_a_linked_device(client: JsClient, endpoint: BusEndpoint,
         async with endpoint.connect_as("bob") as bob:
             await bob.devices.add("phone", phone)
         async with connect(endpoint.url, phone) as on_phone:
-            await on_phone.devices.revoke([bob.devices.current.name])
+            await on_phone.devices.revoke(*bob.devices.current.name)
             await (await on_phone.room("ops")).send("two")
             token = await on_phone.devices.invite("script")
             digits = (await client.call("request", file=str(jay), token=token.text))["digits"]
             assert (await client.call("show", file=str(jay)))["rejected"] == "unknown-user"
             await on_phone.devices.approve(token, "script", digits)
-            assert await client.call("linked", file=str(jay), token=token.text) == {"user": bob.user}
+            assert await client.call("linked", file=str(jay), token=token.text) == {"user": bob.user_id}
             await on_phone.devices.add("tablet", tablet)
         assert "rejected" not in await client.call("revoke", file=str(jay), keep=["tablet"])
         await client.call("send", file=str(jay), room="ops", texts=["three"])
@@ -208,7 +211,7 @@ async def test_works_as_a_linked_device(client: JsClient, endpoint: BusEndpoint,
         assert ([(item["handle"], item["text"]) for item in result["messages"]], result["rejected"]) == (expected, [])
         async with connect(endpoint.url, tablet) as on_tablet:
             assert [(item.handle, item.text) for item in await (await on_tablet.room("ops")).history()] == expected
-            await on_tablet.devices.revoke(["script"])
+            await on_tablet.devices.revoke("script")
         assert (await client.call("show", file=str(jay)))["rejected"] == "unknown-user"
 
 
@@ -223,7 +226,7 @@ async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: 
         seal = await new_sealer(ada, room).prepare(False)
         frames = [seal([f"m{number}".encode()]).data for number in range(7)]
         for number in (0, 2, 1, 4, 3, 6, 2):
-            await inject_frame(server, room.id, ada.user, frames[number])
+            await inject_frame(server, room.id, ada.user_id, frames[number])
         result = await client.call("read", file=str(jay), room="ops", count=10)
         assert [item["text"] for item in result["messages"]] == ["m0", "m2", "m4", "m6"]
         assert result["rejected"] == ["frame-missing", "frame-reordered"] * 2 + ["frame-missing", "frame-replayed"]
@@ -253,7 +256,7 @@ async def test_resumes_after_a_restore(client: JsClient, tmp_path: Path, jay: Pa
             room = await ada.create_room("ops")
             await room.add("jay")
             await room.send("backed up")
-            await ada.backup(tmp_path / "backup")
+            await ada.admin.backup(tmp_path / "backup")
             lost = await room.send("lost")
     await restore_backdated(tmp_path / "backup", tmp_path / "restored")
     await asyncio.sleep(2)  # the rest of the cooldown
@@ -288,7 +291,7 @@ async def test_exchanges_blobs(client: JsClient, endpoint: BusEndpoint, jay: Pat
 async def test_invite_is_single_use_and_bound_to_its_bus(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
     await endpoint.bootstrap()
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
-        invite = await ada.invite()
+        invite = await ada.admin.invite_user()
         foreign_token = f"unibus1.{b64u(bytes(32) + invite.key.seed)}.{invite.text.rpartition('.')[2]}"
         for token, rejection in ((foreign_token, "wrong-bus"), (invite.text, None), (invite.text, "invite-used")):
             result = await client.call("join", file=str(jay), token=token, handle="jay")
@@ -336,7 +339,7 @@ async def test_stock_client_reads_and_writes_frames(
         assert status == 0
         result = json.loads(stdout)
         assert unb64u(result.pop("first"))[5:37] == nkeys.decode_public(device("ada").nkey)
-        opened = {"after": 0, "log": room.state.head.sequence}
+        opened = {"after": 0, "log": state_of(room).head.sequence}
         assert result == {"opened": opened, "stored": [2, 3], "rejected": forbidden}
         await room.send("again")
         async with tail(await bob.room("ops")) as bob_reader:

@@ -62,7 +62,7 @@ async def open_page(browser: Browser, tmp_path: Path, monkeypatch: pytest.Monkey
 async def chat(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> AsyncIterator[Chat]:
     await node.bus.bootstrap("bob")
     async with node.bus.connect_as("ada") as ada:
-        await ada.set_role("bob", "admin")  # so that ada needs no invitation
+        await ada.admin.set_role("bob", "admin")  # so that ada needs no invitation
     async with node.bus.connect_as("bob") as bob:
         room = await bob.create_room("ops")
         await room.add("ada")

@@ -14,12 +14,13 @@ from yarl import URL
 from tests.support.cluster import open_cluster
 from tests.support.ui import RestartableNode, account_of
 from tests.system.ui.pages import OpenPage, bodies, check_screen, composer, press, say, see, submit, visit
-from unibus import connect, load_profile
+from unibus import connect
 from unibus._util.version import full_version
 from unibus.apps._web import serve
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.demo import sample_bus
 from unibus.apps.ui.server import serve_ui
+from unibus.profiles import load_profile
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(400)]
 INJECTION = "<img src=x onerror=window.hacked=1>"
@@ -171,7 +172,7 @@ async def test_two_users_from_first_run_to_removal(node: RestartableNode, open_p
 
     bob = await open_page(Account.load("bob", {}))
     async with connect(profile=load_profile("ada")) as admin:
-        await bob.get_by_label("Invite").fill(f"unibus join {(await admin.invite(handle='bob')).text}")
+        await bob.get_by_label("Invite").fill(f"unibus join {(await admin.admin.invite_user(handle='bob')).text}")
     await press(bob, "Join")
     await check_screen(bob, "no-rooms", "Start a conversation")
     await ada.get_by_role("link", name="People").click()
@@ -244,7 +245,7 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
             await room.send("", attachment=await room.put_blob(io.BytesIO(svg), name))
     page = await open_page(account_of("ada", node.bus.url, tmp_path))
     await page.get_by_role("button", name="from bob").click()
-    await check_screen(page, "invitation", "Invitation from bob")
+    await check_screen(page, "invitation", "RoomInvitation from bob")
     await submit(page, "Answer")
     await expect(page.get_by_role("heading", level=1)).to_have_text(INJECTION)
     await expect(page.locator(".quote")).to_contain_text(INJECTION)
@@ -253,7 +254,7 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
     assert not await page.evaluate("window.hacked")
 
     async with node.bus.connect_as("ada") as ada, node.bus.connect_as("cyd") as cyd:
-        await ada.set_role("cyd", "admin")
+        await ada.admin.set_role("cyd", "admin")
         await (await cyd.create_room(INJECTION)).add("ada")
     await expect(page.locator(".rooms a")).to_have_count(2)
     await page.keyboard.press("Control+k")
@@ -273,7 +274,7 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
 async def test_history_notifications_and_retry(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bus.bootstrap("bob")
     async with node.bus.connect_as("ada") as ada:
-        await ada.set_role("bob", "admin")
+        await ada.admin.set_role("bob", "admin")
     async with node.bus.connect_as("bob") as bob:
         busy, quiet = await bob.create_room("busy"), await bob.create_room("quiet")
         for room in (busy, quiet):

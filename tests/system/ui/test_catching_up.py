@@ -35,7 +35,7 @@ async def set_focus(page: Page, event: str) -> None:
 async def test_only_what_was_seen_is_read(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bus.bootstrap("bob")
     async with node.bus.connect_as("ada") as ada:
-        await ada.set_role("bob", "admin")
+        await ada.admin.set_role("bob", "admin")
     async with node.bus.connect_as("bob") as bob:
         await create_room(bob, "general")
         room = await create_room(bob, "ops")

@@ -11,8 +11,10 @@ from playwright.async_api import Locator, Page, expect
 from tests.support.cluster import open_cluster
 from tests.support.ui import run_node
 from tests.system.ui.pages import OpenPage, bodies, check_variants, press, say, see, submit, visit
-from unibus import connect, init_profile, join_profile, new_identity, new_recovery_code
+from unibus import connect
+from unibus.admin import new_recovery_code
 from unibus.apps.ui.account import Account
+from unibus.profiles import init_profile, join_profile, new_identity
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(400)]
 
@@ -143,7 +145,7 @@ async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Pat
 async def test_recovery_code_and_lock(bus: EmptyBus, open_page: OpenPage, tmp_path: Path) -> None:
     profile = (await init_profile(bus.token, "ada", name="ada", url=bus.url, ca=bus.ca)).profile
     async with connect(profile=profile) as admin:
-        bobs_profile = (await join_profile(await admin.invite(), "bob", name="bob")).profile
+        bobs_profile = (await join_profile(await admin.admin.invite_user(), "bob", name="bob")).profile
         room = await admin.create_room("ops")
         await room.add("bob")
         await room.send("history")

@@ -29,7 +29,7 @@ async def test_tables_fit(open_page: OpenPage, tmp_path: Path) -> None:
             for name in ("ops", "r" * 64):
                 await ada.create_room(name)
             for handle in (None, "m" * 32):
-                await ada.invite(handle=handle)
+                await ada.admin.invite_user(handle=handle)
         page = await open_page(account_of("ada", cluster.urls(), tmp_path, cluster.ca))
         for screen, text in SCREENS.items():
             await page.set_viewport_size({"width": 1280, "height": 800})

@@ -25,7 +25,7 @@ LOG_NOTIFICATIONS = """Notification = class extends Notification {
 async def create_rooms(node: RestartableNode, *names: str) -> None:
     await node.bus.bootstrap("bob")
     async with node.bus.connect_as("ada") as ada:
-        await ada.set_role("bob", "admin")
+        await ada.admin.set_role("bob", "admin")
     async with node.bus.connect_as("bob") as bob:
         for name in names:
             await (await bob.create_room(name)).add("ada")

@@ -44,12 +44,12 @@ async def test_withheld_message_and_fork(open_page: OpenPage, tmp_path: Path) ->
         seal = await new_sealer(ada, room).prepare(False)
         first, _withheld, third = (seal([text]).data for text in (b"first", b"second", b"third"))
         for frame in (first, third):
-            await inject_frame(node, room.id, ada.user, frame)
+            await inject_frame(node, room.id, ada.user_id, frame)
         await expect(bodies(page)).to_have_text(["first", "third"])
         await check_screen(page, "missing-message", "Messages are missing in ops")
         await press(page, "Dismiss")
         await expect(page.get_by_role("alert")).to_have_count(0)
 
-        await inject_frame(node, room.id, ada.user, forked)
+        await inject_frame(node, room.id, ada.user_id, forked)
         await check_screen(page, "fork", "The server is showing a conflicting history in ops")
         await expect(bodies(page)).to_have_text(["first", "third"])

@@ -5,8 +5,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from unibus import BotChains, Message, Position
-from unibus.client._bots.chains import next_mark
+from unibus import Message, Position
+from unibus.client._bots.chains import BotChains, next_mark
 from unibus.client.messages import BotMark, FrameInfo, encode_message
 from unibus.model.headers import split_headers
 

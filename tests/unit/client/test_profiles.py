@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from unibus import Profile, load_profile, remove_profile, resolve_profile, save_profile
+from unibus import Profile
 from unibus.client._config.profiles import draft_profile
 from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError
+from unibus.profiles import load_profile, remove_profile, resolve_profile, save_profile
 
 WORK = Profile("work", "https://work", Path("/a.nk"), "bus", Path("/ca.pem"), Path("/me.pem"), Path("/state"))
 

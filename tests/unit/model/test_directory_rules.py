@@ -23,7 +23,7 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
-from unibus.model.directory import Device
+from unibus.model.directory import DeviceEntry
 from unibus.model.directory.state import UserKey
 from unibus.model.levels import MAX_LEVEL
 from unibus.model.records import DIRECTORY, is_unsupported_upgrade, read_record, write_record
@@ -197,8 +197,8 @@ def test_devices_remember_who_added_and_revoked_them(bus: DeviceBus) -> None:
     assert (directory.exposed, directory.revoked_devices) == (set(), {first, phone})
     first_key, phone_key = (bus.identity(name).device_key().public for name in ("bob", "bob/phone"))
     assert directory.devices_of(bob)[:2] == [
-        Device(first, bob, "first", 2, SIGNED_AT, ada, first_key, 6, SIGNED_AT, ada),
-        Device(phone, bob, "phone", 4, SIGNED_AT, first, phone_key, 7, SIGNED_AT, ada),
+        DeviceEntry(first, bob, "first", 2, SIGNED_AT, ada, first_key, 6, SIGNED_AT, ada),
+        DeviceEntry(phone, bob, "phone", 4, SIGNED_AT, first, phone_key, 7, SIGNED_AT, ada),
     ]
     assert directory.devices[ada].added_by == ada
 

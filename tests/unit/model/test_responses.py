@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from unibus import is_outage
 from unibus._errors import NoQuorumError
 from unibus.client._http.nodes import parse_url
+from unibus.client.outages import is_outage
 from unibus.client.setup.doctor import _check_http
 from unibus.deploy.health import parse_health
 from unibus.deploy.posture import NodeReport, find_faults

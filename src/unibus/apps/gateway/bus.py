@@ -6,8 +6,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import TypeVar
 
-from unibus import Client, Room, is_outage
+from unibus import Client, Room
 from unibus._errors import UnreachableError
+from unibus._facade import is_outage
 from unibus.errors import UnibusError
 
 _UNAVAILABLE_STATUSES = {401, 408, 503, 504}  # from the bus; callers do not retry a 4xx, and it is not their fault

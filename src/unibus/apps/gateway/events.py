@@ -11,7 +11,8 @@ from typing import Any, Literal
 
 from yarl import URL
 
-from unibus import START, Attachment, Blob, Message, Position, parse_position
+from unibus import Attachment, Blob, Message, Position
+from unibus._facade import START, parse_position
 from unibus.apps.gateway.formats.ntfy import split_list
 from unibus.apps.notification import (
     DEFAULT_PRIORITY,

@@ -10,7 +10,8 @@ from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from datetime import datetime
 
-from unibus import START, Message, Position, RejectedFrame, Room
+from unibus import Message, Position, RejectedFrame, Room
+from unibus._facade import START
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.gateway.events import Since
 

@@ -183,7 +183,7 @@ class Publisher:
                     )
 
     async def _read_own_messages(self, room: Room, since: float) -> AsyncGenerator[Message, None]:
-        user, start = (await self._bus.client()).user, datetime.fromtimestamp(since - CLOCK_SKEW, UTC)
+        user, start = (await self._bus.client()).user_id, datetime.fromtimestamp(since - CLOCK_SKEW, UTC)
         async with aclosing(room.messages(start, follow=False)) as messages:
             async for message in messages:
                 if message.sender_id == user and message.sent_at.timestamp() >= since:

@@ -14,11 +14,11 @@ from typing import Annotated, Literal, TypeVar
 
 from pydantic import Field
 
-from unibus import START, BotChains, Client, Message, RejectedFrame, Room, parse_position
+from unibus import Client, Message, RejectedFrame, Room
+from unibus._facade import START, BotChains, directory_of, format_size, parse_position, state_of
 from unibus.apps.mcp import results
 from unibus.apps.mcp.results import Content, Excerpt, MessageList, Reply, RoomInfo, RoomList, SentMessage
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, RequestDeclinedError, TooLargeError
-from unibus.formats import format_size
 
 MAX_WARNINGS = 10
 MAX_ATTACHMENT_BYTES = 16 * 2**20
@@ -75,7 +75,7 @@ class Tools:
             for name, room in session.rooms.items()
             if room.id in joined
         ]
-        return results.room_page(client.directory.handle_of(client.user), rooms, offset)
+        return results.room_page(directory_of(client).handle_of(client.user_id), rooms, offset)
 
     async def read_history(
         self, room: str, limit: Annotated[int, Field(ge=1, le=100)] = 20, before: str | None = None
@@ -104,7 +104,7 @@ class Tools:
                         session.advance(message)
                     else:
                         session.cursors[target.id] = message  # its position is lower if the bus went back in time
-                    if message.sender_id == session.client.user:
+                    if message.sender_id == session.client.user_id:
                         continue
                     if reason := self._chains.explain_cutoff(message):
                         warnings.append(f"skipped {message.position}: {reason}; do not continue the chain")
@@ -158,7 +158,7 @@ class Tools:
         target = await session.client.room(session.find(room).id)
         if handle not in target.members:
             raise ForbiddenError(f"{handle!r} is not a member of {room!r}: call list_rooms")
-        sender = session.client.find_user(handle).user
+        sender = session.client.find_user(handle).id
         try:
             reply, declined = (await target.request(handle, text, timeout=timeout)).decode(errors="replace"), False
         except RequestDeclinedError as error:
@@ -194,9 +194,9 @@ async def _fetch_message(room: Room, position: str) -> Message:
 
 
 async def _fetch_topic(client: Client, room: Room) -> Content | None:
-    sequence = room.state.head.sequence
+    sequence = state_of(room).head.sequence
     if not (text := await room.topic()):
         return None
     *_, change = (item for item in await room.changes() if item.kind == "topic" and item.sequence <= sequence)
-    author = client.directory.owner_of(change.actor)
+    author = directory_of(client).owner_of(change.actor)
     return None if author is None else Content(handle=author.handle, sender=author.user, text=text)

@@ -4,19 +4,12 @@ import asyncio
 from pathlib import Path
 from typing import Any, Self
 
-from unibus import (
-    InviteToken,
-    Profile,
-    Revocation,
-    init_profile,
-    join_profile,
-    link_profile,
-    recover_profile,
-    resolve_profile,
-)
+from unibus import Profile
 from unibus._util.tasks import cancel_tasks
+from unibus.admin import InviteToken, Revocation
 from unibus.apps.ui.views.state import LinkingView
 from unibus.errors import ConstraintError, NotFoundError, UnibusError
+from unibus.profiles import init_profile, join_profile, link_profile, recover_profile, resolve_profile
 
 SETUP_TIMEOUT = 10.0  # seconds
 

@@ -8,9 +8,11 @@ from pathlib import Path
 
 import segno
 
-from unibus import Profile, Room, connect, create_bus, new_identity
+from unibus import Profile, Room, connect
+from unibus._facade import create_bus, state_of
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.notification import MARKDOWN
+from unibus.profiles import new_identity
 
 BOT = "opsbot"
 _OTHERS = ("bob", "carol", BOT)
@@ -24,7 +26,7 @@ async def sample_bus(url: str, token: str, directory: Path) -> AsyncIterator[Pro
     async with AsyncExitStack() as stack:
         clients = [admin := await stack.enter_async_context(connect(url, identities["alice"]))]
         for name in _OTHERS:
-            await admin.add_user(name, identities[name].card())
+            await admin.admin.add_user(name, identities[name].card())
             clients.append(await stack.enter_async_context(connect(url, identities[name], bot=name == BOT)))
         for name, fill in {"deploys": _fill_deploys, "general": _fill_general, "monitoring": _fill_monitoring}.items():
             room = await admin.create_room(name)
@@ -41,7 +43,7 @@ async def _answer(room: Room, since: str) -> None:
     async with aclosing(room.messages(since)) as messages:
         async for message in messages:
             if message.text.strip() == "/status":
-                await message.reply({"room": room.name, "members": room.members, "epoch": room.state.epoch.number})
+                await message.reply({"room": room.name, "members": room.members, "epoch": state_of(room).epoch.number})
             elif message.handle != BOT:
                 await message.reply(f"Got it, {message.handle}. The server saw only ciphertext. Try /status")
 

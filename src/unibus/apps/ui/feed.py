@@ -6,7 +6,8 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
-from unibus import START, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, RoomRole, UnibusError
+from unibus import Client, Event, Message, Position, RejectedFrame, Room, RoomChange, RoomRole, UnibusError
+from unibus._facade import START, directory_of, state_of
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.notifications import NotificationQueue
 from unibus.apps.ui.preferences import Preferences
@@ -31,7 +32,7 @@ class RoomFeed:
         self, client: Client, room: Room, preferences: Preferences, warnings: Warnings, on_change: Callable[[], None]
     ) -> None:
         self.room = room
-        self.notifications = NotificationQueue(room, client.directory.handle_of(client.user), preferences)
+        self.notifications = NotificationQueue(room, directory_of(client).handle_of(client.user_id), preferences)
         self._client = client
         self._warnings = warnings
         self._on_change = on_change
@@ -52,7 +53,7 @@ class RoomFeed:
     @property
     def role(self) -> RoomRole | None:
         """This user's role, or None after a removal."""
-        return self.room.state.role(self._client.user, self._client.directory)
+        return state_of(self.room).role(self._client.user_id, directory_of(self._client))
 
     @property
     def _last(self) -> Position:
@@ -87,7 +88,7 @@ class RoomFeed:
         if len(self._recent) == RECENT_MESSAGES:
             self._recent_after = self._recent[0].position
         self._recent.append(message)
-        if is_incoming(message, self._client.user):
+        if is_incoming(message, self._client.user_id):
             self.notifications.add(message, live=self._loaded)
 
     def _on_rejected(self, rejection: RejectedFrame) -> None:
@@ -114,7 +115,7 @@ class RoomFeed:
 
     def view(self, read: Position) -> RoomView:
         """Describe the room for a user who has read up to `read`."""
-        state, user = self.room.state, self._client.user
+        state, user = state_of(self.room), self._client.user_id
         return RoomView(
             id=state.id,
             name=self.room.name,
@@ -123,7 +124,7 @@ class RoomFeed:
             role=self.role,
             archived=bool(state.archived),
             head=state.head.sequence,
-            members=len(state.members(self._client.directory)),
+            members=len(state.members(directory_of(self._client))),
             loaded=self._loaded or not self.role,
             error=self._error,
             timeline=self._timeline,

@@ -16,13 +16,13 @@ from filelock import FileLock, Timeout
 from pydantic import BaseModel, ValidationError
 from yarl import URL
 
-from unibus import current_profile_name
 from unibus._errors import StartupError, describe_os_error
 from unibus._util.versions import FileFormat
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.launch import Launch, Proof, new_secret
 from unibus.apps.ui.server import HOST, serve_ui
 from unibus.errors import KeyStoreError
+from unibus.profiles import current_profile_name
 
 PORTS = range(20_000, 32_768)  # below those that systems give to outgoing connections
 PORT_ATTEMPTS = 10

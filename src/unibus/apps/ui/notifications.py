@@ -3,7 +3,8 @@
 from collections import defaultdict, deque
 from datetime import UTC, datetime, timedelta
 
-from unibus import START, Message, Position, Room
+from unibus import Message, Position, Room
+from unibus._facade import START
 from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.preferences import NotificationLevel, Preferences
 from unibus.apps.ui.views.messages import mentions_user

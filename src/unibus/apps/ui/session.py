@@ -7,8 +7,9 @@ from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from unibus import START, Client, Invitation, Profile, Room, connect
+from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
+from unibus._facade import START, directory_of
 from unibus._util.tasks import cancel_tasks
 from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
@@ -39,7 +40,7 @@ class Session:
         self.preferences = Preferences()
         self.warnings = Warnings()
         self.feeds: dict[str, RoomFeed] = {}
-        self.invitations: list[Invitation] = []
+        self.invitations: list[RoomInvitation] = []
         self.node_names: dict[str, str] = {}
         self._client: Client | None = None
         self._error: UnibusError | None = None
@@ -206,7 +207,7 @@ class Session:
         if self._client is None:
             return state
         state.phase = "ready"
-        directory, user = self._client.directory, self._client.user
+        directory, user = directory_of(self._client), self._client.user_id
         return ReadyView(
             **dict(state),
             bus=self._client.id,

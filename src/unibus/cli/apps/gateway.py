@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
+from unibus import _facade
 from unibus._errors import StartupError, describe_os_error
+from unibus._facade import directory_of
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note, print_qr, sanitize, with_global_options
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
@@ -126,7 +128,7 @@ def init(cli: CliContext, rooms: tuple[str, ...], name: str) -> None:
     """
     from unibus.apps.gateway.tokens import Token
 
-    unibus.check_handle(name)
+    _facade.check_handle(name)
     is_default = name == DEFAULT_NAME and not _names_identity(cli)
     gateway = "unibus gateway" if is_default else f"unibus --profile {name} gateway"
     cli.profile, ids = cli.run_with_client(lambda client: _enroll(client, cli.profile, name, rooms))
@@ -146,15 +148,19 @@ async def _enroll(
 
     profile = replace(own, name=name, identity=own.identity.with_name(f"{name}.nk"), state=None, bus=client.id)
     with suppress(NotFoundError):
-        profile = unibus.load_profile(name)
-    identity = unibus.load_identity(profile.identity) if profile.identity.exists() else None
+        profile = unibus.profiles.load_profile(name)
+    identity = unibus.profiles.load_identity(profile.identity) if profile.identity.exists() else None
     users = {user.handle: user for user in await client.users()}
-    expected = users[name].user if name in users else None
-    device = client.directory.devices.get(identity.device) if identity else None
+    expected = users[name].id if name in users else None
+    device = directory_of(client).devices.get(identity.device) if identity else None
     actual = device.user if device else None
-    if actual != expected or actual == client.user or (profile.bus or profile.pinned_bus() or client.id) != client.id:
+    if (
+        actual != expected
+        or actual == client.user_id
+        or (profile.bus or profile.pinned_bus() or client.id) != client.id
+    ):
         raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
-    if expected is None and client.find_user(client.user).role != "admin":
+    if expected is None and client.find_user(client.user_id).role != "admin":
         raise ForbiddenError(
             f"only an admin can create the gateway's user: ask for an invite, and run unibus --profile {name} join"
         )
@@ -167,13 +173,13 @@ async def _enroll(
                 raise
             found[room] = None
             continue
-        if name not in target.members and target.members[client.directory.handle_of(client.user)] != "owner":
+        if name not in target.members and target.members[directory_of(client).handle_of(client.user_id)] != "owner":
             raise ForbiddenError(f"only an owner of {room} can add the gateway to it: ask one, or choose another room")
     opened = {room: target or await client.create_room(room) for room, target in found.items()}
-    identity = identity or unibus.new_identity(profile.identity)
-    unibus.save_profile(profile, select=False)
+    identity = identity or unibus.profiles.new_identity(profile.identity)
+    unibus.profiles.save_profile(profile, select=False)
     if expected is None:
-        await client.add_user(name, identity.card())
+        await client.admin.add_user(name, identity.card())
     for target in opened.values():
         if name not in target.members:
             await target.add(name)
@@ -319,7 +325,7 @@ def _select_gateway(cli: CliContext) -> None:
     if _names_identity(cli):
         return
     try:
-        cli.profile = unibus.resolve_profile(DEFAULT_NAME, **cli.overrides)
+        cli.profile = unibus.profiles.resolve_profile(DEFAULT_NAME, **cli.overrides)
     except NotFoundError as error:
         raise NotFoundError(
             "the gateway needs its own user: run unibus gateway init --room ROOM, or name one with --profile"
@@ -365,7 +371,7 @@ def _parse_url(text: str, option: str, schemes: tuple[str, ...] = ("https", "htt
 
 
 def _phone_url(cli: CliContext, given: str | None) -> "URL":
-    from unibus.formats import is_local
+    from unibus._facade import is_local
 
     last = f"http://127.0.0.1:{DEFAULT_PORT}"
     with suppress(OSError, ValueError):

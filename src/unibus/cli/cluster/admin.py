@@ -15,7 +15,7 @@ def scale(cli: CliContext, replicas: str) -> None:
     Applies to records, messages and blobs, without downtime. The count cannot be lowered. Run `unibus cluster posture`
     to see when all replicas have caught up.
     """
-    cli.run_with_client(lambda client: client.set_replicas(int(replicas)))
+    cli.run_with_client(lambda client: client.admin.set_replicas(int(replicas)))
     cli.print_result({"replicas": int(replicas)}, f"replica count set to {replicas}; copying may still be in progress")
 
 
@@ -27,5 +27,5 @@ def remove(cli: CliContext, node: str) -> None:
 
     Until NODE is removed, the cluster waits for it to come back. A running node cannot be removed.
     """
-    cli.run_with_client(lambda client: client.remove_node(node))
+    cli.run_with_client(lambda client: client.admin.remove_node(node))
     cli.print_result({"removed": node}, f"removed {sanitize(node)} from the cluster")

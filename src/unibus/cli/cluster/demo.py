@@ -71,7 +71,7 @@ async def _run_scenario(reporter: StepReporter, cluster: "LocalNodes", home: Pat
     urls = ",".join(node.url for node in leader_first)
     async with AsyncExitStack() as stack:
         alice_client = await stack.enter_async_context(connect(urls, alice, bus=bus_id, tls=cluster.tls))
-        await alice_client.add_user("bob", bob.card())
+        await alice_client.admin.add_user("bob", bob.card())
         room = await alice_client.create_room("ops")
         await room.add("bob")
         bob_client = await stack.enter_async_context(connect(urls, bob, bus=bus_id, tls=cluster.tls))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
+from unibus import _facade
 from unibus._util.files import shell_quote
 from unibus.cli.cluster.generate import pass_base, print_warnings
 from unibus.cli.cluster.hosts import (
@@ -70,7 +71,7 @@ def up(
         report(node.name, summary if yes else f"would {summary}", command=command)
 
     if admin is not None:
-        unibus.check_handle(admin)
+        _facade.check_handle(admin)
     cluster = read_cluster(base)
     width = max(len("certificates"), *(len(node.name) for node in cluster.nodes))
     print_warnings(cluster.warnings)
@@ -112,7 +113,9 @@ def _finish(cli: CliContext, runner: "ClusterRunner", admin: str | None) -> None
         settings = cli.overrides | {"url": url, "ca": ca}
         token = runner.read_bootstrap_token()
         result = run(
-            unibus.init_profile(token, admin, name=cli.profile_name, timeout=CLUSTER_REQUEST_TIMEOUT, **settings)
+            unibus.profiles.init_profile(
+                token, admin, name=cli.profile_name, timeout=CLUSTER_REQUEST_TIMEOUT, **settings
+            )
         )
         headline = f"you are {admin}, the first admin of bus {result.profile.bus}"
         print_enrollment(cli, result, headline, "user invite", "room create NAME")

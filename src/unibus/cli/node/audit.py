@@ -5,11 +5,14 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
+from unibus import _facade
+from unibus._facade import directory_of
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
 from unibus.cli.output import examples, local_time, sanitize
 
 if TYPE_CHECKING:
-    from unibus import Client, DirectoryState
+    from unibus import Client
+    from unibus._facade import DirectoryState
     from unibus.model.api.schemas import AuditEntry
 
 LONG_POLL_TIMEOUT = 3  # seconds
@@ -34,13 +37,13 @@ def command(cli: CliContext, since: int, follow: bool) -> None:
             while (entries := await fetch(client)) or follow:
                 for entry in entries:
                     after = entry.number
-                    cli.print_result(entry.model_dump(), format_entry(entry, client.directory))
+                    cli.print_result(entry.model_dump(), format_entry(entry, directory_of(client)))
 
     async def fetch(client: "Client") -> "list[AuditEntry]":
         if not follow:
-            return await client.audit_log(after)
+            return await client.admin.audit_log(after)
         # Retried with the same client, which stays with one node: each node numbers its own entries.
-        return await unibus.retry_outages(lambda: client.audit_log(after, wait=LONG_POLL_TIMEOUT))
+        return await unibus.retry_outages(lambda: client.admin.audit_log(after, wait=LONG_POLL_TIMEOUT))
 
     run(run_until_stdout_closes(lambda: unibus.retry_outages(print_entries) if follow else print_entries()))
 
@@ -57,6 +60,6 @@ def format_entry(entry: "AuditEntry", directory: "DirectoryState") -> str:
 
 
 def _name(directory: "DirectoryState", key: str, device_name: object) -> str:
-    if key not in directory.users and (device := directory.devices.get(unibus.DeviceId(key))):
+    if key not in directory.users and (device := directory.devices.get(_facade.DeviceId(key))):
         key, device_name = device.user, device.name
     return directory.handle_of(key) + (f"/{device_name}" if device_name else "")

@@ -54,7 +54,7 @@ def command(
     async def download_backup(path: Path) -> tuple[str, int]:
         async with cli.connect() as client:
             progress("waiting for the node", 0, None)
-            return client.id, await client.backup(
+            return client.id, await client.admin.backup(
                 path, progress=progress, allow_message_loss=allow_message_loss, check=check
             )
 

@@ -14,7 +14,7 @@ from unibus.cli.start import exit_on_interrupt
 from unibus.errors import InvalidInputError
 
 if TYPE_CHECKING:
-    from unibus import RolledBackLog, UndoneChange
+    from unibus.profiles import RolledBackLog, UndoneChange
 
 
 @click.group("rollback")
@@ -43,7 +43,7 @@ def accept(cli: CliContext, *, yes: bool) -> None:
         with exit_on_interrupt():  # nothing else runs on the event loop, and nothing has changed yet
             return click.confirm("Has the operator confirmed a restore, and do you accept it?", err=True)
 
-    accepted = run(unibus.accept_rollback(confirm, cli.profile, timeout=cli.timeout))
+    accepted = run(unibus.profiles.accept_rollback(confirm, cli.profile, timeout=cli.timeout))
     result = {"accepted": bool(accepted), "logs": [asdict(log) for log in accepted or found]}
     if not found:
         cli.print_result(result, "nothing was rolled back")

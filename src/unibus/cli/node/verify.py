@@ -75,7 +75,7 @@ def command(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nat
 def _check(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nats_server: Path | None) -> DamageReport:
     with progress_bar() as progress:
         if backup is None:
-            return cli.run_with_client(lambda client: client.verify_storage(progress=progress))
+            return cli.run_with_client(lambda client: client.admin.verify_storage(progress=progress))
         from unibus.server.backup.archive import NO_SIGNATURE
         from unibus.server.backup.verify_file import verify_backup
 

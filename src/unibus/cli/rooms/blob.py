@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._facade import check_blob_id, check_blob_name, format_size, normalize_blob_name, windows_file_name
 from unibus._util.files import shell_quote
 from unibus._util.platforms import WINDOWS
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, local_time, print_note, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.errors import InvalidInputError, NotFoundError
-from unibus.formats import check_blob_id, check_blob_name, format_size, normalize_blob_name, windows_file_name
 
 if TYPE_CHECKING:
     from unibus import Blob, RejectedFrame, Room

@@ -34,7 +34,7 @@ def command(cli: CliContext, room: str, position: str, *, whole_frame: bool, yes
     Messages that were sent together share a frame: 17.0 and 17.1 are both in frame 17. The server erases a frame once
     all its messages are deleted. Earlier backups and members' own copies remain, so change a secret that has leaked.
     """
-    from unibus import parse_position
+    from unibus._facade import parse_position
 
     wanted = parse_position(position)
     if not yes and (cli.json or not sys.stdin.isatty()):

@@ -9,7 +9,7 @@ from unibus.cli.output import examples, local_time, sanitize
 from unibus.errors import NotFoundError
 
 if TYPE_CHECKING:
-    from unibus import Client, Invitation, Room
+    from unibus import Client, Room, RoomInvitation
 
 
 @click.command("invitations")
@@ -44,7 +44,7 @@ def accept(cli: CliContext, room: str, inviter: str | None) -> None:
 
     async def run(client: "Client") -> "tuple[Room, str | None]":
         matches = [item for item in await client.invitations() if room in {item.name, item.room_id}]
-        invitation: Invitation | str = room
+        invitation: RoomInvitation | str = room
         if inviter is not None:
             matches = [item for item in matches if item.inviter == inviter]
             if len(matches) != 1:

@@ -11,7 +11,8 @@ from unibus.cli.output import examples, format_table, print_json, print_line, pr
 from unibus.errors import NotFoundError
 
 if TYPE_CHECKING:
-    from unibus import Job, Room
+    from unibus import Room
+    from unibus.queues import Job
 
 STATES = ("waiting", "running", "failed")
 MAX_SHOWN = 20  # per state
@@ -79,7 +80,7 @@ def retry(
 
     To drop a failed job instead, run `unibus delete ROOM POSITION`.
     """
-    from unibus import parse_position
+    from unibus._facade import parse_position
 
     if bool(positions) == everything:
         raise click.UsageError("pass either the positions of failed jobs or --all")

@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._facade import state_of
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_table, print_note, sanitize
 from unibus.cli.rooms.invitations import accept, decline, invitations
@@ -33,7 +34,7 @@ def command() -> None:
 
 
 def _to_json(room: "Room") -> dict[str, object]:
-    state = room.state
+    state = state_of(room)
     return {
         "room": room.id,
         "name": room.name,
@@ -78,7 +79,7 @@ def list_rooms(cli: CliContext) -> None:
         return await client.rooms(), len(await client.invitations())
 
     rooms, invited = cli.run_with_client(fetch)
-    rows = ([r.name, str(len(r.members)), r.state.history, str(_to_json(r)["state"]), r.id] for r in rooms)
+    rows = ([r.name, str(len(r.members)), state_of(r).history, str(_to_json(r)["state"]), r.id] for r in rooms)
     cli.print_table([_to_json(room) for room in rooms], ["name", "members", "history", "state", "id"], rows)
     if invited and not cli.json:
         print_note(f"unanswered invitations: {invited} (see unibus room invitations)")
@@ -104,7 +105,7 @@ def show(cli: CliContext, room: str) -> None:
     info = _to_json(target) | {"topic": text}
     keys = ("name", "topic", "room", "state", "history", "epoch", "records")
     lines = (f"{key:8} {sanitize(str(info[key]))}" for key in keys if info[key] != "")
-    retention = f"retains  {describe_retention(target.state.retention.seconds, target.state.retention.bytes)}"
+    retention = f"retains  {describe_retention(state_of(target).retention.seconds, state_of(target).retention.bytes)}"
     members = target.members | {handle: f"{role} (invited)" for handle, role in target.invited.items()}
     cli.print_result(info, *lines, retention, "", *format_table(["member", "role"], sorted(members.items())))
 

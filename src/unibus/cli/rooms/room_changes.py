@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from unibus._facade import check_room_id, format_size, parse_size
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_duration
 from unibus.cli.text_arguments import TextCommand
 from unibus.cli.users.invite import parse_duration
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
-from unibus.formats import check_room_id, format_size, parse_size
 
 if TYPE_CHECKING:
     from unibus import Room, RoomRole
@@ -132,5 +132,5 @@ def purge(cli: CliContext, room: str, recovery_file: Path | None) -> None:
     Deletes the messages and blobs of a room that has no active members. Find its id with `unibus audit`.
     """
     check_room_id(room)
-    run_with_code(cli, recovery_file, lambda client, code: client.purge_room(room, recovery_code=code))
+    run_with_code(cli, recovery_file, lambda client, code: client.admin.purge_room(room, recovery_code=code))
     cli.print_result({"purged": room}, "deleted the room's messages and blobs; its records are kept")

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._facade import MESSAGE_ID
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
@@ -25,7 +26,6 @@ from unibus.cli.output import examples, print_json, print_line, print_note, sani
 from unibus.cli.text_arguments import TextCommand
 from unibus.cli.users.invite import parse_duration
 from unibus.errors import TooLargeError, UnibusError
-from unibus.formats import MESSAGE_ID
 
 if TYPE_CHECKING:
     from unibus import Blob, Client, PublishFuture, Receipt, Room
@@ -87,7 +87,7 @@ def command(
 
     async def send(client: "Client") -> "tuple[int, Receipt | None]":
         target = await (client.direct(room[1:]) if room.startswith("@") else client.room(room))
-        if target.state.is_direct and target.invited:
+        if target.is_direct and target.invited:
             print_note(
                 f"{', '.join(target.invited)} has not accepted your invitation yet, and can read this afterwards"
             )
@@ -216,7 +216,7 @@ async def _report_stalls(pending: "deque[PublishFuture]", diagnose: Callable[[],
 
 async def _diagnose_stall(cli: CliContext, client: "Client") -> str:
     """Return the problems that the node's health endpoint reports, or else why NATS is unreachable."""
-    from unibus import fetch_health
+    from unibus._facade import fetch_health
 
     try:
         health = await fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity)

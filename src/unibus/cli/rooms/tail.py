@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
+from unibus._facade import format_size, state_of
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
 from unibus.cli.output import (
@@ -26,10 +27,10 @@ from unibus.cli.output import (
 )
 from unibus.cli.users.invite import parse_time
 from unibus.errors import InvalidInputError
-from unibus.formats import format_size
 
 if TYPE_CHECKING:
-    from unibus import Client, Message, Position, RejectedFrame, Room, Signal, StartPosition, UnibusError
+    from unibus import Client, Message, Position, RejectedFrame, Room, Signal, UnibusError
+    from unibus._facade import StartPosition
 
 DEFAULT_LAST = 10
 WATCHED_MESSAGES = 10_000
@@ -150,7 +151,7 @@ def parse_since(text: str, now: datetime) -> "StartPosition":
     Raises:
         InvalidInputError: It is not a position, an age or an ISO 8601 date.
     """
-    from unibus import parse_position
+    from unibus._facade import parse_position
 
     if text in {"start", "now"}:
         return text
@@ -196,12 +197,12 @@ class _DeletionWatcher:
 
     async def run(self, room: "Room") -> None:
         """Poll the local state, which announcements keep current. `Client.events` would fetch every room's log."""
-        head = room.state.head
+        head = state_of(room).head
         while True:
             await asyncio.sleep(_WATCH_INTERVAL)
-            if head == room.state.head:
+            if head == state_of(room).head:
                 continue
-            head, hides = room.state.head, room.state.deletions.hides
+            head, hides = state_of(room).head, room.state.deletions.hides
             for sender, message_id, position in self._printed:
                 if hides(sender, message_id):
                     print_note(f"message {position} was deleted")

@@ -18,6 +18,7 @@ import click
 
 import unibus
 from unibus._errors import describe_os_error
+from unibus._facade import windows_file_name
 from unibus._util.platforms import WINDOWS
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run
@@ -25,7 +26,6 @@ from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.rooms.queue import queue_options
 from unibus.cli.rooms.tail import parse_since
 from unibus.errors import InvalidInputError, JobError, NotFoundError
-from unibus.formats import windows_file_name
 
 if TYPE_CHECKING:
     from unibus import Message, Room

@@ -11,6 +11,7 @@ import click
 
 import unibus
 from unibus._errors import InviteExpiredError, InviteRevokedError
+from unibus._facade import suspect_recovery_key
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_table, local_time, print_json, print_note
@@ -29,7 +30,8 @@ from unibus.errors import (
 )
 
 if TYPE_CHECKING:
-    from unibus import Client, Device, DeviceId, DirectoryState, InviteToken, Revocation
+    from unibus import Client, Device
+    from unibus.admin import InviteToken, Revocation
 
 _HEADER = ("name", "added", "by", "state")
 
@@ -85,10 +87,10 @@ def add(cli: CliContext, name: str, path: Path | None, url: str | None, no_ca: b
         device = _approve(cli, token, name)
     except BaseException:
         with suppress(UnibusError):  # this only tells the new machine to stop waiting: the invite grants nothing
-            cli.run_with_client(lambda client: client.withdraw_invite(token))
+            cli.run_with_client(lambda client: client.admin.withdraw_invite(token))
         raise
     if cli.json:
-        print_json({"name": name, "device": device.id.nkey})
+        print_json({"name": name, "device": device.id})
     else:
         print_note(f"added the device {name}")
 
@@ -114,7 +116,9 @@ def _approve(cli: CliContext, token: "InviteToken", name: str) -> "Device":
 def _add_file(cli: CliContext, name: str, path: Path) -> None:
     async def add_identity(client: "Client") -> "Device":
         try:
-            return await client.devices.add(name, (unibus.new_identity if is_new else unibus.load_identity)(path))
+            return await client.devices.add(
+                name, (unibus.profiles.new_identity if is_new else unibus.profiles.load_identity)(path)
+            )
         except (InvalidInputError, ConstraintError, ForbiddenError, LimitReachedError):
             if is_new:  # after any other error it may have been added, and the next attempt needs the file
                 path.unlink()  # noqa: ASYNC240 - nothing else runs on the event loop
@@ -123,7 +127,7 @@ def _add_file(cli: CliContext, name: str, path: Path) -> None:
     is_new = not path.exists()
     device = cli.run_with_client(add_identity)
     cli.print_result(
-        {"name": name, "device": device.id.nkey, "identity": str(path)},
+        {"name": name, "device": device.id, "identity": str(path)},
         f"added the device {name}: use it with --identity {shell_quote(str(path))}",
     )
 
@@ -149,7 +153,7 @@ def confirm(cli: CliContext, name: str) -> None:
     """Confirm that you added a device yourself, which ends this machine's warnings about it."""
 
     async def confirm_device(client: "Client") -> None:
-        devices = [device.id for device in client.directory.devices_of(client.user) if device.name == name]
+        devices = [device.id for device in await client.devices.list() if device.name == name]
         if not devices:
             raise NotFoundError(f"you have no device called {name!r}: see unibus device list")
         await client.devices.confirm(*devices)
@@ -158,40 +162,34 @@ def confirm(cli: CliContext, name: str) -> None:
     cli.print_result({"confirmed": name}, f"confirmed {name}")
 
 
-def _signer(directory: "DirectoryState", device: "Device", signer: "DeviceId") -> str:
-    """Name the device that added or revoked `device`, as `handle/name` if it is another user's."""
-    other = directory.devices[signer]
-    return other.name if other.user == device.user else f"{directory.handle_of(other.user)}/{other.name}"
+def _format_time(time: datetime) -> str:
+    return f"{local_time(time.timestamp()):%Y-%m-%d %H:%M}"
 
 
-def _format_time(timestamp: int) -> str:
-    return f"{local_time(timestamp):%Y-%m-%d %H:%M}"
-
-
-def _iso_time(timestamp: int | None) -> str | None:
-    return None if timestamp is None else local_time(timestamp).isoformat()
+def _iso_time(time: datetime | None) -> str | None:
+    return None if time is None else local_time(time.timestamp()).isoformat()
 
 
 def _format_row(client: "Client", device: "Device") -> list[str]:
     state = "this device" if device == client.devices.current else "active"
-    if device.revoked_at is not None and device.revoked_by is not None:
-        state = f"revoked {_format_time(device.revoked_at)} by {_signer(client.directory, device, device.revoked_by)}"
+    if device.revoked_at is not None:
+        state = f"revoked {_format_time(device.revoked_at)} by {device.revoked_by}"
     if device in client.devices.unconfirmed:
         state += ", not confirmed"
-    return [device.name, _format_time(device.added_at), _signer(client.directory, device, device.added_by), state]
+    return [device.name, _format_time(device.added_at), device.added_by, state]
 
 
 def _describe(client: "Client", device: "Device") -> dict[str, object]:
     return {
         "name": device.name,
-        "device": device.id.nkey,
+        "device": device.id,
         "current": device == client.devices.current,
         "recovery": device.is_recovery,
         "unconfirmed": device in client.devices.unconfirmed,
         "added_at": _iso_time(device.added_at),
-        "added_by": _signer(client.directory, device, device.added_by),
+        "added_by": device.added_by,
         "revoked_at": _iso_time(device.revoked_at),
-        "revoked_by": None if device.revoked_by is None else _signer(client.directory, device, device.revoked_by),
+        "revoked_by": device.revoked_by,
     }
 
 
@@ -223,16 +221,17 @@ def revoke(
 
     async def revoke_devices(client: "Client") -> "tuple[Revocation, Device | None]":
         kept = keep
-        if interactive and client.devices.plan_revocation(names, keep=keep):
+        if interactive and client.devices.plan_revocation(*names, keep=keep):
+            devices = await client.devices.list()
             with exit_on_interrupt():  # nothing else runs on the event loop, and nothing has changed yet
-                kept = _confirm(client, names, keep)
+                kept = _confirm(client, devices, names, keep)
         elif not yes and (unnamed := _find_unnamed(client, names, keep)):
             raise InvalidInputError(
                 f"nothing was revoked, because a lost device added {', '.join(unnamed)}: "
                 "name each as lost or with --keep, or pass --yes to revoke them all"
             )
-        result = await client.devices.revoke(names, keep=kept)
-        return result, client.devices.suspect_recovery_key(result.devices)
+        result = await client.devices.revoke(*names, keep=kept)
+        return result, suspect_recovery_key(client, result.devices)
 
     result, code = cli.run_with_client(revoke_devices)
     if not cli.json:
@@ -245,14 +244,16 @@ def revoke(
     finish_review(cli, result, interactive=interactive)
 
 
-def _find_unnamed(client: "Client", names: Sequence[str], keep: Sequence[str]) -> list[str]:
-    return [device.name for device in client.devices.plan_revocation(names, keep=keep) if device.name not in names]
+def _find_unnamed(client: "Client", names: Sequence[str], keep: tuple[str, ...]) -> list[str]:
+    return [device.name for device in client.devices.plan_revocation(*names, keep=keep) if device.name not in names]
 
 
-def _confirm(client: "Client", names: Sequence[str], keep: tuple[str, ...]) -> tuple[str, ...]:
+def _confirm(
+    client: "Client", devices: "Sequence[Device]", names: Sequence[str], keep: tuple[str, ...]
+) -> tuple[str, ...]:
     """Show all devices, and return those to keep."""
     unnamed = _find_unnamed(client, names, keep)
-    rows = (_format_row(client, device) for device in client.directory.devices_of(client.user))
+    rows = (_format_row(client, device) for device in devices)
     print_note("\n".join(format_table(_HEADER, rows)))
     for name in unnamed:
         # Keeping a device also keeps those that it added.

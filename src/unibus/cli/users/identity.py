@@ -18,7 +18,7 @@ def new(cli: CliContext) -> None:
 
     Only you can read the file. An existing identity is never overwritten.
     """
-    from unibus import new_identity
+    from unibus.profiles import new_identity
 
     identity = new_identity(cli.identity_path)
     cli.print_result(
@@ -62,11 +62,11 @@ def nats_seed(cli: CliContext, token: bool) -> None:
     inbox prefix _INBOX_<your user id>; --json prints all three. The login key cannot decrypt or sign messages, or
     change membership. This command connects to the bus, to look up your user.
     """
-    from unibus.formats import inbox_prefix
+    from unibus._facade import inbox_prefix
 
     async def fetch_ids() -> tuple[str, str]:
         async with cli.connect() as client:
-            return client.id, client.user
+            return client.id, client.user_id
 
     login = cli.load_identity().nats_login(*run(fetch_ids()))
     cli.print_result(
@@ -91,19 +91,18 @@ def fingerprint(cli: CliContext, handle: str | None) -> None:
     fingerprint is the same on all of a user's devices, and never changes. So also check that the user owns every
     device listed: each can read their messages.
     """
-    from unibus import fingerprint as compute_fingerprint
 
-    async def fetch_keys() -> tuple[str, bytes, list[str]]:
+    async def fetch_keys() -> tuple[str, str, list[str]]:
         async with cli.connect() as client:  # an identity file does not say which user it belongs to
-            entry = client.find_user(handle or client.user)
-            devices = client.directory.devices_of(entry.user)
-            return entry.user, entry.card_key, [device.name for device in devices if device.revoked is None]
+            entry = client.find_user(handle or client.user_id)
+            devices = await client.devices.list(entry.id)
+            return entry.id, entry.fingerprint, [device.name for device in devices if not device.revoked_at]
 
-    user, card_key, devices = run(fetch_keys())
-    groups = compute_fingerprint(user, card_key)
+    user, digits, devices = run(fetch_keys())
+    groups = digits.split()
     lines = (" ".join(groups[start : start + 4]) for start in range(0, len(groups), 4))
     cli.print_result(
-        {"user": user, "fingerprint": " ".join(groups), "devices": devices},
+        {"user": user, "fingerprint": digits, "devices": devices},
         *lines,
         "",
         f"devices: {', '.join(devices)}",

@@ -6,6 +6,7 @@ from pathlib import Path
 import click
 
 import unibus
+from unibus import _facade
 from unibus._errors import describe_os_error
 from unibus.cli.context import CliContext, pass_cli, run, timeout_for
 from unibus.cli.output import examples
@@ -53,10 +54,10 @@ def command(cli: CliContext, handle: str, token_file: Path) -> None:
 
     Creates an identity if you have none, and saves a profile. Add --profile NAME for a second bus.
     """
-    unibus.check_handle(handle)
+    _facade.check_handle(handle)
     token = read_bootstrap_token(token_file)
     timeout = timeout_for(cli.overrides["url"] or "")
-    result = run(unibus.init_profile(token, handle, name=cli.profile_name, timeout=timeout, **cli.overrides))
+    result = run(unibus.profiles.init_profile(token, handle, name=cli.profile_name, timeout=timeout, **cli.overrides))
     headline = f"you are {handle}, the first admin of bus {result.profile.bus}"
     recovery = "recovery new  # without a code, losing this machine loses the only admin"
     print_enrollment(cli, result, headline, recovery, "user invite", "room create NAME")

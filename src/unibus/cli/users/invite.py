@@ -11,13 +11,15 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._facade import state_of
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, local_time, print_json, print_line, print_note, print_qr, sanitize
+from unibus.cli.output import examples, print_json, print_line, print_note, print_qr, sanitize
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.errors import ForbiddenError, InvalidInputError, UnibusError
 
 if TYPE_CHECKING:
-    from unibus import Client, InviteToken, Role, Room
+    from unibus import Client, Role, Room
+    from unibus.admin import InviteToken
 
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _MAX_QR_BYTES = 2331  # version 40 with error correction level M
@@ -109,7 +111,9 @@ def invite(
 
     async def create(client: "Client", code: str | None) -> bool:
         targets = {room.id: room for room in [await _open_own_room(client, name) for name in rooms]}
-        token = await client.invite(role, ttl=seconds, handle=handle, url=url, include_ca=not no_ca, recovery_code=code)
+        token = await client.admin.invite_user(
+            role, ttl=seconds, handle=handle, url=url, include_ca=not no_ca, recovery_code=code
+        )
         if cli.json:
             print_json({"token": token.text, "invite": token.key.public, "role": role, "seconds": seconds})
         else:
@@ -122,7 +126,7 @@ def invite(
 
 async def _open_own_room(client: "Client", name: str) -> "Room":
     room = await client.room(name)
-    if room.state.roles[client.user] != "owner" or room.state.archived or room.state.is_direct:
+    if state_of(room).roles[client.user_id] != "owner" or room.state.archived or room.state.is_direct:
         raise ForbiddenError(f"cannot add members to {name!r}: choose a room that you own, not archived or direct")
     return room
 
@@ -131,7 +135,7 @@ async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[R
     """Add whoever uses the invite to `rooms`, and return whether all additions succeeded."""
     close_stdout()
     print_note("waiting for the join; if you stop this, the invite stays valid and you can use unibus room add later")
-    user, succeeded = await client.wait_for_join(token), True
+    user, succeeded = await client.admin.wait_for_join(token), True
     for room in rooms:
         try:
             await room.add(user.user)
@@ -151,7 +155,7 @@ def close_stdout() -> None:
 
 def print_invite(token: "InviteToken", *, qr: bool) -> None:
     """Print the command that redeems `token`."""
-    from unibus.formats import is_local, parse_urls
+    from unibus._facade import is_local, parse_urls
 
     print_line(f"unibus {'device link' if token.user else 'join'} {token.text}")
     if qr and len(token.text) > _MAX_QR_BYTES:
@@ -169,29 +173,13 @@ def print_invite(token: "InviteToken", *, qr: bool) -> None:
 @pass_cli
 def invites(cli: CliContext) -> None:
     """List all invites for new users, and their states."""
-
-    async def list_invites(client: "Client") -> tuple[list[dict[str, str | None]], list[list[str]]]:
-        directory, now, values, rows = client.directory, datetime.now(UTC), [], []
-        for entry in directory.invites.values():
-            if entry.role == "device":
-                continue
-            expires_at = local_time(entry.expires).astimezone(UTC)
-            user = directory.handle_of(entry.used_by) if entry.used_by else None
-            inviter = directory.handle_of(entry.inviter)
-            if user is not None:
-                state, label = "used", f"used by {user}"
-            elif entry.withdrawn:
-                state = label = "withdrawn"
-            elif expires_at < now:
-                state = label = "expired"
-            else:
-                state, label = "open", f"until {expires_at:%Y-%m-%d %H:%M} utc"
-            fields = {"expires": expires_at.isoformat(), "used_by": user, "role": entry.role, "by": inviter}
-            values.append({"invite": entry.invite, "state": state, **fields})
-            rows.append([label, entry.role, inviter, entry.invite])
-        return values, rows
-
-    values, rows = cli.run_with_client(list_invites)
+    values, rows = [], []
+    for entry in cli.run_with_client(lambda client: client.admin.invites()):
+        user = entry.handle if entry.state == "used" else None
+        labels = {"used": f"used by {user}", "open": f"until {entry.expires_at:%Y-%m-%d %H:%M} utc"}
+        fields = {"expires": entry.expires_at.isoformat(), "used_by": user, "role": entry.role, "by": entry.inviter}
+        values.append({"invite": entry.id, "state": entry.state, **fields})
+        rows.append([labels.get(entry.state, entry.state), entry.role, entry.inviter, entry.id])
     cli.print_table(values, ["state", "role", "by", "invite"], rows)
 
 
@@ -203,5 +191,5 @@ def withdraw(cli: CliContext, invite: str) -> None:
 
     INVITE is its public key, as listed by `unibus user invites`.
     """
-    cli.run_with_client(lambda client: client.withdraw_invite(invite))
+    cli.run_with_client(lambda client: client.admin.withdraw_invite(invite))
     cli.print_result({"withdrawn": invite}, "invite withdrawn")

@@ -7,22 +7,23 @@ import click
 from click.core import ParameterSource
 
 import unibus
+from unibus import _facade
 from unibus.cli.context import CliContext, pass_cli, run, timeout_for
 from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.users.profile import print_enrollment
 from unibus.errors import InvalidInputError
 
 
-def _read_token(text: str) -> "unibus.InviteToken":
+def _read_token(text: str) -> "unibus.admin.InviteToken":
     """For `-`, read the first line with text. The input may stay open: `sudo` or `ssh` around an inviter holds it."""
     if text == "-":
         while (line := sys.stdin.buffer.readline(65536)).isspace():
             pass
         text = line.decode(errors="replace")
-    return unibus.read_token(text)
+    return _facade.read_token(text)
 
 
-def _build_options(cli: CliContext, token: "unibus.InviteToken") -> dict[str, Any]:
+def _build_options(cli: CliContext, token: "unibus.admin.InviteToken") -> dict[str, Any]:
     # UNIBUS_URL may belong to another bus, so only the option overrides the token.
     source = click.get_current_context().find_root().get_parameter_source("url")
     url = cli.overrides["url"] if source is ParameterSource.COMMANDLINE else None
@@ -41,7 +42,7 @@ def command(cli: CliContext, token: str, handle: str | None) -> None:
     --profile NAME to join with a separate identity, for a bot or a second bus. --url replaces the token's address.
     """
     invite, cli.is_enrolling = _read_token(token), True
-    result = run(unibus.join_profile(invite, handle, **_build_options(cli, invite)))
+    result = run(unibus.profiles.join_profile(invite, handle, **_build_options(cli, invite)))
     print_enrollment(cli, result, f"you are {result.handle} on bus {invite.bus}", "room list")
 
 
@@ -72,5 +73,5 @@ def link(cli: CliContext, token: str, created_by_me: bool) -> None:
         cli.print_result({"digits": digits}, f"type these digits on the device that made the token: {digits}")
         print_note("waiting for it; if that command has ended, press Ctrl-C and start again with a new token")
 
-    result = run(unibus.link_profile(parsed, show_digits, **_build_options(cli, parsed)))
+    result = run(unibus.profiles.link_profile(parsed, show_digits, **_build_options(cli, parsed)))
     print_enrollment(cli, result, f"this machine is now a device of {result.handle} on bus {parsed.bus}", "device list")

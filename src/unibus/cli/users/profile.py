@@ -22,7 +22,7 @@ def command() -> None:
 @pass_cli
 def list_profiles(cli: CliContext) -> None:
     """List profiles and mark the current one."""
-    profiles, current = unibus.list_profiles(), unibus.current_profile_name()
+    profiles, current = unibus.profiles.list_profiles(), unibus.profiles.current_profile_name()
     cli.print_table(
         ({**profile.to_dict(), "current": profile.name == current} for profile in profiles),
         ["", "name", "url", "identity"],
@@ -35,7 +35,7 @@ def list_profiles(cli: CliContext) -> None:
 @pass_cli
 def use(cli: CliContext, name: str) -> None:
     """Make a profile the current one."""
-    unibus.use_profile(name)
+    unibus.profiles.use_profile(name)
     cli.print_result({"current": name}, f"now using profile {name}")
 
 
@@ -44,7 +44,7 @@ def use(cli: CliContext, name: str) -> None:
 @pass_cli
 def remove(cli: CliContext, name: str) -> None:
     """Delete a profile, but keep its identity."""
-    unibus.remove_profile(name)
+    unibus.profiles.remove_profile(name)
     cli.print_result({"removed": name}, f"removed profile {name}; its identity file was kept")
 
 
@@ -65,26 +65,26 @@ def save(cli: CliContext, name: str | None) -> None:
         return client.id
 
     name = name or cli.profile.name
-    for saved in unibus.list_profiles():
+    for saved in unibus.profiles.list_profiles():
         if saved.name == name and saved.identity.resolve() != cli.identity_path.resolve():
             raise unibus.errors.InvalidInputError(
                 f"profile {name} uses another identity: add --profile {name} to update it, or choose another name"
             )
     profile = replace(cli.profile, name=name, bus=cli.run_with_client(get_bus_id))
-    unibus.save_profile(profile)
+    unibus.profiles.save_profile(profile)
     cli.print_result(profile.to_dict(), f"saved profile {name}")
 
 
 def print_enrollment(
-    cli: CliContext, enrollment: "unibus.Enrollment", headline: str, *suggestions: str, **extra: object
+    cli: CliContext, enrollment: "unibus.profiles.Enrollment", headline: str, *suggestions: str, **extra: object
 ) -> None:
     """Print a new profile, and the next commands with only the options that they still need. `extra` is for --json."""
     profile = enrollment.profile
     name = profile.name if enrollment.saved else None
     fields = profile.to_dict()
-    implied = unibus.resolve_profile(name).to_dict() if name else {}
+    implied = unibus.profiles.resolve_profile(name).to_dict() if name else {}
     options = {key: value for key, value in fields.items() if key not in {"name", "bus"} and value != implied.get(key)}
-    if name != unibus.current_profile_name():
+    if name != unibus.profiles.current_profile_name():
         options["profile"] = name
     prefix = "".join(f"--{key.replace('_', '-')} {shell_quote(value)} " for key, value in options.items() if value)
     cli.print_result(

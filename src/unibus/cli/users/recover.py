@@ -38,8 +38,8 @@ def use(
     cli.is_enrolling = True
     print_note("this revokes all your other devices permanently, and makes this machine your only one")
     code, timeout = read_code(recovery_file or STDIN), timeout_for(cli.overrides["url"] or "")
-    result = run(unibus.recover_profile(code, device, name=cli.profile_name, timeout=timeout, **cli.overrides))
-    revocation = result.revocation or unibus.Revocation(result.handle)
+    result = run(unibus.profiles.recover_profile(code, device, name=cli.profile_name, timeout=timeout, **cli.overrides))
+    revocation = result.revocation or unibus.admin.Revocation(result.handle)
     headline = f"you are {result.handle} again; your revoked devices are {', '.join(revocation.devices)}"
     cli.profile, interactive = result.profile, sys.stdin.isatty() and not cli.json
     if not cli.json:

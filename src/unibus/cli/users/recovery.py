@@ -7,6 +7,7 @@ import click
 
 import unibus
 from unibus._errors import describe_os_error
+from unibus._facade import directory_of
 from unibus._util.files import write_new
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_note, with_global_options
@@ -54,7 +55,7 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
 
     async def check_existing(client: "unibus.Client") -> tuple[bool, bool]:
         _refuse_backup_user(client)  # before a code that would not work is shown or saved
-        has_code = client.directory.recovery_key(client.user) is not None
+        has_code = directory_of(client).recovery_key(client.user_id) is not None
         _advise_only_admin(client)
         return has_code, saved is not None and client.devices.is_recovery_code(saved)
 
@@ -74,7 +75,7 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
         cli.run_with_client(check_current)
     for line in _PURPOSE:
         print_note(line)
-    code = saved or unibus.new_recovery_code()
+    code = saved or unibus.admin.new_recovery_code()
     if path is None:
         _show_and_confirm(cli, code)
     elif saved is None:
@@ -98,11 +99,11 @@ def check(cli: CliContext, recovery_file: Path | None) -> None:
     code = read_code(recovery_file or STDIN)
 
     async def check_code(client: "unibus.Client") -> None:
-        if (key := client.directory.recovery_key(client.user)) is None:
+        if (key := directory_of(client).recovery_key(client.user_id)) is None:
             raise InvalidInputError("you have no recovery code on this bus: unibus recovery new creates one")
         if not client.devices.is_recovery_code(code):
             raise InvalidInputError(_WRONG_CODE)
-        await client.devices.confirm(key.id)
+        await client.devices.confirm(key.id.nkey)
 
     cli.run_with_client(check_code)
     cli.print_result({"recovery_code": "valid"}, "this is your current recovery code")
@@ -112,7 +113,7 @@ def offer_code(cli: CliContext) -> None:
     """On a terminal, offer to create a recovery code if the user has none."""
 
     async def needs_code(client: "unibus.Client") -> bool:
-        return not (client.directory.recovery_key(client.user) or client.directory.is_backup_user(client.user))
+        return not (directory_of(client).recovery_key(client.user_id) or client.directory.is_backup_user(client.user))
 
     if sys.stdin.isatty() and sys.stdout.isatty() and not cli.json and cli.run_with_client(needs_code):
         print_note("you have no recovery code, so whoever steals one of your devices can take over your user")
@@ -121,18 +122,18 @@ def offer_code(cli: CliContext) -> None:
 
 
 def _advise_only_admin(client: "unibus.Client") -> None:
-    directory, user = client.directory, client.user
+    directory, user = directory_of(client), client.user_id
     if directory.is_admin(user) and not directory.has_other_admin(user) and not directory.recovery_key(user):
         print_note(with_global_options(_ONLY_ADMIN))
 
 
 def _refuse_backup_user(client: "unibus.Client") -> None:
-    if client.directory.is_backup_user(client.user):
+    if directory_of(client).is_backup_user(client.user_id):
         raise ForbiddenError("a backup user cannot have a recovery code: if its key is lost, invite a new one")
 
 
 def _show_and_confirm(cli: CliContext, code: str) -> None:
-    from unibus.formats import read_recovery_code
+    from unibus._facade import read_recovery_code
 
     def compare(answer: str) -> None:
         if read_recovery_code(answer) != read_recovery_code(code):

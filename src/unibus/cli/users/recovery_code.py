@@ -70,7 +70,7 @@ def run_with_code(
 
 
 def _check_format(code: str) -> str:
-    from unibus.formats import read_recovery_code
+    from unibus._facade import read_recovery_code
 
     read_recovery_code(code)
     return code.strip()

@@ -15,7 +15,7 @@ from unibus.cli.users.invite import parse_time
 from unibus.errors import InvalidInputError, UnibusError
 
 if TYPE_CHECKING:
-    from unibus import AffectedRoom, Revocation
+    from unibus.admin import AffectedRoom, Revocation
 
 
 def _parse_loss(text: str) -> datetime:
@@ -46,7 +46,7 @@ def run_review(cli: CliContext, result: "Revocation", since: datetime | None, *,
         prompt = "When did you last have the device for certain (12h, 3d, 2026-01-31 or all)"
         since = ask(prompt, lambda text: None if text == "all" else _parse_loss(text))
     try:
-        review = cli.run_with_client(lambda client: client.devices.review(result.devices, since=since))
+        review = cli.run_with_client(lambda client: client.devices.review(*result.devices, since=since))
     except UnibusError as error:  # the revocation must still be reported
         return replace(result, errors=[*result.errors, error.message])
     if not cli.json:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._facade import directory_of
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
 from unibus.cli.users.invite import invite, invites, role_option, withdraw
@@ -49,8 +50,8 @@ def add(cli: CliContext, handle: str, card: str, role: "Role", recovery_file: Pa
     text = _read_card(card)
 
     async def add_user(client: "Client", code: str | None) -> dict[str, str]:
-        await client.add_user(handle, text, role, recovery_code=code)
-        return {"handle": handle, "user": client.find_user(handle).user, "role": role, "bus": client.id}
+        await client.admin.add_user(handle, text, role, recovery_code=code)
+        return {"handle": handle, "user": client.find_user(handle).id, "role": role, "bus": client.id}
 
     info = run_with_code(cli, recovery_file, add_user)
     cli.print_result(
@@ -71,9 +72,9 @@ def list_users(cli: CliContext) -> None:
     """
 
     async def fetch_users(client: "Client") -> list[dict[str, object]]:
-        users, exposed = await client.users(), client.directory.exposed
+        users, exposed = await client.users(), directory_of(client).exposed
         return [
-            {"handle": user.handle, "role": user.role, "user": user.user, "exposed": user.user in exposed}
+            {"handle": user.handle, "role": user.role, "user": user.id, "exposed": user.user in exposed}
             for user in users
         ]
 
@@ -92,7 +93,9 @@ def revoke(cli: CliContext, handle: str, recovery_file: Path | None) -> None:
     The user is disconnected immediately, and the handle can never be used again. Only rooms that you can write to are
     rotated. Once a user is revoked, anyone can run this command to do the same for their own rooms.
     """
-    result = run_with_code(cli, recovery_file, lambda client, code: client.revoke_user(handle, recovery_code=code))
+    result = run_with_code(
+        cli, recovery_file, lambda client, code: client.admin.revoke_user(handle, recovery_code=code)
+    )
     cli.print_result(
         {"revoked": result.handle, **review_fields(result)},
         f"revoked {result.handle}; their rooms that you are not in rotate their keys before the next message",
@@ -133,7 +136,7 @@ def show(cli: CliContext, handle: str) -> None:
 
     async def fetch_user(client: "Client") -> dict[str, str]:
         entry = client.find_user(handle)
-        return {"handle": entry.handle, "role": entry.role, "user": entry.user}
+        return {"handle": entry.handle, "role": entry.role, "user": entry.id}
 
     info = cli.run_with_client(fetch_user)
     cli.print_result(info, *(f"{key:6}  {value}" for key, value in info.items()))
@@ -149,7 +152,7 @@ def role(cli: CliContext, handle: str, role: "Role", recovery_file: Path | None)
 
     Admins can add and revoke users. The role backup is given only by `user invite` and `user add`, and never changes.
     """
-    run_with_code(cli, recovery_file, lambda client, code: client.set_role(handle, role, recovery_code=code))
+    run_with_code(cli, recovery_file, lambda client, code: client.admin.set_role(handle, role, recovery_code=code))
     cli.print_result({"handle": handle, "role": role}, f"{handle} is now {role}")
 
 

@@ -3,6 +3,7 @@
 import click
 
 import unibus
+from unibus._facade import directory_of
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import sanitize
 
@@ -13,11 +14,11 @@ def command(cli: CliContext) -> None:
     """Show who you are, and on which bus."""
 
     async def describe(client: "unibus.Client") -> dict[str, str | None]:
-        user = client.find_user(client.user)
-        has_several = sum(not device.is_recovery for device in client.directory.devices_of(client.user)) > 1
+        user = client.find_user(client.user_id)
+        has_several = sum(not device.is_recovery for device in directory_of(client).devices_of(client.user_id)) > 1
         device = {"device": client.devices.current.name} if has_several else {}
-        return {"handle": user.handle, **device, "role": user.role, "user": user.user, "bus": client.id}
+        return {"handle": user.handle, **device, "role": user.role, "user": user.id, "bus": client.id}
 
-    name = next((saved.name for saved in unibus.list_profiles() if saved.name == cli.profile.name), None)
+    name = next((saved.name for saved in unibus.profiles.list_profiles() if saved.name == cli.profile.name), None)
     info = cli.run_with_client(describe) | {"url": cli.url, "identity": str(cli.identity_path), "profile": name}
     cli.print_result(info, *(f"{key:8}  {sanitize(value or 'none')}" for key, value in info.items()))

@@ -25,7 +25,7 @@ READ_SIZE = 2**20
 
 
 async def verify_node(context: ClientContext, progress: ProgressHandler) -> DamageReport:
-    """Implement `Client.verify_storage`."""
+    """Implement `Admin.verify_storage`."""
     async with context.api.stream("POST", URL("/v1/verify"), timeout=STREAM_TIMEOUT) as response:
         return await read_result(response, DamageReport, progress)
 
@@ -38,7 +38,7 @@ async def fetch_backup(
     allow_message_loss: bool = False,
     check: Callable[[Path], Awaitable[None]] | None = None,
 ) -> int:
-    """Implement `Client.backup`."""
+    """Implement `Admin.backup`."""
     url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
     async with create_atomically(path) as (file, partial):
         with os.fdopen(file.fileno(), "wb", closefd=False) as buffered:

@@ -24,7 +24,7 @@ from unibus.model.api.problem import GATEWAY_STATUSES
 
 @dataclass(frozen=True, slots=True)
 class NodeHealth:
-    """One node's result from `Client.health`.
+    """One node's result from `Admin.health`.
 
     Attributes:
         url: The node's URL.

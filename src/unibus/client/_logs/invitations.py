@@ -20,7 +20,7 @@ log = logging.getLogger("unibus.client")
 
 
 @dataclass(frozen=True, slots=True)
-class Invitation:
+class RoomInvitation:
     """An unanswered invitation to a room, as returned by `Client.invitations`.
 
     Attributes:
@@ -38,7 +38,7 @@ class Invitation:
     at: datetime
 
 
-async def fetch_invitations(api: ControlApi, replica: LogReplica) -> list[Invitation]:
+async def fetch_invitations(api: ControlApi, replica: LogReplica) -> list[RoomInvitation]:
     """Return this identity's invitations from active users, sorted by name."""
     views = (await api.list_invitations()).invitations
     if views:
@@ -47,7 +47,7 @@ async def fetch_invitations(api: ControlApi, replica: LogReplica) -> list[Invita
     return sorted(filter(None, verified), key=lambda item: (item.name, item.room_id))
 
 
-def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> Invitation | None:
+def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> RoomInvitation | None:
     try:
         create, add = read_record(view.create.encode()), read_record(view.add.encode())
     except UnibusError as error:  # anyone can invite, so one room at a higher level must not break the list
@@ -67,5 +67,5 @@ def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> 
             and is_valid_room_name(name)
             and set(direct_handles(name)) in (set(), {handle, inviter})
         ):
-            return Invitation(room, display_name(name, handle), inviter, added[1], from_unix_ms(add.at * 1000))
+            return RoomInvitation(room, display_name(name, handle), inviter, added[1], from_unix_ms(add.at * 1000))
     raise LogInvalidError("the server returned an invitation that is not for you, or not for the room that it names")

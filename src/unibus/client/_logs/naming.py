@@ -16,7 +16,7 @@ from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, InvalidRoomHandl
 from unibus.client._logs.replica import LogReplica, not_accepted_error
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import InvalidInputError, NotFoundError, VerificationError
-from unibus.model.directory import User
+from unibus.model.directory import UserEntry
 from unibus.model.directory.state import DirectoryState
 from unibus.model.names import DIRECT_PREFIX, ROOM_ID, direct_room_name, is_valid_room_name
 from unibus.model.room import VerifiedRoom
@@ -24,7 +24,7 @@ from unibus.model.room import VerifiedRoom
 log = logging.getLogger("unibus.client")
 
 
-def find_user(directory: DirectoryState, handle: str, among: Collection[str] | None = None) -> User:
+def find_user(directory: DirectoryState, handle: str, among: Collection[str] | None = None) -> UserEntry:
     """Look up a user by handle or public nkey. `among` restricts the search, and may include revoked users.
 
     Raises:

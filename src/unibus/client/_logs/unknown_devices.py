@@ -7,10 +7,10 @@ what was done or confirmed here. If that file is lost, the user is asked again.
 from collections.abc import Collection
 
 from unibus.crypto.nkeys import DeviceId
-from unibus.model.directory.state import Device, DirectoryState
+from unibus.model.directory.state import DeviceEntry, DirectoryState
 
 
-def find_unknown_devices(directory: DirectoryState, device: DeviceId, known: Collection[str]) -> list[Device]:
+def find_unknown_devices(directory: DirectoryState, device: DeviceId, known: Collection[str]) -> list[DeviceEntry]:
     """Return the devices and recovery keys of `device`'s user that are newer than it, unless `known` has their nkeys.
 
     Older ones are for the device that added this one to report. One that this device's key revoked still counts, or a
@@ -23,7 +23,7 @@ def find_unknown_devices(directory: DirectoryState, device: DeviceId, known: Col
     return [item for item in newer if item.id.nkey not in known and item.revoked_by in {None, device}]
 
 
-def describe_unknown_device(directory: DirectoryState, device: Device) -> str:
+def describe_unknown_device(directory: DirectoryState, device: DeviceEntry) -> str:
     """Return a warning that ends with what to do."""
     signer = directory.devices[device.added_by].name
     if device.is_recovery:

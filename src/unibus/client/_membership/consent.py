@@ -6,7 +6,7 @@ from itertools import count
 
 from unibus.client._context import ClientContext
 from unibus.client._logs.changes import SignedChange
-from unibus.client._logs.invitations import Invitation, fetch_invitations
+from unibus.client._logs.invitations import RoomInvitation, fetch_invitations
 from unibus.client._logs.lookalikes import skeletons
 from unibus.client._logs.naming import choose_direct_room, find_user, how_to_free_name
 from unibus.crypto.encoding import b64u
@@ -24,7 +24,7 @@ from unibus.model.records import room_id, room_log
 from unibus.model.room import VerifiedRoom
 
 
-async def accept_invitation(context: ClientContext, invitation: Invitation | str) -> str:
+async def accept_invitation(context: ClientContext, invitation: RoomInvitation | str) -> str:
     """Accept an invitation unless its name could be mistaken for another, and return the room's id."""
     room = await _open_invitation(context, invitation)
     if context.user not in room.roles:
@@ -34,7 +34,7 @@ async def accept_invitation(context: ClientContext, invitation: Invitation | str
     return room.id
 
 
-async def decline_invitation(context: ClientContext, invitation: Invitation | str) -> None:
+async def decline_invitation(context: ClientContext, invitation: RoomInvitation | str) -> None:
     """Decline an invitation."""
     await _answer(context, (await _open_invitation(context, invitation)).id, RoomLeave())
 
@@ -72,7 +72,7 @@ async def open_direct_room(context: ClientContext, handle: str) -> str:
     return await accept_invitation(context, candidate)
 
 
-async def _open_invitation(context: ClientContext, invitation: Invitation | str) -> VerifiedRoom:
+async def _open_invitation(context: ClientContext, invitation: RoomInvitation | str) -> VerifiedRoom:
     """Verify the log of an invitation's room. This identity may have accepted it already."""
     if isinstance(invitation, str):
         if ROOM_ID.fullmatch(invitation):
@@ -90,7 +90,7 @@ async def _open_invitation(context: ClientContext, invitation: Invitation | str)
     return room
 
 
-def _find_by_name(name: str, invitations: Sequence[Invitation]) -> Invitation:
+def _find_by_name(name: str, invitations: Sequence[RoomInvitation]) -> RoomInvitation:
     if not any(item.name == name for item in invitations):
         raise NotFoundError(f"you have no invitation to a room called {name!r}: see unibus room invitations")
     keys = skeletons(name)

@@ -3,26 +3,27 @@
 import re
 import secrets
 import time
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
 from unibus._errors import RecoveryCodeRequiredError
+from unibus._util.names import Names, to_names
 from unibus.client._context import ClientContext
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.unknown_devices import find_unknown_devices
 from unibus.client._logs.user_keys import UserKeys
 from unibus.client._membership.invites import new_token, wait_until_used
 from unibus.client._membership.revocation import Revocation, review, update_rooms
+from unibus.client.values import Device, to_device
 from unibus.crypto.devices import SEED_BYTES, DeviceCard, create_device_card
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken
-from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.recovery import recovery_identity
 from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError
 from unibus.model.bodies import DeviceAdd, InviteCreate, RecoveryReplace, UserLock
-from unibus.model.directory import Device
+from unibus.model.directory import DeviceEntry
 from unibus.model.directory.device_rules import check_can_add, require_new_key, require_new_name
 from unibus.model.directory.rules import DEVICE_INVITE_TTL, check_invite_open
 from unibus.model.directory.state import FIRST_DEVICE_NAME, RECOVERY_NAME, DirectoryState
@@ -42,9 +43,16 @@ class Devices:
     @property
     def current(self) -> Device:
         """The device that this client acts as."""
+        return to_device(self._context.directory, self._entry)
+
+    def _describe(self, entries: Iterable[DeviceEntry]) -> Sequence[Device]:
+        return [to_device(self._context.directory, entry) for entry in entries]
+
+    @property
+    def _entry(self) -> DeviceEntry:
         return self._context.directory.devices[self._context.identity.device]
 
-    async def list(self, handle: str | None = None) -> list[Device]:
+    async def list(self, handle: str | None = None) -> Sequence[Device]:
         """Fetch a user's devices. They are public, and no role is needed.
 
         Args:
@@ -57,7 +65,8 @@ class Devices:
             NotFoundError: There is no such active user.
         """
         directory = await self._context.replica.sync_directory()
-        return directory.devices_of(self._context.user if handle is None else find_user(directory, handle).user)
+        user = self._context.user if handle is None else find_user(directory, handle).user
+        return self._describe(directory.devices_of(user))
 
     @property
     def unconfirmed(self) -> Sequence[Device]:
@@ -66,15 +75,17 @@ class Devices:
         A thief may have added them, even with this device's key. Each connection logs a warning about them.
         """
         context = self._context
-        return find_unknown_devices(context.directory, context.identity.device, context.trust_store.known_devices)
+        return self._describe(
+            find_unknown_devices(context.directory, context.identity.device, context.trust_store.known_devices)
+        )
 
-    async def confirm(self, *devices: DeviceId) -> None:
+    async def confirm(self, *device_ids: str) -> None:
         """Record in the state file that the user knows these devices or recovery keys, which ends the warnings.
 
         Raises:
             KeyStoreError: The state file cannot be written.
         """
-        self._context.trust_store.record_known_devices(device.nkey for device in devices)
+        self._context.trust_store.record_known_devices(device_ids)
         await self._context.trust_store.save()
 
     async def add(self, name: str, identity: Identity) -> Device:
@@ -101,8 +112,8 @@ class Devices:
 
         Args:
             name: The name that the device will get. It is only checked here.
-            url: As for `Client.invite`.
-            include_ca: As for `Client.invite`.
+            url: As for `Admin.invite_user`.
+            include_ca: As for `Admin.invite_user`.
 
         Returns:
             A token that is valid for ten minutes. It grants nothing without `approve`.
@@ -121,7 +132,7 @@ class Devices:
         return replace(token, user=user, handle=self._context.directory.handle_of(user))
 
     async def wait_for_request(self, invite: InviteToken) -> None:
-        """Wait until a machine has used the token, and so shows its digits. Raises as `Client.wait_for_join`."""
+        """Wait until a machine has used the token, and so shows its digits. Raises as `Admin.wait_for_join`."""
         await wait_until_used(self._context, invite)
 
     async def approve(self, invite: InviteToken, name: str, digits: str) -> Device:
@@ -155,7 +166,7 @@ class Devices:
         context = self._context
 
         def register() -> DeviceAdd | None:
-            if self.current.sealing is not None:
+            if self._entry.sealing is not None:
                 return None
             own_card = create_device_card(context.identity, context.bus_id, context.user)
             return context.keyring.user_keys.add_device(context.directory, own_card, FIRST_DEVICE_NAME)
@@ -168,42 +179,44 @@ class Devices:
             require_new_key(directory, card.device)
             return context.keyring.user_keys.add_device(directory, card, name)
 
-        await self.confirm(card.device)  # first, so that a crash or a lost response causes no false alarm
-        if self.current.sealing is None:
+        await self.confirm(card.device.nkey)  # first, so that a crash or a lost response causes no false alarm
+        if self._entry.sealing is None:
             await context.writer.append_directory(register)
         await context.writer.append_directory(add)
-        return context.directory.devices[card.device]
+        return to_device(context.directory, context.directory.devices[card.device])
 
-    def plan_revocation(self, names: Iterable[str], *, keep: Iterable[str] = ()) -> Sequence[Device]:
+    def plan_revocation(self, *names: str, keep: Names = ()) -> Sequence[Device]:
         """Return the active devices that `revoke` would revoke, as of the last sync. Raises as `revoke`."""
-        return [device for device in self._find_suspects(names, keep) if device.revoked is None]
+        return self._describe(
+            item for item in self._find_suspects(names, to_names("keep", keep)) if item.revoked is None
+        )
 
-    def _find_suspects(self, names: Iterable[str], keep: Iterable[str]) -> Sequence[Device]:
+    def _find_suspects(self, names: Iterable[str], keep: Iterable[str]) -> Sequence[DeviceEntry]:
         """Return the named devices and those that they added, even revoked ones: a thief may have used those too."""
         directory, user = self._context.directory, self._context.user
         named, kept = _find_devices(directory, user, names), _find_devices(directory, user, keep)
-        if self.current in named:
+        if self._entry in named:
             raise ConstraintError(
-                f"{self.current.name} is this device, which would know the new key: "
+                f"{self._entry.name} is this device, which would know the new key: "
                 "run this on another of your devices, or add one first with unibus device add"
             )
         if both := [device.name for device in named if device in kept]:
             raise InvalidInputError(f"cannot both revoke and keep {', '.join(both)}")
         # If this device revoked it, the user has decided about the devices that it added.
-        suspect = {device.id for device in named if device.revoked_by != self.current.id}
+        suspect = {device.id for device in named if device.revoked_by != self._entry.id}
         for device in directory.devices_of(user):  # oldest first, so one pass follows whole chains
-            if device.added_by in suspect and not (device in kept or device == self.current or device.is_recovery):
+            if device.added_by in suspect and not (device in kept or device == self._entry or device.is_recovery):
                 suspect.add(device.id)
         return [device for device in directory.devices_of(user) if device.id in suspect or device in named]
 
-    async def revoke(self, names: Iterable[str], *, keep: Iterable[str] = ()) -> Revocation:
+    async def revoke(self, *names: str, keep: Names = ()) -> Revocation:
         """Revoke devices permanently and replace the user key, in one step. Then rotate the keys of the user's rooms.
 
         The devices that they added are revoked too, as is any that appears during the call, because a thief could have
         added a spare. Rooms that this identity cannot write to rotate before their next message.
 
         Args:
-            names: The lost devices.
+            *names: The names of the lost devices.
             keep: Devices to keep although a lost one added them. This device and the recovery code are always kept.
 
         Returns:
@@ -214,7 +227,7 @@ class Devices:
             ConstraintError: One of `names` is this device.
             InvalidInputError: A device is in both lists.
         """
-        context, keep = self._context, tuple(keep)
+        context, keep = self._context, to_names("keep", keep)
         directory = await context.replica.sync_directory()
         suspects, start = {device.id for device in self._find_suspects(names, keep)}, directory.head.sequence
         await context.writer.replace_user_key({item.id for item in directory.active_devices(context.user)} - suspects)
@@ -226,33 +239,7 @@ class Devices:
         context.flusher.mark_dirty()  # a failure to save must not prevent the rotations
         return await update_rooms(context, context.directory.users[context.user], revoked)
 
-    async def recover(self, name: str, identity: Identity) -> Revocation:
-        """As the recovery key, revoke all devices and then add one. `recover_profile` does this from a recovery code.
-
-        In this order, a thief can neither revoke the new device nor use up the user's limit of devices.
-
-        Args:
-            name: The new device's name.
-            identity: Its identity.
-
-        Returns:
-            As for `revoke`.
-
-        Raises:
-            ForbiddenError: This client does not act as a recovery key.
-            UnibusError: As for `add`.
-        """
-        context = self._context
-        if not self.current.is_recovery:
-            raise ForbiddenError("only a recovery code can revoke all devices: run unibus recovery use")
-        require_new_name(context.directory, context.user, check_device_name(name))
-        require_new_key(context.directory, identity.device)
-        await context.writer.replace_user_key(keep=())
-        await self.add(name, identity)
-        revoked = [item for item in context.directory.devices_of(context.user) if item.revoked and not item.is_recovery]
-        return await update_rooms(context, context.directory.users[context.user], revoked)
-
-    async def review(self, names: Iterable[str], *, since: datetime | None = None) -> Revocation:
+    async def review(self, *names: str, since: datetime | None = None) -> Revocation:
         """List what lost devices did, and the commands that undo it. This changes nothing, so revoke them first.
 
         In each log, it lists their records from the first one dated after `since` less ten minutes, and everyone's
@@ -260,7 +247,7 @@ class Devices:
         can defeat the date.
 
         Args:
-            names: The lost devices.
+            *names: The names of the lost devices.
             since: When they were lost. None lists everything.
 
         Returns:
@@ -279,15 +266,6 @@ class Devices:
         result = Revocation(directory.handle_of(self._context.user), devices=tuple(item.name for item in devices))
         await review(self._context, result, devices, since.timestamp() if since else 0)
         return result
-
-    def suspect_recovery_key(self, revoked: Collection[str]) -> Device | None:
-        """Return the user's first recovery key if a device named in `revoked` created it.
-
-        Whoever had that code chose all later ones. If the user never had it, a thief controls the user.
-        """
-        directory = self._context.directory
-        first = next((device for device in directory.devices_of(self._context.user) if device.is_recovery), None)
-        return first if first and directory.devices[first.added_by].name in revoked else None
 
     def is_recovery_code(self, code: str) -> bool:
         """Return whether `code` is the user's current one, as of the last sync.
@@ -316,7 +294,7 @@ class Devices:
         card = create_device_card(recovery_identity(code, context.bus_id), context.bus_id, context.user)
         existing = (await context.replica.sync_directory()).recovery_key(context.user)
         if existing is not None and existing.id == card.device:
-            await self.confirm(card.device)
+            await self.confirm(card.device.nkey)
             return
         if card.device in context.directory.devices:
             raise InvalidInputError("this recovery code was used before: create a new one, in another file if any")
@@ -330,12 +308,10 @@ class Devices:
         def body() -> RecoveryReplace:
             return keys.replace_recovery_key(context.directory, card, secrets.token_bytes(SEED_BYTES))
 
-        await self.confirm(card.device)
+        await self.confirm(card.device.nkey)
         await context.writer.append_directory(body, current)
 
-    async def lock(
-        self, handle: str, *, keep: Iterable[str] = (), recovery_code: str | None = None
-    ) -> Sequence[Device]:
+    async def lock(self, handle: str, *, keep: Names = (), recovery_code: str | None = None) -> Sequence[Device]:
         """Revoke another user's devices permanently. Requires the admin role.
 
         The user returns with their recovery code or a kept device. Until then only the server keeps a thief out,
@@ -354,8 +330,8 @@ class Devices:
             ForbiddenError: This identity is not an admin.
             ConstraintError: The user is this client's, or has no recovery code and is an admin or would keep no device.
         """
-        context, keep = self._context, tuple(keep)
-        locked: list[Device] = []
+        context, keep = self._context, to_names("keep", keep)
+        locked: list[DeviceEntry] = []
 
         def body() -> UserLock | None:
             user = find_user(context.directory, handle).user
@@ -364,10 +340,26 @@ class Devices:
             return UserLock(user=user, devices=[device.id.nkey for device in locked]) if locked else None
 
         await context.writer.append_directory(body, recovery_code)
-        return [context.directory.devices[device.id] for device in locked]
+        return self._describe(context.directory.devices[device.id] for device in locked)
 
 
-def _find_devices(directory: DirectoryState, user: str, names: Iterable[str]) -> Sequence[Device]:
+async def recover(context: ClientContext, name: str, identity: Identity) -> Revocation:
+    """As the recovery key, revoke all devices and then add one.
+
+    In this order, a thief can neither revoke the new device nor use up the user's limit of devices.
+    """
+    devices = Devices(context, None)
+    if not devices.current.is_recovery:
+        raise ForbiddenError("only a recovery code can revoke all devices: run unibus recovery use")
+    require_new_name(context.directory, context.user, check_device_name(name))
+    require_new_key(context.directory, identity.device)
+    await context.writer.replace_user_key(keep=())
+    await devices.add(name, identity)
+    revoked = [item for item in context.directory.devices_of(context.user) if item.revoked and not item.is_recovery]
+    return await update_rooms(context, context.directory.users[context.user], revoked)
+
+
+def _find_devices(directory: DirectoryState, user: str, names: Iterable[str]) -> Sequence[DeviceEntry]:
     devices = {device.name: device for device in directory.devices_of(user) if not device.is_recovery}
     try:
         return [devices[name] for name in names]

@@ -11,7 +11,7 @@ from unibus._errors import RoomMissingError
 from unibus._util.tasks import wait_first
 from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._context import ClientContext
-from unibus.client._logs.invitations import Invitation, fetch_invitations
+from unibus.client._logs.invitations import RoomInvitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, report_invalid
 from unibus.errors import NotFoundError, UnibusError
 from unibus.model.api.schemas import MAX_PAGE_SIZE
@@ -48,7 +48,7 @@ class Event:
             appears and when it is answered, withdrawn or void; the actor is the inviter. Also on request,
             "device_added" and "device_revoked" report the devices and recovery codes of this identity's user.
         room_id: The room's id, for `Client.room`. It is empty for a device.
-        user_id: The affected member's id, which equals `Client.user` if it is this identity. None if the change
+        user_id: The affected member's id, which equals `Client.user_id` if it is this identity. None if the change
             concerns the room.
         handle: That member's handle.
         actor: The handle of the user who made the change.
@@ -96,7 +96,7 @@ class EventStream:
         self._context = context
         self._on_invalid = on_invalid
         self._devices = devices
-        self._invitations: set[Invitation] | None = set() if invitations else None
+        self._invitations: set[RoomInvitation] | None = set() if invitations else None
         self._events: deque[Event] = deque()
         self._to_fetch: set[str | None] = {None}  # room ids; None stands for all rooms
         self._wake = asyncio.Event()
@@ -164,7 +164,7 @@ class EventStream:
             after = page.next if page.next and page.next > after and len(page.rooms) == MAX_PAGE_SIZE else None
         return accepted
 
-    def _update_invitations(self, previous: set[Invitation], current: Collection[Invitation]) -> None:
+    def _update_invitations(self, previous: set[RoomInvitation], current: Collection[RoomInvitation]) -> None:
         me, self._invitations = self._context.user, set(current)
         handle = self._context.directory.handle_of(me)
         self._events += (Event("uninvited", i.room_id, me, handle, i.inviter) for i in previous - self._invitations)

@@ -11,7 +11,7 @@ from unibus.client._http.nodes import format_url, parse_urls, shareable_nodes
 from unibus.client._http.tls import read_certificates
 from unibus.crypto.invites import MAX_INVITE_CAS, InviteToken
 from unibus.crypto.nkeys import SigningKey
-from unibus.model.directory import Invite
+from unibus.model.directory import InviteEntry
 from unibus.model.directory.rules import get_usable_invite
 
 POLL_INTERVAL = 0.5  # seconds
@@ -37,7 +37,7 @@ def new_token(context: ClientContext, url: str | None, ca_file: Path | str | Non
     return InviteToken(context.bus_id, key, ",".join(map(format_url, nodes)), ca, fallback)
 
 
-async def wait_until_used(context: ClientContext, token: InviteToken) -> Invite:
+async def wait_until_used(context: ClientContext, token: InviteToken) -> InviteEntry:
     """Return an invite from the verified directory once it is redeemed. Raises as `get_usable_invite`."""
     while True:
         now = int(time.time())

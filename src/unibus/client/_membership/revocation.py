@@ -16,7 +16,7 @@ from unibus.client._logs.history import fetch_records
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, list_rooms
 from unibus.client._membership.review import Change, Reviewer
 from unibus.errors import NotFoundError, UnibusError
-from unibus.model.directory.state import Device, User
+from unibus.model.directory.state import DeviceEntry, UserEntry
 from unibus.model.room import VerifiedRoom
 
 
@@ -42,7 +42,7 @@ class AffectedRoom:
 
 @dataclass(frozen=True, slots=True)
 class Revocation:
-    """The result of `Client.revoke_user`, `Devices.revoke` and `Devices.review`.
+    """The result of `Admin.revoke_user`, `Devices.revoke` and `Devices.review`.
 
     The revocation holds even if it is not `complete`.
 
@@ -67,7 +67,7 @@ class Revocation:
         return not self.errors and all(room.status != "failed" for room in self.rooms)
 
 
-async def update_rooms(context: ClientContext, revoked: User, devices: Collection[Device]) -> Revocation:
+async def update_rooms(context: ClientContext, revoked: UserEntry, devices: Collection[DeviceEntry]) -> Revocation:
     """Rotate the key of each room that `revoked` has been in, where that is due. One failure does not stop the rest."""
     result = Revocation(revoked.handle, devices=tuple(device.name for device in devices))
     try:
@@ -103,7 +103,9 @@ async def _update_room(context: ClientContext, room_id: str) -> AffectedRoom:
     return AffectedRoom(room_id, log.name, status, "owner" not in log.state.members(context.directory).values())
 
 
-async def review(context: ClientContext, result: Revocation, devices: Collection[Device], since: float = 0) -> None:
+async def review(
+    context: ClientContext, result: Revocation, devices: Collection[DeviceEntry], since: float = 0
+) -> None:
     """Add what one user's `devices` did since a Unix time to `result`. One failure does not stop the rest.
 
     Call this after `update_rooms`, to include whatever the server slipped in before the rotation.

@@ -27,6 +27,8 @@ from unibus.client._config.profiles import (
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import claimed_bus_id
 from unibus.client._http.tls import create_tls_context
+from unibus.client._internals import context_of, directory_of
+from unibus.client._membership.devices import recover
 from unibus.client._membership.revocation import Revocation
 from unibus.client.client import connect
 from unibus.client.setup.bootstrap import create_bus
@@ -220,7 +222,7 @@ async def recover_profile(
     # Only the code can sign a card for this bus id, so finding its device in the directory authenticates the bus.
     try:
         async with connect(None, key, profile=profile, state=profile.state_path, timeout=timeout) as client:
-            user, directory = client.user, client.directory
+            user, directory = client.user_id, directory_of(client)
             device = _free_device_name(directory, user) if device is None else check_device_name(device)
             if existing := directory.devices.get(identity.device):
                 if existing.user != user:
@@ -230,7 +232,7 @@ async def recover_profile(
                     )
                 require_new_name(directory, user, device)
                 identity = await asyncio.to_thread(replace_identity, profile.identity)
-            revocation = await client.devices.recover(device, identity)
+            revocation = await recover(context_of(client), device, identity)
     except UnknownUserError:
         raise UnknownUserError(
             f"the bus at {profile.url} does not accept this recovery code: "
@@ -241,7 +243,9 @@ async def recover_profile(
             advice = "if this device is newer than the restored backup, add --profile NAME"
             raise type(error)(f"{error.message}; {advice}") from error
         raise
-    result = await asyncio.to_thread(_save, replace(profile, bus=bus_id), revocation.handle, user, (), client.directory)
+    result = await asyncio.to_thread(
+        _save, replace(profile, bus=bus_id), revocation.handle, user, (), directory_of(client)
+    )
     return replace(result, revocation=revocation)
 
 

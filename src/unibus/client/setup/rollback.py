@@ -13,6 +13,7 @@ from unibus._util.tasks import for_each
 from unibus.client._config.identity_file import load_identity
 from unibus.client._config.profiles import Profile, resolve_profile
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
+from unibus.client._internals import directory_of, state_of
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
 from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
@@ -156,7 +157,7 @@ async def _rotate(client: Client, log: RolledBackLog, revoked: Sequence[UndoneCh
     removed = [*revoked, *(change for change in log.undone if change.previous_role is None)]
     try:
         room = await client.room(str(log.room))
-        recipients = room.state.key_recipients(client.directory)
+        recipients = state_of(room).key_recipients(directory_of(client))
         if names := {f"{it.handle}/{it.device}" if it.device else it.handle for it in removed if it.user in recipients}:
             return replace(log, not_rotated=f"{', '.join(sorted(names))} would get the new key: repeat the removal")
         await room.rotate()

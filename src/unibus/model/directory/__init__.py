@@ -31,10 +31,18 @@ from unibus.model.bodies import (
     UserRole,
 )
 from unibus.model.directory.rules import check_directory_record
-from unibus.model.directory.state import FIRST_DEVICE_NAME, RECOVERY_NAME, Device, DirectoryState, Invite, User, UserKey
+from unibus.model.directory.state import (
+    FIRST_DEVICE_NAME,
+    RECOVERY_NAME,
+    DeviceEntry,
+    DirectoryState,
+    InviteEntry,
+    UserEntry,
+    UserKey,
+)
 from unibus.model.records import DIRECTORY, Record, check_chain
 
-__all__ = ["Device", "Directory", "Invite", "User", "reduce_directory"]
+__all__ = ["DeviceEntry", "Directory", "InviteEntry", "UserEntry", "reduce_directory"]
 
 
 class Directory(DirectoryState):
@@ -125,7 +133,7 @@ class Directory(DirectoryState):
             self._withdraw_reservation(body.handle)
             self._reservations[body.handle] = body.invite
         inviter = self.user_of(record.device)
-        self.invites[body.invite] = Invite(
+        self.invites[body.invite] = InviteEntry(
             body.invite, body.role, body.expires, body.handle, inviter, record.device, record.at, record.sequence
         )
 
@@ -141,9 +149,9 @@ class Directory(DirectoryState):
     def _add_user(self, record: Record, handle: str, role: Role, added_by: DeviceId) -> None:
         card, sequence = record.new_user, record.sequence
         user, device = card.user, DeviceId(card.user)
-        self.users[user] = User(user, handle, role, card.sealing, sequence)
+        self.users[user] = UserEntry(user, handle, role, card.sealing, sequence)
         self.user_keys[user] = [UserKey(1, card.sealing, sequence)]
-        self.devices[device] = Device(device, user, FIRST_DEVICE_NAME, sequence, record.at, added_by)
+        self.devices[device] = DeviceEntry(device, user, FIRST_DEVICE_NAME, sequence, record.at, added_by)
         self._user_devices[user] = [device]
         if role == "admin":
             self._admin_intervals[user] = [sequence]
@@ -154,7 +162,7 @@ class Directory(DirectoryState):
         if card.device == record.device:  # the first device registers its sealing key
             self.devices[card.device] = replace(self.devices[card.device], sealing=card.sealing)
         else:
-            self.devices[card.device] = Device(
+            self.devices[card.device] = DeviceEntry(
                 card.device, card.user, name, record.sequence, record.at, record.device, card.sealing
             )
             self._user_devices[card.user].append(card.device)

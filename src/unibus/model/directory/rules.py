@@ -28,7 +28,7 @@ from unibus.model.bodies import (
     UserRole,
 )
 from unibus.model.directory import device_rules
-from unibus.model.directory.state import DirectoryState, Invite
+from unibus.model.directory.state import DirectoryState, InviteEntry
 from unibus.model.levels import require_next
 from unibus.model.records import Record
 
@@ -36,7 +36,7 @@ CLOCK_TOLERANCE = 300  # seconds by which two users' clocks may differ
 DEVICE_INVITE_TTL = 600  # seconds
 
 
-def get_usable_invite(state: DirectoryState, invite_key: str, at: int) -> Invite:
+def get_usable_invite(state: DirectoryState, invite_key: str, at: int) -> InviteEntry:
     """Return the invite if it can be redeemed at Unix time `at`.
 
     Raises:
@@ -54,7 +54,7 @@ def get_usable_invite(state: DirectoryState, invite_key: str, at: int) -> Invite
     return invite
 
 
-def check_invite_open(state: DirectoryState, invite: Invite, at: int) -> None:
+def check_invite_open(state: DirectoryState, invite: InviteEntry, at: int) -> None:
     """Raise `InviteRevokedError` if an invite was withdrawn, or `InviteExpiredError` if it has expired at `at`."""
     if invite.withdrawn:
         raise InviteRevokedError("this invite was withdrawn: ask for a new one")
@@ -62,7 +62,7 @@ def check_invite_open(state: DirectoryState, invite: Invite, at: int) -> None:
         raise InviteExpiredError("this invite has expired: ask for a new one")
 
 
-def _has_expired(state: DirectoryState, invite: Invite, at: int) -> bool:
+def _has_expired(state: DirectoryState, invite: InviteEntry, at: int) -> bool:
     # The invitee chooses `at` and could backdate it. But if an admin's record is dated after the expiry, it has passed.
     # Records before the invite prove nothing, except that a clock was wrong.
     return max(at, state.latest_admin_time(invite.sequence) - CLOCK_TOLERANCE) > invite.expires
@@ -145,7 +145,7 @@ def _check_withdraw(state: DirectoryState, record: Record, body: InviteWithdraw)
     get_usable_invite(state, body.invite, at=0)  # only earlier records, not this one's time, can show it expired
 
 
-def _get_proven_invite(state: DirectoryState, record: Record, invite_key: str) -> Invite:
+def _get_proven_invite(state: DirectoryState, record: Record, invite_key: str) -> InviteEntry:
     invite = get_usable_invite(state, invite_key, record.at)
     if not record.has_invite_proof:
         raise ForbiddenError("the invite proof is not valid for this identity")

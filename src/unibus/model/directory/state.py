@@ -17,7 +17,7 @@ RECOVERY_NAME = "recovery code"  # no record can give a device this name
 
 
 @dataclass(frozen=True, slots=True)
-class User:
+class UserEntry:
     """A current or revoked user of the bus.
 
     Attributes:
@@ -47,7 +47,7 @@ class User:
 
 
 @dataclass(frozen=True, slots=True)
-class Device:
+class DeviceEntry:
     """A current or revoked device of a user. Times are in Unix seconds, by the signer's clock.
 
     Attributes:
@@ -100,7 +100,7 @@ class UserKey:
 
 
 @dataclass(frozen=True, slots=True)
-class Invite:
+class InviteEntry:
     """An invite. Times are in Unix seconds, and `used_by` is the user who redeemed it.
 
     It is withdrawn automatically when its inviter's role changes, when `device`, which signed it, is revoked (for a
@@ -128,9 +128,9 @@ class DirectoryState:
         self.bus: str | None = None
         self.level = 1
         self._level_raised_by = ""  # a handle
-        self.users: dict[str, User] = {}
-        self.invites: dict[str, Invite] = {}
-        self.devices: dict[DeviceId, Device] = {}
+        self.users: dict[str, UserEntry] = {}
+        self.invites: dict[str, InviteEntry] = {}
+        self.devices: dict[DeviceId, DeviceEntry] = {}
         self.user_keys: dict[str, list[UserKey]] = {}
         """Each user's keys, oldest first."""
         self.rekeyed: set[str] = set()
@@ -187,15 +187,15 @@ class DirectoryState:
             return None
         return entry.user
 
-    def devices_of(self, user: str) -> list[Device]:
+    def devices_of(self, user: str) -> list[DeviceEntry]:
         """Return all devices that `user` has had, including recovery keys, oldest first."""
         return [self.devices[device] for device in self._user_devices.get(user, ())]
 
-    def active_devices(self, user: str) -> list[Device]:
+    def active_devices(self, user: str) -> list[DeviceEntry]:
         """Return the user's active devices, without the recovery key."""
         return [device for device in self.devices_of(user) if device.revoked is None and not device.is_recovery]
 
-    def recovery_key(self, user: str) -> Device | None:
+    def recovery_key(self, user: str) -> DeviceEntry | None:
         """Return the user's current recovery key, if they have one."""
         return next((device for device in self.devices_of(user) if device.revoked is None and device.is_recovery), None)
 
@@ -235,16 +235,16 @@ class DirectoryState:
             entry.revoked is None and entry.role == "admin" for entry in self.users.values() if entry.user != user
         )
 
-    def by_handle(self, handle: str) -> User | None:
+    def by_handle(self, handle: str) -> UserEntry | None:
         """Return the active user with this handle, if any."""
         entry = self.owner_of(handle)
         return entry if entry is not None and entry.revoked is None else None
 
-    def owner_of(self, handle: str) -> User | None:
+    def owner_of(self, handle: str) -> UserEntry | None:
         """Return the only user who has ever had this handle, even if revoked, or None."""
         return self.users.get(self._handles.get(handle, ""))
 
-    def reservation(self, handle: str) -> Invite | None:
+    def reservation(self, handle: str) -> InviteEntry | None:
         """Return the invite that names this handle and is neither used nor withdrawn, even if it has expired."""
         invite = self.invites.get(self._reservations.get(handle, ""))
         return invite if invite is not None and invite.used_by is None and not invite.withdrawn else None

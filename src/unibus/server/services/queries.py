@@ -6,7 +6,7 @@ from typing import NamedTuple
 from unibus.crypto.heads import Head, digest
 from unibus.crypto.nkeys import DeviceId
 from unibus.model.api.schemas import MAX_LISTED_INVITATIONS
-from unibus.model.directory import Invite
+from unibus.model.directory import InviteEntry
 from unibus.model.directory.rules import check_invite_open, get_usable_invite
 from unibus.model.levels import is_supported
 from unibus.model.records import DIRECTORY, room_log
@@ -74,7 +74,7 @@ class QueryService:
         """Return a request's signing key if it is an invite of this bus, usable or not."""
         return key.nkey if key.nkey in self._cache.directory.invites else None
 
-    def get_invite(self, invite: str, now: int) -> tuple[Invite, Head, bool]:
+    def get_invite(self, invite: str, now: int) -> tuple[InviteEntry, Head, bool]:
         """Return an invite, the directory head to extend, and whether it has led to a new device.
 
         Raises as `get_usable_invite`, except that a device that has made its request can poll until the invite expires.

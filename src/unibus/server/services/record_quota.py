@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import LimitReachedError
 from unibus.model.bodies import BusCreate, DeviceRequest, LogNote, UserJoin
-from unibus.model.directory import Device, Directory
+from unibus.model.directory import DeviceEntry, Directory
 from unibus.model.records import DEFAULT_MAX_BYTES, Record
 from unibus.model.room import VerifiedRoom
 from unibus.model.sizes import format_size, pluralize
@@ -41,7 +41,7 @@ class _Usage:
     by_device: defaultdict[DeviceId, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     exceeded_at: int | None = None
 
-    def allowance_used(self, device: Device, directory: Directory) -> Counter[str]:
+    def allowance_used(self, device: DeviceEntry, directory: Directory) -> Counter[str]:
         self.exceeded_at = self.exceeded_at or directory.head.sequence
         while device.added > self.exceeded_at:  # or adding devices would add allowances without end
             device = directory.devices[device.added_by]

@@ -40,7 +40,7 @@ def machine(root: CliUser, tmp_path: Path) -> MachineFactory:
 
     async def register(new: Machine, role: unibus.Role) -> None:
         async with unibus.connect(url, root.identity) as client:
-            await client.add_user(new.handle, unibus.new_identity(new.identity).card(), role)
+            await client.admin.add_user(new.handle, unibus.profiles.new_identity(new.identity).card(), role)
 
     def create(role: unibus.Role | None = None) -> Machine:
         handle = f"user{next(_numbers)}"

@@ -11,6 +11,7 @@ from tests.integration.cli.devices.conftest import MachineFactory
 from tests.support.cli import CliUser, interrupt
 from tests.support.cli_devices import LINK, active_devices, fail, history, link, on_terminal, succeed, waiting
 from unibus.client._membership import devices
+from unibus.crypto.invites import read_token
 
 WRONG_DIGITS = "0" * 20
 
@@ -45,7 +46,7 @@ def test_second_machine_reads_all_history(root: CliUser, machine: MachineFactory
         ["laptop", "first"],
     ]
     assert [row["name"] for row in new.run_json("device", "list") if row["current"]] == ["laptop"]
-    assert unibus.read_token(token).key.public not in root.run_ok("user", "invites")
+    assert read_token(token).key.public not in root.run_ok("user", "invites")
     assert re.search(rf"{old.handle}/first +device.add {old.handle}/laptop ", root.run_ok("audit"))
     assert "another machine has used this token" in fail(machine(), *LINK, token)
 

@@ -40,7 +40,7 @@ def test_code_is_valid_only_once_it_is_typed_back(machine: MachineFactory) -> No
 
     with on_terminal(ada, "device", "add", "spare", "--file", "spare.nk") as screen:
         screen.answer("Create one first?", "")
-        screen.answer("Write it down", unibus.new_recovery_code())
+        screen.answer("Write it down", unibus.admin.new_recovery_code())
         (code,) = CODE.findall(screen.screen)
         screen.answer("Write it down", mistype(code))
         screen.answer("Write it down", code.lower().replace("-", " "))
@@ -63,7 +63,9 @@ def test_copied_identity_file_is_reported_until_confirmed(machine: MachineFactor
     ada, thief = machine("admin"), machine()
     thief.identity.parent.mkdir(parents=True, exist_ok=True)
     shutil.copy(ada.identity, thief.identity)
-    assert "you have no recovery code" in fail(ada, "recovery", "check", stdin=unibus.new_recovery_code().encode())
+    assert "you have no recovery code" in fail(
+        ada, "recovery", "check", stdin=unibus.admin.new_recovery_code().encode()
+    )
     thief.run_ok("device", "add", "spare", "--file", "spare.nk")
     code = create_code(thief)
 
@@ -75,7 +77,7 @@ def test_copied_identity_file_is_reported_until_confirmed(machine: MachineFactor
     assert (listed.out.count("active, not confirmed"), listed.err.count("is not confirmed")) == (2, 2)
     assert "no device called 'other'" in fail(ada, "device", "confirm", "other")
     succeed(ada, "device", "confirm", "spare")
-    wrong = ada.run("recovery", "check", stdin=unibus.new_recovery_code().encode())
+    wrong = ada.run("recovery", "check", stdin=unibus.admin.new_recovery_code().encode())
     assert (wrong.status, "a recovery code was added" in wrong.err, "spare" in wrong.err) == (1, True, False)
     succeed(ada, "recovery", "check", stdin=code.encode())
     assert recovery_check(ada) == "ok"
@@ -95,7 +97,7 @@ def test_replacing_needs_the_current_code(machine: MachineFactory) -> None:
     create_code(ada)
     replace = ("recovery", "new", "--file", "next")
     assert "pass --recovery-file" in fail(ada, *replace)
-    other = unibus.new_recovery_code().encode()
+    other = unibus.admin.new_recovery_code().encode()
     assert "not your current recovery code" in fail(ada, *replace, "--recovery-file", "-", stdin=other)
     assert not (ada.home / "next").exists()
     for outcome in ("replaced", "unchanged"):
@@ -106,7 +108,7 @@ def test_replacing_needs_the_current_code(machine: MachineFactory) -> None:
 @pytest.mark.system
 def test_changes_to_admins_ask_for_the_code(machine: MachineFactory) -> None:
     ada, bob, cyd = machine("admin"), machine("member"), machine()
-    code, card = create_code(ada), unibus.new_identity(cyd.identity).card()
+    code, card = create_code(ada), unibus.profiles.new_identity(cyd.identity).card()
     ada.run_ok("user", "invite", "--recovery-file", "not needed")
     for arguments in (
         ("add", "second-admin", card, "--role", "admin"),

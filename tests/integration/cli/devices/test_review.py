@@ -11,6 +11,7 @@ import pytest
 import unibus
 from tests.integration.cli.devices.conftest import Machine, MachineFactory
 from tests.support.cli_devices import fail, on_terminal, succeed
+from tests.support.internals import state_of
 
 pytestmark = pytest.mark.system
 DESKTOP = ("--identity", "desktop.nk")
@@ -30,9 +31,9 @@ def act(script: Callable[..., Awaitable[None]], *machines: Machine, identity: st
 
 
 async def swap_ops(thief: unibus.Client, bob: unibus.Client, eve: unibus.Client) -> None:
-    await (await bob.create_room("ops")).add(thief.user)
+    await (await bob.create_room("ops")).add(thief.user_id)
     await (await thief.accept("ops")).leave()
-    await (await eve.create_room("ops")).add(thief.user)
+    await (await eve.create_room("ops")).add(thief.user_id)
     await thief.accept("ops")
 
 
@@ -41,7 +42,7 @@ def test_commands_undo_a_go_between_and_retention(machine: MachineFactory) -> No
 
     async def prepare(first: unibus.Client) -> None:
         for name in ("desktop", "laptop"):
-            await first.devices.add(name, unibus.new_identity(ada.home / f"{name}.nk"))
+            await first.devices.add(name, unibus.profiles.new_identity(ada.home / f"{name}.nk"))
         await (await first.create_room("it's $ops")).set_retention(max_age=30 * 86_400, max_bytes=None)
 
     async def steal(thief: unibus.Client, go_between: unibus.Client, accomplice: unibus.Client) -> None:
@@ -54,8 +55,8 @@ def test_commands_undo_a_go_between_and_retention(machine: MachineFactory) -> No
     async def check(owner: unibus.Client, *others: unibus.Client) -> None:
         room = await owner.room("it's $ops")
         await room.send("after")
-        assert room.state.retention.seconds == 30 * 86_400
-        assert room.state.holders() == {owner.user}
+        assert state_of(room).retention.seconds == 30 * 86_400
+        assert state_of(room).holders() == {owner.user_id}
         assert [await other.rooms() for other in others] == [[], []]
 
     act(prepare, ada)
@@ -75,7 +76,7 @@ def test_commands_undo_a_go_between_and_retention(machine: MachineFactory) -> No
 
 def test_recovered_machine_finds_the_swapped_room(machine: MachineFactory) -> None:
     ada, bob, eve, new = machine("member"), machine("member"), machine("member"), machine()
-    code = unibus.new_recovery_code()
+    code = unibus.admin.new_recovery_code()
     act(lambda client: client.devices.set_recovery_code(code), ada)
     act(swap_ops, ada, bob, eve)
     (new.home / "code").write_text(code)
@@ -94,7 +95,7 @@ def test_commands_restore_the_swapped_room(machine: MachineFactory) -> None:
     ada, bob, eve = machine("member"), machine("member"), machine("member")
 
     async def prepare(first: unibus.Client, owner: unibus.Client) -> None:
-        await first.devices.add("laptop", unibus.new_identity(ada.home / "laptop.nk"))
+        await first.devices.add("laptop", unibus.profiles.new_identity(ada.home / "laptop.nk"))
         await (await owner.create_room("ops")).add(ada.handle)
         await first.accept("ops")
 

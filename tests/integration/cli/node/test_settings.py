@@ -123,8 +123,8 @@ async def test_converted_node_starts_as_before_and_invites_to_its_public_url(tmp
     daemon = Daemon(await fork(first.data_dir, "--public-url", "https://bus.example"), first.data_dir)
     try:
         await daemon.wait_ready()
-        async with unibus.connect(daemon.url, unibus.load_identity(ada.identity), timeout=30) as client:
-            assert (await client.invite()).url == "https://bus.example"
+        async with unibus.connect(daemon.url, unibus.profiles.load_identity(ada.identity), timeout=30) as client:
+            assert (await client.admin.invite_user()).url == "https://bus.example"
     finally:
         await daemon.stop()
 

@@ -10,11 +10,12 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser, interrupt
-from tests.support.internals import context_of
-from unibus import connect, load_identity
+from tests.support.internals import context_of, directory_of, state_of
+from unibus import connect
 from unibus.client._config.identity_file import state_path
 from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.model.subjects import room_messages
+from unibus.profiles import load_identity
 
 
 def test_round_trip(ada: CliUser, room: str) -> None:
@@ -156,15 +157,15 @@ def test_date_line_when_day_changes(ada: CliUser, daemon: CliDaemon, room: str) 
         async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
             target = await client.room(room)
             key, epoch = (
-                await context_of(client).keyring.get_current_key(target.state),
-                target.state.epoch_ref(len(target.state.epochs)),
+                await context_of(client).keyring.get_current_key(state_of(target)),
+                state_of(target).epoch_ref(len(target.state.epochs)),
             )
-            heads = target.state.head, client.directory.head
+            heads = state_of(target).head, directory_of(client).head
             connection = await context_of(client).connections.acquire(target.id, write=True)
             for number, sent_at in enumerate(times):
                 content = FrameContent(int(sent_at.timestamp() * 1000), *heads, (b"a message",))
                 frame = seal_frame(client.identity.signing, key, epoch, b"a session of its"[:16], number, content).data
-                await connection.request(room_messages(target.id, client.user), frame, COMMAND_TIMEOUT)
+                await connection.request(room_messages(target.id, client.user_id), frame, COMMAND_TIMEOUT)
 
     noon = datetime(2026, 3, 1, 12, tzinfo=UTC)
     asyncio.run(send_as_of(noon, noon + timedelta(hours=1), noon + timedelta(days=1)))

@@ -5,9 +5,10 @@ import io
 
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliDaemon, CliUser
-from tests.support.internals import context_of
-from unibus import RejectedFrame, connect, load_identity
+from tests.support.internals import context_of, directory_of, state_of
+from unibus import RejectedFrame, connect
 from unibus._errors import HistoryUnreadableError
+from unibus.profiles import load_identity
 
 
 async def break_history(url: str, owner: CliUser, attacker: CliUser, name: str) -> None:
@@ -20,8 +21,8 @@ async def break_history(url: str, owner: CliUser, attacker: CliUser, name: str) 
         await room.send("one")
         await room.send("two")
         await room.put_blob(io.BytesIO(b"old"), "old.txt")
-        state = (await evil.room(name)).state
-        change = context_of(evil).writer.signer().rotate(state, evil.directory, bytes(32))
+        state = state_of(await evil.room(name))
+        change = context_of(evil).writer.signer().rotate(state, directory_of(evil), bytes(32))
         await context_of(evil).api.append(change.log, change.record, change.sealed)
         await room.remove("link-breaker")
         await room.add("late-reader")

@@ -65,7 +65,7 @@ def test_qr_code(ada: CliUser) -> None:
 def test_far_future_expiry_is_clamped(ada: CliUser, daemon: CliDaemon) -> None:
     async def invite() -> None:
         async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
-            await client.invite(ttl=2**39)
+            await client.admin.invite_user(ttl=2**39)
 
     asyncio.run(invite())
     assert "until 9999-12-30 00:00 utc" in invite_states(ada).values()

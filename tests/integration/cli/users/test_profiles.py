@@ -13,6 +13,7 @@ import unibus
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.pki import LocalCA
 from unibus._errors import WrongBusError
+from unibus.crypto.invites import read_token
 
 
 @pytest.fixture(scope="module")
@@ -34,8 +35,8 @@ def admin(authority: LocalCA, tmp_path_factory: pytest.TempPathFactory) -> Itera
         daemon.stop()
 
 
-def invite(admin: CliUser, handle: str, *options: str) -> unibus.InviteToken:
-    return unibus.read_token(admin.run_json("user", "invite", "--handle", handle, *options)[0]["token"])
+def invite(admin: CliUser, handle: str, *options: str) -> unibus.admin.InviteToken:
+    return read_token(admin.run_json("user", "invite", "--handle", handle, *options)[0]["token"])
 
 
 def whoami(user: CliUser, *options: str) -> str:
@@ -77,7 +78,7 @@ def test_second_bus_needs_its_own_profile(admin: CliUser, ada: CliUser, tmp_path
 
 
 def test_another_identity_uses_the_profiles_bus(admin: CliUser) -> None:
-    admin.run_ok("user", "add", "bob", unibus.new_identity(admin.home / "bob.nk").card())
+    admin.run_ok("user", "add", "bob", unibus.profiles.new_identity(admin.home / "bob.nk").card())
     assert whoami(admin, "--identity", "bob.nk") == "bob"
     assert (admin.home / "bob.nk.state").exists()
     assert "uses another identity" in admin.run_error("profile", "save", "default", "--identity", "bob.nk")
@@ -104,16 +105,16 @@ def test_join_succeeds_if_the_profile_cannot_be_saved(admin: CliUser, tmp_path: 
 
 def test_connect_without_arguments(admin: CliUser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    profile = asyncio.run(unibus.join_profile(f"unibus join {invite(admin, 'gus').text}\n")).profile
+    profile = asyncio.run(unibus.profiles.join_profile(f"unibus join {invite(admin, 'gus').text}\n")).profile
 
     async def connect() -> str:
         profile.state_path.unlink()
         async with unibus.connect() as client:
-            return client.find_user(client.user).handle
+            return client.find_user(client.user_id).handle
 
     assert asyncio.run(connect()) == "gus"
     assert profile.pinned_bus() == profile.bus
-    unibus.save_profile(replace(profile, bus="A" * 43))
+    unibus.profiles.save_profile(replace(profile, bus="A" * 43))
     with pytest.raises(WrongBusError):
         asyncio.run(connect())
     assert profile.pinned_bus() is None

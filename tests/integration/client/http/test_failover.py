@@ -317,7 +317,7 @@ async def test_append_is_not_duplicated_after_lost_response(
 
     servers[0].handlers[RECORDS], servers[1].handlers[RECORDS] = store_and_disconnect, handle_duplicate
     async with connect(urls(*servers), identity("ada"), timeout=5.0) as client:
-        await client.add_user("zoe", identity("zoe").card())
+        await client.admin.add_user("zoe", identity("zoe").card())
         assert [user.handle for user in await client.users()].count("zoe") == 1
     assert len(records) == 2
     assert len(set(records)) == 1

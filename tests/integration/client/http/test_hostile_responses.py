@@ -18,11 +18,12 @@ from tests.integration.client.fake_control_plane import (
 )
 from tests.support.builders import identity
 from tests.support.world import World
-from unibus import __version__, connect, is_outage
+from unibus import __version__, connect
 from unibus._errors import BrokerUnavailableError, StorageUnavailableError, UnreachableError, is_wrong_url
 from unibus.client._http.api import ControlApi
 from unibus.client._http.nodes import parse_url
 from unibus.client._http.session import MAX_RESPONSE_BYTES
+from unibus.client.outages import is_outage
 from unibus.errors import ForbiddenError, InvalidInputError, UnibusError, VerificationError
 
 BOB = identity("bob")

@@ -8,7 +8,7 @@ from yarl import URL
 
 from tests.integration.client.fake_control_plane import SHORT_TIMEOUT, FakeControlPlane, respond_with, urls
 from tests.support.builders import identity, user
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from tests.support.world import World
 from unibus import Client, connect
 from unibus._errors import LogRolledBackError
@@ -24,13 +24,13 @@ async def test_lagging_node_is_skipped(servers: list[FakeControlPlane], state: P
             del servers[0].world.logs[DIRECTORY][-1]
             assert len(await client.users()) == 3
             assert str(context_of(client).api.url).rstrip("/") != servers[0].url
-            assert client.directory.head == world.directory.head
+            assert directory_of(client).head == world.directory.head
         servers[0].world = world.fork()
     async with connect(urls(*servers), BOB, timeout=SHORT_TIMEOUT, state=state):
         pass
     del servers[0].world.logs[DIRECTORY][-1]
     async with connect(urls(*servers), BOB, timeout=SHORT_TIMEOUT, state=state) as client:
-        assert client.directory.head == world.directory.head
+        assert directory_of(client).head == world.directory.head
 
 
 async def test_rollback_on_all_nodes_fails_at_timeout(servers: list[FakeControlPlane], client: Client) -> None:
@@ -84,7 +84,10 @@ async def test_lagging_directory_is_not_a_fork(servers: list[FakeControlPlane], 
     servers[0].world.logs[f"room/{room_id}"] = up_to_date.logs[f"room/{room_id}"]
     servers[2].world = up_to_date
     assert "dan" in (await client.room(room_id)).members
-    assert (room.state.head, client.directory.head) == (up_to_date.rooms[room_id].head, up_to_date.directory.head)
+    assert (state_of(room).head, directory_of(client).head) == (
+        up_to_date.rooms[room_id].head,
+        up_to_date.directory.head,
+    )
 
 
 async def test_nonexistent_records_query_each_node_once(servers: list[FakeControlPlane], client: Client) -> None:

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
 from tests.support.builders import RECORDS_PER_USER, first_identity, identity
-from tests.support.internals import context_of, session_of
+from tests.support.internals import context_of, directory_of, session_of, state_of
 from tests.support.world import World, base_world, forked_world
 from unibus import Client, connect
 from unibus._errors import LogRolledBackError
@@ -63,7 +63,7 @@ async def test_gap_or_overflow_triggers_fetch(
     for number in range(record_count):
         server.world.append(server.world.sign_add_user(f"user-{number}", first_identity(f"user-{number}")))
     assert await announce(server, bob, DIRECTORY, *server.world.logs[DIRECTORY][-announced_count:]) == DIRECTORY_FETCH
-    assert bob.directory.head == server.world.directory.head
+    assert directory_of(bob).head == server.world.directory.head
 
 
 FORGERIES: dict[str, Callable[[World], bytes]] = {
@@ -80,7 +80,7 @@ async def test_invalid_record_only_triggers_fetch(
     server: FakeControlPlane, bob: Client, room_id: str, forgery: str
 ) -> None:
     assert await announce(server, bob, DIRECTORY, FORGERIES[forgery](server.world)) == DIRECTORY_FETCH
-    assert bob.directory.head == server.world.directory.head
+    assert directory_of(bob).head == server.world.directory.head
     assert not context_of(bob).replica.is_suspect(room_id)
 
 
@@ -95,7 +95,7 @@ async def test_record_cannot_fork_from_shared_state(server: FakeControlPlane, bo
     server.world.add_users("dan")
     async with connect(server.url, BOB, state=state):
         assert await announce(server, bob, DIRECTORY, fork) == DIRECTORY_FETCH
-    assert bob.directory.head == server.world.directory.head
+    assert directory_of(bob).head == server.world.directory.head
 
 
 async def test_retracted_record_makes_log_suspect(server: FakeControlPlane, bob: Client, room_id: str) -> None:
@@ -121,7 +121,7 @@ async def test_late_announcement_keeps_revoked_users_last_record_valid(server: F
         trust_store.revocation = trust_store.revocation._replace(seen_at=0.0)
         await announce(server, bob, room_log(room_id), late)
         await session_of(room).log.catch_up()
-        assert room.state.head == world.rooms[room_id].head
+        assert state_of(room).head == world.rooms[room_id].head
 
 
 @pytest.mark.parametrize(("offered", "requests"), [("the key", 0), ("another key", 1), ("no base64", 1), ("none", 1)])
@@ -129,7 +129,7 @@ async def test_key_is_fetched_unless_announced_key_is_valid(
     server: FakeControlPlane, bob: Client, room_id: str, offered: str, requests: int
 ) -> None:
     other, change = server.world.fork("a third").rotate(room_id), server.world.rotate(room_id)
-    keys = {"the key": b64u(change.sealed[bob.user]), "another key": b64u(other.sealed[bob.user]), "no base64": "?"}
+    keys = {"the key": b64u(change.sealed[bob.user_id]), "another key": b64u(other.sealed[bob.user]), "no base64": "?"}
     assert await announce(server, bob, change.log, change.record, sealed=keys.get(offered)) == []
     assert await context_of(bob).keyring.get_current_key(context_of(bob).replica.rooms[room_id]) == server.world.key(
         room_id
@@ -143,7 +143,7 @@ async def test_older_key_is_fetched_when_newest_is_cached(server: FakeControlPla
     world.rotate(room, by="bob")
     world.rotate(room, by="bob")
     context_of(bob).keyring.add(room, 3, world.key(room))
-    assert await context_of(bob).keyring.get_key((await bob.room(room)).state, 2) == world.keys[room, 2]
+    assert await context_of(bob).keyring.get_key(state_of(await bob.room(room)), 2) == world.keys[room, 2]
 
 
 async def test_own_removal_triggers_fetch(server: FakeControlPlane, bob: Client, room_id: str) -> None:
@@ -157,7 +157,7 @@ async def test_announcement_does_not_replace_sync_after_reconnect(server: FakeCo
     server.world.add_users("dan", "eve")
     context_of(bob).follower.catch_up()
     await announce(server, bob, DIRECTORY, server.world.logs[DIRECTORY][-2])
-    assert bob.directory.head == server.world.directory.head
+    assert directory_of(bob).head == server.world.directory.head
 
 
 async def test_an_announcement_completes_an_interrupted_sync(
@@ -191,5 +191,5 @@ async def test_announcement_overtaking_response_is_not_a_fork(
     context_of(bob).follower.accepts_records = True
     await context_of(bob).replica.sync_directory()
     await asyncio.gather(*context_of(bob).follower.tasks.values())
-    assert bob.directory.head == server.world.directory.head
+    assert directory_of(bob).head == server.world.directory.head
     assert not context_of(bob).replica.is_suspect(room_id)

@@ -15,7 +15,7 @@ from tests.integration.client.log_attacks import (
     corrupt_signature,
 )
 from tests.support.builders import SIGNED_AT, identity
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from tests.support.world import World
 from unibus import Client, connect
 from unibus._errors import LogForkedError, LogInvalidError, WrongBusError
@@ -32,7 +32,7 @@ ROOM_ATTACKS = REWRITTEN[ROOM] + FABRICATED[ROOM] + ROOM_RULE_VIOLATIONS
 
 def snapshot(client: Client, room_id: str) -> list[object]:
     room = context_of(client).replica.rooms[room_id]
-    return [client.directory.head, client.directory.users.copy(), room.head, room.roles.copy(), room.epochs.copy()]
+    return [directory_of(client).head, client.directory.users.copy(), room.head, room.roles.copy(), room.epochs.copy()]
 
 
 async def test_honest_logs_are_accepted(server: FakeControlPlane, state: Path, world: World, room_id: str) -> None:
@@ -74,7 +74,7 @@ async def test_room_attack_while_connected(
             await context_of(client).replica.sync_room(room_id)
         assert type(exc_info.value) is attack.error
         assert (room.head, room.roles, room.epochs, TrustStore(state).heads[f"room/{room_id}"]) == before
-        if client.directory.head == world.directory.head:  # some room attacks also add valid directory records
+        if directory_of(client).head == world.directory.head:  # some room attacks also add valid directory records
             server.world, server.handlers = world, {}
             assert (await context_of(client).replica.sync_room(room_id)).head == world.rooms[room_id].head
 
@@ -211,4 +211,4 @@ async def test_invalid_signature_is_rejected_whatever_follows(server: FakeContro
 async def test_long_log_is_paginated(server: FakeControlPlane, world: World) -> None:
     server.page_size = 2
     async with connect(server.url, BOB) as client:
-        assert (await client.room("plans")).state.head == next(iter(world.rooms.values())).head
+        assert state_of(await client.room("plans")).head == next(iter(world.rooms.values())).head

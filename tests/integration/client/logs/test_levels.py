@@ -9,9 +9,9 @@ from tests.integration.client.fake_control_plane import FakeControlPlane, respon
 from tests.integration.client.fake_data_plane import serve_data_plane
 from tests.support.builders import identity, user
 from tests.support.forging import alter_record
-from tests.support.internals import context_of
+from tests.support.internals import context_of, state_of
 from tests.support.world import World
-from unibus import Bot, Profile, accept_rollback, connect
+from unibus import Bot, Profile, connect
 from unibus._errors import LogForkedError, LogInvalidError, LogRolledBackError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import save_identity
@@ -22,6 +22,7 @@ from unibus.crypto.heads import Head, digest
 from unibus.errors import InvalidInputError, UpgradeRequiredError
 from unibus.model.bodies import LogNote, LogUpgrade, RoomRetention
 from unibus.model.records import DIRECTORY, room_log
+from unibus.profiles import accept_rollback
 
 BOB = identity("bob")
 UPGRADE = LogUpgrade(level=2)
@@ -52,7 +53,7 @@ async def test_notes_change_nothing(server: FakeControlPlane, room_id: str) -> N
     world.append(world.signer("bob").sign_room_record(world.rooms[room_id], world.directory, note))
     async with connect(server.url, BOB) as client:
         room = await client.room("plans")
-        assert (room.state.head, room.state.roles) == (world.rooms[room_id].head, members)
+        assert (state_of(room).head, room.state.roles) == (world.rooms[room_id].head, members)
         *_, change = await room.changes()
         assert (change.kind, change.name) == ("note", None)
 
@@ -98,12 +99,12 @@ async def test_server_cannot_take_an_upgrade_back(server: FakeControlPlane, stat
 async def test_later_head_of_a_newer_process_is_no_fork(server: FakeControlPlane, state: Path, room_id: str) -> None:
     async with connect(server.url, BOB, state=state) as client:
         room = await client.room(room_id)
-        before, log, newer = room.state.head, upgrade(server.world, room_id), TrustStore(state)
+        before, log, newer = state_of(room).head, upgrade(server.world, room_id), TrustStore(state)
         newer.record_head(room_log(room_id), head := Head(len(log), digest(log[-1])), level=2)
         await newer.save()
         with pytest.raises(UpgradeRequiredError, match=RAISED):
             await client.room(room_id)
-        assert room.state.head == before
+        assert state_of(room).head == before
         assert context_of(client).replica.is_suspect(room_id)
     assert TrustStore(state).heads[room_log(room_id)] == head
 

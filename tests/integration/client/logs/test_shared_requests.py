@@ -7,7 +7,7 @@ from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane
 from tests.support.builders import identity
-from tests.support.internals import context_of
+from tests.support.internals import context_of, state_of
 from unibus import connect
 from unibus.model.records import room_log
 
@@ -39,7 +39,7 @@ async def test_catch_up_does_not_share_an_earlier_sync(server: FakeControlPlane,
         return response
 
     async with connect(server.url, BOB) as client:
-        replica, state = context_of(client).replica, (await client.room(room_id)).state
+        replica, state = context_of(client).replica, state_of(await client.room(room_id))
         epoch = state.epoch.number
         server.handlers[f"/v1/rooms/{room_id}/records"] = respond_late
         earlier = asyncio.create_task(replica.sync_room(room_id))

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, serve_control_plane
 from tests.support.builders import identity
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from tests.support.world import World
 from unibus import connect
 from unibus._errors import LogForkedError, LogRolledBackError
@@ -38,10 +38,10 @@ async def test_forked_directory_is_detected(
         first_server.world.add_users(*first_users)
         second_server.world.add_users(*second_users)
         await first.users()
-        before = second.directory.users.copy()
+        before = directory_of(second).users.copy()
         with pytest.raises(error):
             await second.users()
-        assert second.directory.users == before
+        assert directory_of(second).users == before
         await first.users()
 
 
@@ -56,7 +56,7 @@ async def test_forked_room_records_are_not_applied(world: World, state: Path, ro
     ):
         second_server.page_size = page_size
         room = await second.room(room_id)
-        before, roles = room.state.head, room.state.roles.copy()
+        before, roles = state_of(room).head, room.state.roles.copy()
         for _ in range(3):
             first_server.world.rotate(room_id)
         await first.room(room_id)
@@ -65,9 +65,9 @@ async def test_forked_room_records_are_not_applied(world: World, state: Path, ro
         second_server.world.rotate(room_id, by="mallory")
         with pytest.raises(LogForkedError):
             await second.room(room_id)
-        assert (room.state.head, room.state.roles) == (before, roles)
+        assert (state_of(room).head, room.state.roles) == (before, roles)
         second_server.world = first_server.world
-        assert (await second.room(room_id)).state.head == first_server.world.rooms[room_id].head
+        assert state_of(await second.room(room_id)).head == first_server.world.rooms[room_id].head
 
 
 async def test_in_flight_response_may_lag_shared_state(server: FakeControlPlane, state: Path, room_id: str) -> None:

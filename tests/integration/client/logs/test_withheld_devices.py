@@ -11,8 +11,9 @@ from tests.integration.client.logs.test_revoked_signers import age_revocation
 from tests.support.builders import ANY_DIGEST, SIGNED_AT
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
-from unibus import InviteToken, connect, new_recovery_code, recover_profile
+from unibus import connect
 from unibus._errors import LogInvalidError, LogRolledBackError
+from unibus.admin import InviteToken, new_recovery_code
 from unibus.client._logs.changes import SignedChange
 from unibus.client._state.trust_store import REVOCATION_GRACE_PERIOD
 from unibus.client.setup.join import redeem_token
@@ -21,6 +22,7 @@ from unibus.crypto.recovery import recovery_identity
 from unibus.errors import UnknownUserError, VerificationError
 from unibus.model.bodies import InviteCreate
 from unibus.model.records import DIRECTORY
+from unibus.profiles import recover_profile
 
 RECORDS = "/v1/directory/records"
 
@@ -37,7 +39,7 @@ async def test_dropped_revocation_is_an_error() -> None:
 
         server.handlers[RECORDS] = acknowledge
         with pytest.raises(VerificationError, match="acknowledged a record that is not in its log"):
-            await owner.devices.revoke(["first"])
+            await owner.devices.revoke("first")
 
 
 async def test_recovery_on_an_old_directory_gives_the_thief_nothing(tmp_path: Path) -> None:

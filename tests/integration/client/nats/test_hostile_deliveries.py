@@ -12,9 +12,9 @@ from aiohttp import web
 from tests.integration.client.fake_control_plane import FakeControlPlane, urls
 from tests.integration.client.fake_data_plane import DeliveryRequest, FakeDataPlane, build_frame, serve_data_plane
 from tests.support.builders import SIGNED_AT, identity, user
-from tests.support.internals import context_of, new_sealer, session_of
+from tests.support.internals import context_of, new_sealer, session_of, state_of
 from tests.support.world import World
-from unibus import START, Bot, Client, Message, Profile, RejectedFrame, connect
+from unibus import Bot, Client, Message, Profile, RejectedFrame, connect
 from unibus._errors import (
     EpochHiddenError,
     FrameInvalidError,
@@ -29,6 +29,7 @@ from unibus.client._config.identity_file import save_identity
 from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.client._reading.reader import RoomReader
 from unibus.client._reading.validator import IDLE_GRACE_PERIOD
+from unibus.client.messages import START
 from unibus.errors import FrameMissingError, NotFoundError, UnibusError, VerificationError
 from unibus.model.bodies import RoomRetention
 
@@ -201,7 +202,7 @@ async def test_hidden_epoch_blocks_sending_only_from_owner(
         await new_sealer(bob, room).prepare(False)
     server.world = real_world
     await new_sealer(bob, room).prepare(False)
-    assert room.state.epoch.number == real_world.rooms[room_id].epoch.number or not blocks_sending
+    assert state_of(room).epoch.number == real_world.rooms[room_id].epoch.number or not blocks_sending
 
 
 @pytest.mark.parametrize("new_epoch", [True, False])
@@ -259,7 +260,7 @@ async def test_invalid_log_found_by_reader_blocks_sending(
         await new_sealer(bob, room).prepare(False)
     server.world = real_world
     await new_sealer(bob, room).prepare(False)
-    assert room.state.epoch.number == real_world.rooms[room_id].epoch.number
+    assert state_of(room).epoch.number == real_world.rooms[room_id].epoch.number
 
 
 async def test_forged_frames_do_not_block_sending(

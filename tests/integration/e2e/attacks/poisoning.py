@@ -3,7 +3,7 @@
 import secrets
 import time
 
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from unibus import Client, Room
 from unibus.client._logs.changes import RecordSigner
 from unibus.crypto.encoding import b64u
@@ -14,7 +14,7 @@ from unibus.model.records import read_record, room_log, write_record
 
 async def poison_key(client: Client, room: Room) -> None:
     """Start an epoch whose sealed keys contain the wrong key, so that only `client` has the right one."""
-    state, directory = room.state, client.directory
+    state, directory = state_of(room), directory_of(client)
     signer = RecordSigner(client.identity, int(time.time()), secrets.token_bytes)
     honest = signer.rotate(state, directory, await context_of(client).keyring.get_key(state, state.epoch.number))
     body = read_record(honest.record).body

@@ -15,9 +15,9 @@ from unibus.server.daemon.node import Node
 async def capture_frame(client: Client, room: str) -> bytes:
     """Return the raw bytes of a room's first frame."""
     connection, token = await context_of(client).connections.acquire(), "t" * 22
-    subscription = await connection.nats.subscribe(delivery(client.user, token))
+    subscription = await connection.nats.subscribe(delivery(client.user_id, token))
     request = dump_json({"room": room, "token": token, "after": 0})
-    await connection.request(control(client.user, "deliver"), request, 5)
+    await connection.request(control(client.user_id, "deliver"), request, 5)
     return bytes((await subscription.next_msg(5)).data)
 
 
@@ -36,7 +36,7 @@ async def test_copy_from_another_sender_is_invalid(endpoint: BusEndpoint) -> Non
         mallory_room = await mallory.room("ops")
         frame = await capture_frame(mallory, mallory_room.id)
         connection = await context_of(mallory).connections.acquire(mallory_room.id)
-        await connection.request(room_messages(room.id, mallory.user), frame, 5)
+        await connection.request(room_messages(room.id, mallory.user_id), frame, 5)
         await room.send("the end")
         async with tail(room) as full_reader, tail(room, position) as resumed_reader:
             assert await full_reader.wait_for(2) == ["yes, do it", "the end"]
@@ -55,7 +55,7 @@ async def test_copy_from_the_same_sender_is_a_replay(node: tuple[Node, BusEndpoi
         await room.add("bob")
         await (await bob.room("ops")).send("pay 100")
         frame = await capture_frame(bob, room.id)
-        await inject_frame(server, room.id, bob.user, frame)
+        await inject_frame(server, room.id, bob.user_id, frame)
         await room.send("the end")
         async with tail(room) as reader:
             assert await reader.wait_for(2) == ["pay 100", "the end"]

@@ -13,8 +13,9 @@ from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.restore import restore_backdated
 from tests.support.stored_frames import files_containing, read_frame
-from unibus import Client, Message, RejectedFrame, Room, StartPosition
+from unibus import Client, Message, RejectedFrame, Room
 from unibus.client._deletion import build_deletion
+from unibus.client.messages import StartPosition
 from unibus.errors import ForbiddenError
 from unibus.model.bodies import RoomDelete
 from unibus.model.room.deletions import Deletions
@@ -189,7 +190,7 @@ async def test_interrupted_erasure_is_finished_at_start(
             monkeypatch.setattr(server.broker, "erase_frame", crash)
             await pending.delete()
             assert await read(room) == []
-            await ada.backup(tmp_path / "backup")
+            await ada.admin.backup(tmp_path / "backup")
         frame = await read_frame(server, pending.position.sequence)
         assert frame is not None
     if restored:

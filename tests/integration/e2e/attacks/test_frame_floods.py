@@ -13,7 +13,7 @@ import pytest
 from tests.integration.e2e.attacks.poisoning import poison_key
 from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from tests.support.proxies import Proxy
 from unibus import Client, Room, connect
 from unibus._errors import FrameInvalidError, LogRolledBackError, SealedKeyInvalidError
@@ -31,7 +31,7 @@ UNKNOWN_HEAD = Head(2**31, bytes(32))
 
 async def flood(mallory: Client, room: Room, kind: str) -> None:
     """Store `FRAMES` invalid frames of the given kind."""
-    state, directory = room.state, mallory.directory.head
+    state, directory = state_of(room), directory_of(mallory).head
     key, ref = await context_of(mallory).keyring.get_current_key(state), state.epoch_ref(state.epoch.number)
     heads = (UNKNOWN_HEAD if kind == "room" else state.head, UNKNOWN_HEAD if kind == "directory" else directory)
     content = FrameContent(int(time.time() * 1000), *heads, (b"spam",))
@@ -42,7 +42,7 @@ async def flood(mallory: Client, room: Room, kind: str) -> None:
         frame = seal_frame(mallory.identity.signing, key, ref, session, step * number, content).data
         if kind == "epoch":
             frame = frame[:1] + (1000 + number).to_bytes(4, "big") + frame[5:]
-        subject = room_messages(room.id, mallory.user)
+        subject = room_messages(room.id, mallory.user_id)
         response = await connection.nats.request(subject, frame, timeout=TIMEOUT)
         assert isinstance(read_ack(response.data, response.headers), int)
 

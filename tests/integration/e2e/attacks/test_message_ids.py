@@ -23,10 +23,16 @@ async def test_guessed_ids_cannot_suppress_messages(node: tuple[Node, BusEndpoin
             frames = await mallory.read(room.id)
             message_ids: list[str] = []
             for index in range(ROUNDS):
-                for guess in [str(index), str(len(message_ids)), f"{ada.user}.{index}", b64u(bytes(24)), *message_ids]:
+                for guess in [
+                    str(index),
+                    str(len(message_ids)),
+                    f"{ada.user_id}.{index}",
+                    b64u(bytes(24)),
+                    *message_ids,
+                ]:
                     await mallory.publish(room.id, guess.encode(), Nats_Msg_Id=guess)
                 await room.send("the same words")
-                while (frame := await frames.next()).subject != f"room.{room.id}.msg.{ada.user}":
+                while (frame := await frames.next()).subject != f"room.{room.id}.msg.{ada.user_id}":
                     pass
                 message_ids.append((frame.headers or {})["Nats-Msg-Id"])
             assert len(set(message_ids)) == ROUNDS

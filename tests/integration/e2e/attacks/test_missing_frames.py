@@ -49,7 +49,7 @@ class Scenario:
     async def store(self, frame: bytes, by: Client | None = None, room: Room | None = None) -> int:
         """Inject a frame, by default as ada, and return its sequence."""
         by, room = by or self.ada, room or self.room
-        return await inject_frame(self.node, room.id, by.user, frame)
+        return await inject_frame(self.node, room.id, by.user_id, frame)
 
     async def assert_bob_reads(self, texts: list[str], expected_rejections: Rejections, room: str = "ops") -> None:
         """Assert that bob gets exactly these messages and rejections."""
@@ -58,7 +58,7 @@ class Scenario:
         async with tail(await self.bob.room(room)) as reader:
             assert await reader.wait_for(len(texts) + 1) == [*texts, end]
         assert rejections(reader) == expected_rejections
-        assert {rejection.sender_id for rejection in reader.rejected} <= {self.ada.user, self.bob.user}
+        assert {rejection.sender_id for rejection in reader.rejected} <= {self.ada.user_id, self.bob.user_id}
 
 
 def rejections(reader: Tail) -> Rejections:

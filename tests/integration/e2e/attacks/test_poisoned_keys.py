@@ -40,7 +40,7 @@ async def test_attacker_is_identified_and_can_be_removed(members: tuple[Room, Cl
         assert await bob_reader.wait_for(2) == ["before", "after"]
     (rejection,) = bob_reader.rejected
     assert isinstance(rejection.error, SealedKeyInvalidError)
-    assert rejection.sender_id == mallory.user
+    assert rejection.sender_id == mallory.user_id
     assert room.members == {"ada": "owner", "bob": "member"}
 
 

@@ -11,9 +11,9 @@ import pytest
 from tests.support.clients import TIMEOUT, BusEndpoint, Tail, tail
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer
-from unibus import Client, Room, StartPosition
+from unibus import Client, Room
 from unibus._errors import FrameReplayedError
-from unibus.client.messages import Position
+from unibus.client.messages import Position, StartPosition
 from unibus.server.daemon.node import Node
 
 
@@ -31,7 +31,7 @@ class FrameInjector:
 
     async def store(self, frame: bytes) -> int:
         """Store a frame and return its sequence."""
-        return await inject_frame(self.node, self.room.id, self.ada.user, frame)
+        return await inject_frame(self.node, self.room.id, self.ada.user_id, frame)
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ async def test_revoked_owner_cannot_add_a_member_afterwards() -> None:
     world.append(world.signer("ada").sign_directory_record(world.directory, UserRole(user=user("cyd"), role="admin")))
     before = deepcopy(world.directory)
     async with serve_control_plane(world) as server, connect(server.url, identity("ada")) as ada:
-        await ada.revoke_user("cyd")
+        await ada.admin.revoke_user("cyd")
         late = world.signer("cyd").add(world.rooms[room_id], before, world.keys[room_id, 1], user("mallory"), "member")
         world.logs[late.log].append(late.record)
         with pytest.raises(VerificationError, match="older directory head"):
@@ -38,7 +38,7 @@ async def test_revocation_reports_what_remains_and_can_be_finished_by_a_member()
     world.create_room("unrelated")
     async with serve_control_plane(world) as server, connect(server.url, identity("ada")) as ada:
         server.handlers[f"/v1/rooms/{ops}/keys"] = respond_with(403, b'{"type":"urn:unibus:problem:forbidden"}')
-        result = await ada.revoke_user("cyd")
+        result = await ada.admin.revoke_user("cyd")
         assert not result.complete
         statuses = [(room.name, room.status) for room in result.rooms]
         assert statuses == [("news", "read-only"), ("ops", "failed"), ("plans", "rotated")]
@@ -47,10 +47,10 @@ async def test_revocation_reports_what_remains_and_can_be_finished_by_a_member()
             ((f"unibus room remove {plans} mallory",), False),
         ]
         server.handlers.clear()
-        assert (await ada.revoke_user("cyd")).complete
+        assert (await ada.admin.revoke_user("cyd")).complete
         server.rooms = sorted([news, plans])
         async with connect(server.url, identity("bob")) as bob:
-            assert (await bob.revoke_user("cyd")).complete
+            assert (await bob.admin.revoke_user("cyd")).complete
     assert [world.rooms[room].epoch.number for room in (news, ops, plans)] == [2, 2, 2]
 
 
@@ -60,6 +60,6 @@ async def test_one_invalid_log_does_not_keep_other_rooms_from_rotating() -> None
     broken = world.create_room("broken")
     world.logs[room_log(broken)].append(world.logs[room_log(plans)][-1])
     async with serve_control_plane(world) as server, connect(server.url, identity("ada")) as ada:
-        result = await ada.revoke_user("cyd")
+        result = await ada.admin.revoke_user("cyd")
     assert not result.complete
     assert [(room.name, room.status) for room in result.rooms] == [("plans", "rotated")]

@@ -9,8 +9,8 @@ from tests.support.builders import identity
 from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import StartDaemon
-from unibus import new_recovery_code
 from unibus._errors import RecoveryCodeRequiredError
+from unibus.admin import new_recovery_code
 from unibus.client._config.identity_file import save_identity
 
 USERS = ("bob", "cyd", "dan", "eve", "fay")
@@ -26,22 +26,22 @@ async def lose_three_users(endpoint: BusEndpoint, code: str) -> str:
         room = await cyd.create_room("alone")
         await ada.devices.set_recovery_code(code)
         await ada.devices.lock("bob")
-        await ada.revoke_user("cyd")
-        await ada.revoke_user("dan")
+        await ada.admin.revoke_user("cyd")
+        await ada.admin.revoke_user("dan")
     return room.id
 
 
 async def test_fourth_user_and_purge_need_the_code(endpoint: BusEndpoint) -> None:
     room = await lose_three_users(endpoint, code := new_recovery_code())
     async with endpoint.connect_as("ada") as ada:
-        for attempt in (ada.revoke_user("fay"), ada.devices.lock("eve"), ada.purge_room(room)):
+        for attempt in (ada.admin.revoke_user("fay"), ada.devices.lock("eve"), ada.admin.purge_room(room)):
             with pytest.raises(RecoveryCodeRequiredError, match="--require-recovery-code off"):
                 await attempt
-        await ada.revoke_user("bob")  # he was counted when he was locked
-        await ada.revoke_user("fay", recovery_code=code)
+        await ada.admin.revoke_user("bob")  # he was counted when he was locked
+        await ada.admin.revoke_user("fay", recovery_code=code)
         await ada.devices.lock("eve", recovery_code=code)
-        await ada.purge_room(room, recovery_code=code)
-        assert (await ada.audit_log())[-1].action == "room.purge"
+        await ada.admin.purge_room(room, recovery_code=code)
+        assert (await ada.admin.audit_log())[-1].action == "room.purge"
 
 
 @pytest.mark.system
@@ -58,5 +58,5 @@ async def test_commands_ask_and_operator_lifts(start_daemon: StartDaemon, data_d
     await daemon.stop()
     daemon = await start_daemon("--require-recovery-code", "off")
     async with BusEndpoint(daemon.url, data_dir).connect_as("ada") as ada:
-        await ada.revoke_user("fay")
-        await ada.purge_room(room)
+        await ada.admin.revoke_user("fay")
+        await ada.admin.purge_room(room)

@@ -65,7 +65,7 @@ async def test_invitations_are_bounded_and_void_after_revocation(endpoint: BusEn
             await rooms[32].add("bob")
     async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         assert len(await bob.invitations()) == 32
-        await ada.revoke_user("mallory")
+        await ada.admin.revoke_user("mallory")
         assert await bob.invitations() == []
         with pytest.raises(NotFoundError):
             await bob.accept(rooms[0].id)
@@ -127,7 +127,7 @@ async def test_bot_neither_serves_nor_fetches_invitations(endpoint: BusEndpoint,
             await check_only_ops_is_served(handled, "while running")
         async with run_bot(endpoint.url, tmp_path) as handled:
             await check_only_ops_is_served(handled, "after a restart")
-        await ada.revoke_user("mallory")
+        await ada.admin.revoke_user("mallory")
         async with run_bot(endpoint.url, tmp_path) as handled:
             await check_only_ops_is_served(handled, "after the revocation")
 

@@ -170,7 +170,7 @@ async def test_client_with_newer_state_detects_the_rollback(endpoint: BusEndpoin
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada", tmp_path / "ada.state") as ada:
         await fetch_backup(context_of(ada), tmp_path / "backup", ignore_progress)
-        await ada.add_user("bob", identity("bob").card())
+        await ada.admin.add_user("bob", identity("bob").card())
     await restore_backdated(tmp_path / "backup", tmp_path / "again")
     async with run_restored_node(tmp_path / "again") as new_endpoint:
         with pytest.raises(LogRolledBackError):
@@ -260,14 +260,14 @@ async def test_backup_is_admin_only_and_exclusive(node: tuple[Node, BusEndpoint]
 async def test_revocation_aborts_a_running_backup(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
-        await ada.add_user("ann", identity("ann").card(), "admin")
+        await ada.admin.add_user("ann", identity("ann").card(), "admin")
         room = await ada.create_room("ops")
         (tmp_path / "source").write_bytes(bytes(64 * 2**20))
         await room.put_blob(tmp_path / "source", "zeros")
         async with endpoint.connect_as("ann") as ann, context_of(ann).api.stream("GET", URL("/v1/backup")) as response:
             await read_progress(response, ignore_progress)
             await response.content.readexactly(2**16)
-            await ada.revoke_user("ann")
+            await ada.admin.revoke_user("ann")
             with pytest.raises(aiohttp.ClientPayloadError):
                 await response.read()
     assert not (endpoint.data_dir / "backup").exists()
@@ -356,7 +356,7 @@ async def test_interrupted_restore_is_rolled_back_at_startup(start_node: StartNo
 async def test_a_used_invite_stays_used(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
-        invite = await ada.invite()
+        invite = await ada.admin.invite_user()
         await join_bus(invite, identity("bob"), "bob")
         await fetch_backup(context_of(ada), tmp_path / "backup", ignore_progress)
     await restore_backdated(tmp_path / "backup", tmp_path / "again")
@@ -369,7 +369,7 @@ async def test_a_used_invite_stays_used(endpoint: BusEndpoint, tmp_path: Path) -
 async def test_restore_revokes_open_invites(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
-        invite = await ada.invite()
+        invite = await ada.admin.invite_user()
         await fetch_backup(context_of(ada), tmp_path / "backup", ignore_progress)
         await join_bus(invite, identity("bob"), "bob")
     await restore_backdated(tmp_path / "backup", tmp_path / "again")
@@ -378,5 +378,5 @@ async def test_restore_revokes_open_invites(endpoint: BusEndpoint, tmp_path: Pat
             await join_bus(type(invite)(invite.bus, invite.key, new_endpoint.url), identity("eve"), "eve")
         async with new_endpoint.connect_as("ada") as ada:
             await asyncio.sleep(1.1)  # invite timestamps have one-second resolution
-            fresh = await ada.invite()
+            fresh = await ada.admin.invite_user()
         assert await join_bus(type(fresh)(fresh.bus, fresh.key, new_endpoint.url), identity("eve"), "eve") == "eve"

@@ -102,7 +102,7 @@ async def test_in_place_serves_at_once_but_rejects_replays(
         captured = httpsig.sign(key, "GET", rooms, b"", bus=source_bus.bus, created=fast_clock, nonce=nonce)
         assert await get_status(rooms, captured) == 200
         async with BusEndpoint(url, options.data_dir).connect_as("ada") as ada:
-            audit_log = await ada.audit_log()
+            audit_log = await ada.admin.audit_log()
     assert audit_log
     before = sqlite_file.read_bytes()
 
@@ -120,7 +120,7 @@ async def test_in_place_serves_at_once_but_rejects_replays(
         await assert_migrated(source_bus, url, tmp_path / "members")
         async with BusEndpoint(url, options.data_dir).connect_as("ada") as ada:
             await ada.create_room("after")
-            continued = await ada.audit_log()
+            continued = await ada.admin.audit_log()
     assert continued[: len(audit_log)] == audit_log
     assert "room.create" in {entry.action for entry in continued[len(audit_log) :]}
     assert sqlite_file.read_bytes() == before

@@ -17,9 +17,11 @@ from tests.support.health_checks import is_healthy, wait_for_health
 from tests.support.migration import export_for_import
 from tests.support.node_options import StartDaemon, node_options
 from tests.support.restore import restore_backdated
-from unibus import Client, connect, new_recovery_code, recover_profile
+from unibus import Client, connect
 from unibus._errors import BackupInvalidError
+from unibus.admin import new_recovery_code
 from unibus.errors import UnknownUserError
+from unibus.profiles import recover_profile
 from unibus.server.backup.verify_file import verify_backup
 from unibus.server.daemon.node import open_node
 
@@ -56,10 +58,10 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> StoppedBus:
                 async with connect(endpoint.url, STOLEN) as laptop:
                     await (await laptop.room("hall")).send(TEXTS[0])
                     blob = (await (await laptop.room("hall")).put_blob(home / "plan", "plan")).id
-                await bob.devices.revoke(["laptop"])
+                await bob.devices.revoke("laptop")
                 await room.send(TEXTS[1])
             async with endpoint.connect_as("ada") as ada:
-                await ada.backup(home / "backup")
+                await ada.admin.backup(home / "backup")
             return blob
 
     return StoppedBus(home / "data", home / "backup", asyncio.run(populate()))
@@ -67,14 +69,14 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> StoppedBus:
 
 async def assert_reads(client: Client, source: StoppedBus, texts: list[str], path: Path) -> None:
     room = await client.room("hall")
-    assert (client.user, [message.text for message in await room.history()]) == (user("bob"), texts)
+    assert (client.user_id, [message.text for message in await room.history()]) == (user("bob"), texts)
     await room.get_blob(source.blob, path)
     assert await asyncio.to_thread(path.read_bytes) == b"the plan"
 
 
 async def assert_carried(source: StoppedBus, url: str, home: Path) -> None:
     async with connect(url, identity("ada")) as ada:
-        assert list((await ada.verify_storage()).damage) == []
+        assert list((await ada.admin.verify_storage()).damage) == []
     for revoked in (STOLEN, first_identity("bob")):
         with pytest.raises(UnknownUserError):
             async with connect(url, revoked):

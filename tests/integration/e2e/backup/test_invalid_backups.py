@@ -11,7 +11,7 @@ import pytest
 from tests.support.archives import Forgery, Mutation, pack_member, tar_members
 from tests.support.builders import identity, user
 from tests.support.clients import BusEndpoint
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from tests.support.node_options import node_options
 from unibus._errors import BackupInvalidError, NodeOutdatedError, StartupError
 from unibus.client._admin.backup import fetch_backup
@@ -43,7 +43,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
                 await room.put_blob(home / "source", "plan")
                 for number in range(3):
                     await room.send(str(number))
-                await ada.revoke_user("eve")
+                await ada.admin.revoke_user("eve")
                 await fetch_backup(context_of(ada), home / "backup", lambda *_: None)
 
     asyncio.run(create())
@@ -368,7 +368,9 @@ async def test_node_does_not_call_an_upgraded_room_damaged(tmp_path: Path) -> No
         async with endpoint.connect_as("ada") as ada:
             room, key, body = await ada.create_room("ops"), identity("ada").signing, LogUpgrade(level=2)
             log, now = room_log(room.id), int(time.time())
-            upgrade = write_record(key, ada.id, log, room.state.head, body, at=now, directory=ada.directory.head)
+            upgrade = write_record(
+                key, ada.id, log, state_of(room).head, body, at=now, directory=directory_of(ada).head
+            )
             await node.state.store.append(Append(log, None, upgrade), Append(log, None, b"no record of level 1"))
             with pytest.raises(NodeOutdatedError, match="upgrade this node"):
                 await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)

@@ -129,7 +129,7 @@ async def test_target_filled_from_another_copy_is_rejected(
         open_node(node_options(source)) as old_node,
         connect(f"http://127.0.0.1:{old_node.http_port}", identity("ada")) as ada,
     ):
-        await ada.revoke_user("bob")
+        await ada.admin.revoke_user("bob")
     node = await start_named_daemon("node", **await export_for_import(rehearsal))
     await wait_imported(node)
     await kill(node)

@@ -75,7 +75,7 @@ async def read(room: Room, since: Position) -> tuple[str, int]:
 async def test_readers_continue_after_a_restore(server: RestartableNode, tmp_path: Path) -> None:
     async with server.endpoint.connect_as("ada") as ada, tail(room := await ada.create_room("ops")) as follower:
         old = await send(room, "ab")
-        await ada.backup(tmp_path / "backup")
+        await ada.admin.backup(tmp_path / "backup")
         old += await send(room, "cd")
         await follower.wait_for(4)
         await server.restore(tmp_path / "backup")
@@ -96,13 +96,13 @@ async def test_readers_continue_after_a_restore(server: RestartableNode, tmp_pat
 async def test_positions_survive_repeated_restores(server: RestartableNode, tmp_path: Path) -> None:
     async with server.endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
-        await ada.backup(tmp_path / "empty")
+        await ada.admin.backup(tmp_path / "empty")
         await server.restore(tmp_path / "empty")
         lost = await send(room, "ab")
         await server.restore(tmp_path / "empty")
         surviving = await send(room, "cd")
         assert await read(room, lost[-1]) == ("cd", 1)
-        await ada.backup(tmp_path / "second")
+        await ada.admin.backup(tmp_path / "second")
         await server.restore(tmp_path / "second")
         await send(room, "e")
         assert await read(room, surviving[0]) == ("de", 1)
@@ -122,7 +122,7 @@ async def test_readers_continue_after_a_truncated_store(server: RestartableNode,
         assert await read(room, old[-1]) == ("xyz", 1)
         assert await read(room, new[0]) == ("yz", 0)
         with pytest.raises(DataDamagedError, match="messages are lost"):
-            await ada.backup(tmp_path / "backup")
+            await ada.admin.backup(tmp_path / "backup")
 
 
 @pytest.mark.slow
@@ -133,7 +133,7 @@ async def test_a_store_is_truncated_while_in_use(server: RestartableNode, tmp_pa
         await asyncio.sleep(22)  # nats-server caches a block for up to twice 10 s
         server.truncate()
         with pytest.raises((DataDamagedError, BrokerUnavailableError)):
-            await ada.backup(tmp_path / "backup")
+            await ada.admin.backup(tmp_path / "backup")
         await send(room, "xyz")
         assert await follower.wait_for(7) == list("abcdxyz")
         assert await read(room, old[-1]) == ("xyz", 1)

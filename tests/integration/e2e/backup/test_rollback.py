@@ -17,16 +17,18 @@ import pytest
 from tests.support.builders import identity, user
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.clients import TIMEOUT, tail
+from tests.support.internals import state_of
 from tests.support.restore import restore_backdated
 from tests.support.ui import RestartableNode, run_node
 from tests.support.users import add_users
-from unibus import Bot, Client, Message, Profile, RolledBackLog, Room, accept_rollback, connect
+from unibus import Bot, Client, Message, Profile, Room, connect
 from unibus._errors import LogForkedError, UnreachableError
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.session import Session
 from unibus.client._config.identity_file import save_identity
 from unibus.errors import FrameMissingError, UnknownUserError
+from unibus.profiles import RolledBackLog, accept_rollback
 
 pytestmark = pytest.mark.system
 COMMAND = "unibus rollback accept"
@@ -183,10 +185,10 @@ async def test_running_programs_continue_after_acceptance(bus: Scenario, caplog:
 
     bus.app.environment["UNIBUS_IDENTITY"] = str(bus.app.identity)
     token = (await asyncio.to_thread(bus.app.run_ok, "gateway", "token", "add", "ci", "--write", "ops")).strip()
-    await bus.ada.backup(bus.directory / "backup")
+    await bus.ada.admin.backup(bus.directory / "backup")
     await bus.ops.remove("eve")
     await (await bus.ada.room("dev")).set_role("eve", "reader")
-    await bus.ada.revoke_user("eve")
+    await bus.ada.admin.revoke_user("eve")
     await (await bus.ada.create_room("new")).add("app")
     ui = Session(Account(bus.profile("app")))
     ui_task = asyncio.create_task(ui.run())
@@ -256,7 +258,7 @@ async def test_programs_that_start_after_a_rollback_wait_for_confirmation(
 ) -> None:
     """The log has grown again, so it looks forked instead of shorter."""
     await bus.take_snapshot()
-    await bus.ada.revoke_user("eve")
+    await bus.ada.admin.revoke_user("eve")
     async with bus.run_bot("bot"):
         pass
     await bus.restore_snapshot()
@@ -293,7 +295,7 @@ async def test_a_removal_is_shown_even_if_the_server_also_hides_the_joining(bus:
     for room, handle in ((bus.ops, "dan"), (new, "eve")):
         await room.add(handle)
         await room.remove(handle)
-    await bus.ada.revoke_user("dan")
+    await bus.ada.admin.revoke_user("dan")
     await bus.restore_snapshot()
 
     result = await asyncio.to_thread(bus.app.run, "--identity", str(bus.directory / "ada.nk"), "rollback", "accept")
@@ -313,7 +315,7 @@ async def test_restored_rooms_are_rotated_unless_a_removed_user_would_get_the_ke
     await news.add("app", "reader")
     await add_users(bus.ada, "dan")
     await bus.take_snapshot()
-    epochs = [len(room.state.epochs) for room in (bus.ops, dev, news)]
+    epochs = [len(state_of(room).epochs) for room in (bus.ops, dev, news)]
     await dev.remove("eve")
     for room in (bus.ops, news):
         await room.add("dan")  # who then has the key that the restored room uses
@@ -328,7 +330,7 @@ async def test_restored_rooms_are_rotated_unless_a_removed_user_would_get_the_ke
         "rotated the key of room ops",
     ]
     async with bus.node.bus.connect_as("ada") as ada:
-        assert [len((await ada.room(name)).state.epochs) for name in ("ops", "dev", "news")] == [
+        assert [len(state_of(await ada.room(name)).epochs) for name in ("ops", "dev", "news")] == [
             epochs[0] + 1,
             *epochs[1:],
         ]
@@ -336,8 +338,8 @@ async def test_restored_rooms_are_rotated_unless_a_removed_user_would_get_the_ke
 
 async def test_a_revoked_device_that_a_restore_brought_back_is_listed(bus: Scenario) -> None:
     await bus.ada.devices.add("stolen", identity("ada's stolen laptop"))
-    await bus.ada.backup(bus.directory / "backup")
-    await bus.ada.devices.revoke(["stolen"])
+    await bus.ada.admin.backup(bus.directory / "backup")
+    await bus.ada.devices.revoke("stolen")
     await asyncio.to_thread(bus.app.run_ok, "room", "list")  # another user learns of the revocation
     await bus.restore_backup()
 
@@ -347,7 +349,7 @@ async def test_a_revoked_device_that_a_restore_brought_back_is_listed(bus: Scena
 
     logs = await accept_rollback(agree, bus.profile("ada"))
     assert [(item.user, item.device) for log in logs for item in log.undone] == [(user("ada"), "stolen")]
-    assert (await bus.ada.devices.revoke(["stolen"])).complete
+    assert (await bus.ada.devices.revoke("stolen")).complete
     await bus.ops.send("without the thief")
     assert [message.text for message in await bus.ops.history()] == ["without the thief"]
     with pytest.raises(UnknownUserError):
@@ -356,7 +358,7 @@ async def test_a_revoked_device_that_a_restore_brought_back_is_listed(bus: Scena
 
 
 async def test_own_devices_and_recovery_code_that_a_restore_forgot_are_listed(bus: Scenario) -> None:
-    await bus.ada.backup(bus.directory / "backup")
+    await bus.ada.admin.backup(bus.directory / "backup")
     await bus.ada.devices.add("tablet", identity("ada's tablet"))
     await asyncio.to_thread(bus.app.run, "device", "add", "laptop", "--file", "laptop.nk")
     await asyncio.to_thread(bus.app.run, "recovery", "new", "--file", "code")
@@ -372,7 +374,7 @@ async def test_own_devices_and_recovery_code_that_a_restore_forgot_are_listed(bu
 
 async def test_readers_wait_while_the_bus_is_empty(bus: Scenario, caplog: pytest.LogCaptureFixture) -> None:
     await bus.ops.send("before")
-    await bus.ada.backup(bus.directory / "backup")
+    await bus.ada.admin.backup(bus.directory / "backup")
     async with connect(profile=bus.profile("app"), timeout=1) as app, tail(await app.room("ops")) as reader:
         await reader.wait_for(1)
         await bus.node.kill()

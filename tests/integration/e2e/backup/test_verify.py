@@ -84,10 +84,10 @@ async def test_every_damaged_item_is_listed(rooms: list[str], data_dir: Path, tm
     flip_message(data_dir)
     async with run_node(data_dir) as (node, ada):
         with pytest.raises(DataDamagedError):
-            await ada.backup(tmp_path / "backup", allow_message_loss=True)
+            await ada.admin.backup(tmp_path / "backup", allow_message_loss=True)
         assert not (tmp_path / "backup").exists()
         assert "(blob: 5, log: 2, messages: 1)" in await health_reasons(node)
-        assert {(damage.kind, damage.name) for damage in (await ada.verify_storage()).damage} == {
+        assert {(damage.kind, damage.name) for damage in (await ada.admin.verify_storage()).damage} == {
             ("messages", ""),
             *(("log", f"room/{room}") for room in rooms[:2]),
             *(("blob", f"{rooms[2]}/{blob.name}") for blob in blobs),
@@ -106,13 +106,13 @@ async def test_damage_seen_in_use_degrades_health_until_verification_passes(room
         shutil.rmtree(blob)
     async with run_node(data_dir) as (node, ada):
         assert "stored data is damaged" in await health_reasons(node)
-        missing = {damage.name for damage in (await ada.verify_storage()).damage}
+        missing = {damage.name for damage in (await ada.admin.verify_storage()).damage}
         assert missing == {f"{rooms[2]}/{blob.name}" for blob in blobs}
         with pytest.raises(DataDamagedError, match="directory is missing"):
-            await ada.backup(data_dir.parent / "backup")
+            await ada.admin.backup(data_dir.parent / "backup")
         for blob in blobs:
             (data_dir / "blobs" / "index" / f"{rooms[2]}.{blob.name}").unlink()
-        assert (await ada.verify_storage()).ok
+        assert (await ada.admin.verify_storage()).ok
         assert await health_reasons(node) == ""
 
 
@@ -122,8 +122,8 @@ async def test_a_backup_omits_an_unreadable_message_only_on_request(data_dir: Pa
     flip_message(data_dir)
     async with run_node(data_dir) as (_, ada):
         with pytest.raises(DataDamagedError, match="--allow-message-loss"):
-            await ada.backup(tmp_path / "backup")
-        await ada.backup(tmp_path / "backup", allow_message_loss=True)
+            await ada.admin.backup(tmp_path / "backup")
+        await ada.admin.backup(tmp_path / "backup", allow_message_loss=True)
     assert await verify_backup(tmp_path / "backup", progress=lambda *_: None) == []
 
 
@@ -136,7 +136,9 @@ async def test_a_corrupt_database_page_does_not_hide_other_damage(data_dir: Path
     path.write_bytes(with_flipped_bit(path.read_bytes(), (page - 1) * page_size))
     damage_blobs(data_dir)
     async with run_node(data_dir) as (_, ada):
-        assert sorted(damage.kind for damage in (await ada.verify_storage()).damage) == ["blob"] * 5 + ["database"]
+        assert sorted(damage.kind for damage in (await ada.admin.verify_storage()).damage) == ["blob"] * 5 + [
+            "database"
+        ]
 
 
 @pytest.mark.usefixtures("rooms")

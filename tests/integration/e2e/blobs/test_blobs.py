@@ -15,7 +15,7 @@ import pytest
 
 from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
 from tests.support.builders import identity
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from tests.support.node_options import StartNode
 from tests.support.seccomp import forbid_links
 from unibus.client._blobs.manifests import seal_manifest
@@ -249,9 +249,11 @@ async def test_digest_mismatch_discards_the_upload(scenario: BlobScenario) -> No
     await scenario.request("bob", "PATCH", f"/{blob}/upload?offset=0", CIPHERTEXT)
     room = scenario.rooms["bob"]
     client = scenario.clients["bob"]
-    key = await context_of(client).keyring.get_key(room.state, 1)
+    key = await context_of(client).keyring.get_key(state_of(room), 1)
     manifest = BlobManifest(name="x", size=1, key=b64u(bytes(32)))
-    sealed = seal_manifest(blob, manifest, identity("bob").signing, key, room.state, client.directory, time.time())
+    sealed = seal_manifest(
+        blob, manifest, identity("bob").signing, key, state_of(room), directory_of(client), time.time()
+    )
     with pytest.raises(UnibusError) as exc_info:
         await scenario.request("bob", "POST", f"/{blob}/upload", json.dumps({"manifest": b64u(sealed)}).encode())
     assert exc_info.value.code == "digest-mismatch"

@@ -55,5 +55,5 @@ async def test_a_nearly_full_quota_shows_in_health_and_metrics(start_daemon: Sta
         assert 0.9 < metrics["bytes"] / metrics["max_bytes"] < 1
         assert 0.9 < metrics["largest_user_bytes"] / metrics["max_user_bytes"] < 1
         await room.delete_blob(blob)
-        await ada.revoke_user("bob")
+        await ada.admin.revoke_user("bob")
         assert await reasons() == []

@@ -12,7 +12,7 @@ import pytest
 from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
 from tests.support.builders import SIGNED_AT, seal_chunks
 from tests.support.gcm_collision import colliding_chunk
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from tests.support.node_options import StartNode
 from unibus._errors import BlobInvalidError
 from unibus.client.messages import RejectedFrame
@@ -36,9 +36,13 @@ async def scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[BlobS
 
 async def store(scenario: BlobScenario, sealed: bytes, *messages: str, **changes: object) -> str:
     """Upload ciphertext as bob with an arbitrary manifest, and return the blob ID."""
-    client, room = scenario.clients["bob"], scenario.rooms["bob"].state
+    client, room = scenario.clients["bob"], state_of(scenario.rooms["bob"])
     blob = b64u(sha256(sealed).digest())
-    fields = {"sent_at": SIGNED_AT * 1000, "room_head": room.head, "directory_head": client.directory.head} | changes
+    fields = {
+        "sent_at": SIGNED_AT * 1000,
+        "room_head": room.head,
+        "directory_head": directory_of(client).head,
+    } | changes
     content = FrameContent(messages=tuple(text.encode("utf-8", "surrogatepass") for text in messages), **fields)  # type: ignore[arg-type]
     key, epoch = await context_of(client).keyring.get_current_key(room), room.epoch_ref(room.epoch.number)
     signing = client.identity.signing

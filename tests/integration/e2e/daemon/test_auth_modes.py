@@ -9,7 +9,7 @@ import nats
 
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.daemon import Daemon
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of
 from tests.support.node_options import StartDaemon
 from unibus.errors import NotFoundError
 from unibus.model.bodies import UserRevoke
@@ -70,14 +70,16 @@ async def test_off_neither_sends_nor_trusts_announced_records(start_daemon: Star
         victim, attacker = await context_of(ada).connections.acquire(), await context_of(mallory).connections.acquire()
         await asyncio.gather(*context_of(ada).follower.tasks.values())
         change = (
-            context_of(mallory).writer.signer().sign_directory_record(mallory.directory, UserRevoke(user=mallory.user))
+            context_of(mallory)
+            .writer.signer()
+            .sign_directory_record(directory_of(mallory), UserRevoke(user=mallory.user_id))
         )
         forged = {"log": change.log, "record": change.record.decode()}
-        await attacker.nats.publish(events(ada.user), json.dumps(forged).encode())
-        subscription = await attacker.nats.subscribe(events(ada.user))
+        await attacker.nats.publish(events(ada.user_id), json.dumps(forged).encode())
+        subscription = await attacker.nats.subscribe(events(ada.user_id))
         await attacker.flush_subscriptions()
         await victim.flush_subscriptions()
         await asyncio.gather(*context_of(ada).follower.tasks.values())
-        assert ada.directory.by_handle("fork") is None
+        assert directory_of(ada).by_handle("fork") is None
         await ada.create_room("secret plans")
         assert set(json.loads((await subscription.next_msg(TIMEOUT)).data)) == {"log", "sequence", "hash"}

@@ -145,7 +145,7 @@ async def test_revocation_disconnects_a_connection_from_before_renewal(daemon: D
     context = create_tls_context(authority.ca)
     async with asyncio.timeout(2 * TIMEOUT), connect(https_url(daemon), ADA, tls=context) as ada:
         bob = identity("bob")
-        await ada.add_user("bob", bob.card())
+        await ada.admin.add_user("bob", bob.card())
         room = await ada.create_room("ops")
         await room.add("bob")
         async with connect(https_url(daemon), bob, tls=context) as bob_client:
@@ -154,7 +154,7 @@ async def test_revocation_disconnects_a_connection_from_before_renewal(daemon: D
             daemon.process.send_signal(signal.SIGHUP)
             await wait_for_events(daemon, "certificate renewed", 1)
             assert not connection.closed.is_set()
-            await ada.revoke_user("bob")
+            await ada.admin.revoke_user("bob")
             await connection.closed.wait()
 
 

@@ -19,7 +19,7 @@ from tests.support.builders import identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.daemon import Daemon, spawn
 from tests.support.directories import map_tree
-from tests.support.internals import context_of
+from tests.support.internals import context_of, state_of
 from tests.support.nats_server import write_fake_server
 from tests.support.node_options import StartDaemon
 from tests.support.processes import nats_server_pids, wait_nats_server_exit
@@ -176,7 +176,7 @@ async def test_arguments_environment_and_file_modes_expose_no_secrets(
         room = await ada.create_room("ops")
         await room.send("kept")
         await room.put_blob(BytesIO(bytes(100_000)), "zeros")
-        key = await context_of(ada).keyring.get_current_key(room.state)
+        key = await context_of(ada).keyring.get_current_key(state_of(room))
         second = inspect_exposure(daemon)
     await daemon.kill()
     await wait_nats_server_exit(data_dir)

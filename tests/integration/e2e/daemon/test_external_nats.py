@@ -114,7 +114,7 @@ async def test_relay_survives_a_crash_and_ends_on_revocation(tmp_path: Path, dat
         url = f"{'https' if tls else 'http'}://127.0.0.1:{daemon.http_port}"
         await create_bus(url, identity("ada"), BusEndpoint(url, data_dir).token, "ada", tls=context)
         async with connect(url, identity("ada"), tls=context) as ada:
-            await ada.add_user("bob", identity("bob").card())
+            await ada.admin.add_user("bob", identity("bob").card())
             async with connect(url, identity("bob"), tls=context) as bob:
                 async with tail(room := await bob.create_room("ops")) as reader:
                     await room.send("before")
@@ -124,7 +124,7 @@ async def test_relay_survives_a_crash_and_ends_on_revocation(tmp_path: Path, dat
                     assert await reader.wait_for(2) == ["before", "after"]
                 assert (await nats_url(bob)).port == daemon.http_port
                 connection = await context_of(bob).connections.acquire()
-                await ada.revoke_user("bob")
+                await ada.admin.revoke_user("bob")
                 await connection.closed.wait()
                 with pytest.raises(UnknownUserError):
                     await context_of(bob).connections.acquire()

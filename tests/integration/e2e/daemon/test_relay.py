@@ -76,7 +76,7 @@ async def rejected_login(bus: BusEndpoint, claimed: str) -> AuditEntry:
     async with asyncio.timeout(TIMEOUT), bus.connect_as("ada") as ada:
         after = 0
         while True:
-            for entry in await ada.audit_log(after, wait=1):
+            for entry in await ada.admin.audit_log(after, wait=1):
                 if entry.details.get("claimed") == claimed:
                     return entry
                 after = entry.number
@@ -179,13 +179,13 @@ async def test_foreign_server_on_the_nats_port(bus: BusEndpoint, closed_port: in
 
 async def test_invite_from_localhost_has_the_public_url(bus: BusEndpoint) -> None:
     async with bus.connect_as("ada") as ada:
-        assert (await ada.invite()).url == "https://example.org/bus"
+        assert (await ada.admin.invite_user()).url == "https://example.org/bus"
 
 
 async def test_revocation_closes_the_websocket(bus: BusEndpoint) -> None:
     async with bus.connect_as("ada") as ada, bus.connect_as("bob") as bob, asyncio.timeout(TIMEOUT):
         connection = await context_of(bob).connections.acquire()
-        await ada.revoke_user("bob")
+        await ada.admin.revoke_user("bob")
         await connection.closed.wait()
         with pytest.raises(UnknownUserError):
             await context_of(bob).connections.acquire()
@@ -221,4 +221,4 @@ async def test_tls_node_on_a_dual_stack_listener(tmp_path: Path, closed_port: in
         async with connect(url, identity("ada"), tls=tls) as ada:
             await (await ada.create_room("ops")).send("hello")
             assert (await nats_url(ada)).scheme == "wss"
-            assert (await ada.audit_log())[-1].origin == "127.0.0.1"
+            assert (await ada.admin.audit_log())[-1].origin == "127.0.0.1"

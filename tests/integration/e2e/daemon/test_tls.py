@@ -124,7 +124,7 @@ async def test_create_and_join_require_certificate_verification(start_daemon: St
         await create_bus(url, ada, token, "ada", tls=insecure_context)
     bus_id = await create_bus(url, ada, token, "ada", ca=authority.ca)
     async with connect(url, ada, ca=authority.ca) as ada_client:
-        invite = await ada_client.invite(handle="bob")
+        invite = await ada_client.admin.invite_user(handle="bob")
     with pytest.raises(InvalidInputError, match="must verify certificates"):
         await join_bus(invite, bob, None, tls=insecure_context)
     assert await join_bus(invite, bob, None, ca=authority.ca) == "bob"

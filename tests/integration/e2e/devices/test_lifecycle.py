@@ -8,8 +8,10 @@ import pytest
 import unibus
 from tests.support.builders import first_identity
 from tests.support.clients import BusEndpoint, tail
+from tests.support.internals import directory_of
 from unibus._errors import RecoveryCodeRequiredError
-from unibus.client.setup.join import redeem_token
+from unibus.client.setup.join import join_bus, redeem_token
+from unibus.crypto.invites import read_token
 from unibus.errors import InvalidInputError, UnknownUserError
 
 
@@ -26,19 +28,19 @@ async def test_linked_device_reads_history_and_outlives_the_first(endpoint: BusE
         await room.send("before")
         fingerprint = bob.find_user("ada").fingerprint
 
-        token = unibus.read_token((await laptop.devices.invite("phone")).text)
+        token = read_token((await laptop.devices.invite("phone")).text)
         digits: asyncio.Queue[str] = asyncio.Queue()
         joining = asyncio.create_task(redeem_token(token, phone, None, on_digits=digits.put_nowait))
         shown = await digits.get()
         with pytest.raises(InvalidInputError, match="not the digits"):
             await laptop.devices.approve(token, "phone", "0" * 20)
         await laptop.devices.approve(token, "phone", shown)
-        assert (await joining).user_of(phone.device) == laptop.user
+        assert (await joining).user_of(phone.device) == laptop.user_id
 
         async with unibus.connect(endpoint.url, phone) as ada, tail(room) as stolen:
-            assert (ada.user, await texts(ada, "plans")) == (laptop.user, ["before"])
+            assert (ada.user_id, await texts(ada, "plans")) == (laptop.user, ["before"])
             await stolen.wait_for(1)
-            revocation = await ada.devices.revoke(["first"])
+            revocation = await ada.devices.revoke("first")
             assert (revocation.devices, revocation.complete) == (("first",), True)
             assert isinstance(await stolen.wait_error(), UnknownUserError)
 
@@ -46,32 +48,32 @@ async def test_linked_device_reads_history_and_outlives_the_first(endpoint: BusE
             await (await ada.room("plans")).send("from the phone")
             assert await texts(ada, "plans") == await texts(bob, "plans") == ["before", "from bob", "from the phone"]
             assert bob.find_user("ada").fingerprint == fingerprint
-            assert (await ada.devices.review(["phone"])).changes[0].text == "revoked first"
+            assert (await ada.devices.review("phone")).changes[0].text == "revoked first"
 
 
 async def test_only_admin_recovers_from_a_thief(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap("bob")
-    old_code, code = unibus.new_recovery_code(), unibus.new_recovery_code()
+    old_code, code = unibus.admin.new_recovery_code(), unibus.admin.new_recovery_code()
     async with endpoint.connect_as("ada") as ada:
         await (await ada.create_room("plans")).send("before")
         await ada.devices.set_recovery_code(old_code)
         await ada.devices.set_recovery_code(code, current=old_code)
         await ada.devices.add("spare", first_identity("spare of a thief"))
     async with unibus.connect(endpoint.url, first_identity("spare of a thief")) as thief:
-        await thief.devices.revoke(["first"])
+        await thief.devices.revoke("first")
         with pytest.raises(RecoveryCodeRequiredError):
-            await thief.set_role("bob", "admin")
+            await thief.admin.set_role("bob", "admin")
 
     path = tmp_path / "new.nk"
     with pytest.raises(UnknownUserError, match="does not accept this recovery code"):
-        await unibus.recover_profile(old_code, url=endpoint.url, identity=path)
+        await unibus.profiles.recover_profile(old_code, url=endpoint.url, identity=path)
     for name in ("recovered", "recovered-2"):
-        result = await unibus.recover_profile(code.lower(), url=endpoint.url, identity=path)
+        result = await unibus.profiles.recover_profile(code.lower(), url=endpoint.url, identity=path)
         async with unibus.connect(profile=result.profile) as ada:
-            assert [device.name for device in ada.directory.active_devices(ada.user)] == [name]
+            assert [device.name for device in directory_of(ada).active_devices(ada.user_id)] == [name]
             assert await texts(ada, "plans") == ["before"]
     async with unibus.connect(endpoint.url, path) as ada:
-        await ada.set_role("bob", "admin", recovery_code=code)
+        await ada.admin.set_role("bob", "admin", recovery_code=code)
 
 
 async def test_kept_device_replaces_the_key_after_a_lock(endpoint: BusEndpoint) -> None:
@@ -80,9 +82,9 @@ async def test_kept_device_replaces_the_key_after_a_lock(endpoint: BusEndpoint) 
         await bob.devices.add("desktop", first_identity("desktop of a test"))
     async with endpoint.connect_as("ada") as ada:
         assert [device.name for device in await ada.devices.lock("bob", keep=["desktop"])] == ["first"]
-        assert ada.directory.exposed == {bob.user}
+        assert directory_of(ada).exposed == {bob.user_id}
     async with unibus.connect(endpoint.url, first_identity("desktop of a test")) as desktop:
-        assert (desktop.directory.exposed, desktop.directory.rekeyed) == (set(), {bob.user})
+        assert (directory_of(desktop).exposed, desktop.directory.rekeyed) == (set(), {bob.user_id})
 
 
 async def test_spare_that_the_thief_has_revoked_is_still_reviewed(endpoint: BusEndpoint) -> None:
@@ -93,11 +95,11 @@ async def test_spare_that_the_thief_has_revoked_is_still_reviewed(endpoint: BusE
         async with unibus.connect(endpoint.url, laptop) as thief:
             await thief.devices.add("spare", spare)
             async with unibus.connect(endpoint.url, spare) as accomplice:
-                await accomplice.add_user("eve", first_identity("accomplice").card())
-            await thief.devices.revoke(["spare"])
-        revocation = await ada.devices.revoke(["laptop"])
+                await accomplice.admin.add_user("eve", first_identity("accomplice").card())
+            await thief.devices.revoke("spare")
+        revocation = await ada.devices.revoke("laptop")
         assert revocation.devices == ("laptop", "spare")
-        assert [(change.by, change.text, change.undo) for change in (await ada.devices.review(["laptop"])).changes] == [
+        assert [(change.by, change.text, change.undo) for change in (await ada.devices.review("laptop")).changes] == [
             ("ada/laptop", "revoked spare", ()),
             ("ada/spare", "added eve to the bus as member", ("unibus user revoke eve",)),
             ("ada/laptop", "added the device spare", ()),
@@ -106,15 +108,13 @@ async def test_spare_that_the_thief_has_revoked_is_still_reviewed(endpoint: BusE
 
 async def test_user_who_joined_with_an_invite_of_the_recovery_code_is_reviewed(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap()
-    code, laptop = unibus.new_recovery_code(), first_identity("laptop of a test")
+    code, laptop = unibus.admin.new_recovery_code(), first_identity("laptop of a test")
     async with endpoint.connect_as("ada") as ada:
         await ada.devices.set_recovery_code(code)
         await ada.devices.add("laptop", laptop)
         async with unibus.connect(endpoint.url, laptop) as on_laptop:
-            await on_laptop.add_user("bob", first_identity("bob").card(), "admin", recovery_code=code)
-            token = await on_laptop.invite(role="admin", recovery_code=code)
-        await unibus.join_bus(token, first_identity("accomplice"), "eve")
-        await ada.devices.revoke(["laptop"])
-        assert [change.undo for change in (await ada.devices.review(["laptop"])).changes] == [
-            ("unibus user revoke eve",)
-        ]
+            await on_laptop.admin.add_user("bob", first_identity("bob").card(), "admin", recovery_code=code)
+            token = await on_laptop.admin.invite_user(role="admin", recovery_code=code)
+        await join_bus(token, first_identity("accomplice"), "eve")
+        await ada.devices.revoke("laptop")
+        assert [change.undo for change in (await ada.devices.review("laptop")).changes] == [("unibus user revoke eve",)]

@@ -8,7 +8,7 @@ import pytest
 from tests.support.clients import BusEndpoint
 from tests.support.devices import random_identity, stage_theft
 from tests.support.node_options import node_options
-from unibus import new_recovery_code
+from unibus.admin import new_recovery_code
 from unibus.errors import LimitReachedError
 from unibus.server.daemon.node import open_node
 from unibus.server.services.record_quota import RecordLimits

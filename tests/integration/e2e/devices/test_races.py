@@ -10,12 +10,14 @@ from yarl import URL
 
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.devices import SharedBus, Theft, before_each_append, race_recovery, random_identity, stage_theft
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of
 from tests.support.node_options import node_options
-from unibus import Client, InviteToken, connect, join_bus, new_recovery_code
+from unibus import Client, connect
 from unibus._errors import InviteRevokedError, InviteUsedError, RecoveryCodeRequiredError
+from unibus.admin import InviteToken, new_recovery_code
 from unibus.client._http.api import JSON_HEADERS
-from unibus.client.setup.join import redeem_token
+from unibus.client._membership.devices import recover
+from unibus.client.setup.join import join_bus, redeem_token
 from unibus.crypto.devices import create_device_card
 from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import Identity
@@ -38,7 +40,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 def device_names(client: Client) -> list[str]:
-    return [device.name for device in client.directory.active_devices(client.user)]
+    return [device.name for device in directory_of(client).active_devices(client.user_id)]
 
 
 async def create_recovery_key(client: Client) -> Identity:
@@ -61,15 +63,19 @@ async def test_substituted_request_is_not_approved(theft: Theft) -> None:
     with pytest.raises(InviteUsedError, match="do not approve it"):
         await redeem_token(token, phone, None, on_digits=pytest.fail)
     with pytest.raises(InvalidInputError, match="someone else has the token"):
-        await owner.devices.approve(token, "phone", create_device_card(phone, owner.id, owner.user).digits)
-    await owner.withdraw_invite(token)
+        await owner.devices.approve(token, "phone", create_device_card(phone, owner.id, owner.user_id).digits)
+    await owner.admin.withdraw_invite(token)
     with pytest.raises(InviteRevokedError):
         await attacker
     assert device_names(owner) == ["first", "second"]
 
 
 async def test_token_cannot_be_used_as_the_other_kind(bus: SharedBus, theft: Theft) -> None:
-    token, invite, new = await theft.owner.devices.invite("phone"), await bus.admin.invite(), random_identity()
+    token, invite, new = (
+        await theft.owner.devices.invite("phone"),
+        await bus.admin.admin.invite_user(),
+        random_identity(),
+    )
     with pytest.raises(InvalidInputError, match="a link token, not an invite"):
         await join_bus(token, new, None)
     with pytest.raises(InvalidInputError, match="not a link token"):
@@ -78,7 +84,7 @@ async def test_token_cannot_be_used_as_the_other_kind(bus: SharedBus, theft: The
     with pytest.raises(ForbiddenError):
         await join_bus(replace(token, user=None), new, "carol")
     with pytest.raises(ForbiddenError):
-        await redeem_token(replace(invite, user=bus.admin.user, handle="ada"), new, None, on_digits=pytest.fail)
+        await redeem_token(replace(invite, user=bus.admin.user_id, handle="ada"), new, None, on_digits=pytest.fail)
 
 
 async def test_token_that_claims_another_handle_is_detected(theft: Theft) -> None:
@@ -109,38 +115,38 @@ async def test_spares_from_before_and_during_a_revocation_do_not_survive(
     await theft.thief.devices.add("spare", spare)
     async with connect(bus.url, spare) as second_hand:
         await second_hand.devices.add("spare-of-spare", random_identity())
-    await theft.thief.devices.revoke(["spare"], keep=["spare-of-spare"])  # to hide the chain
+    await theft.thief.devices.revoke("spare", keep=["spare-of-spare"])  # to hide the chain
 
     async def add_spare() -> None:
         if names:
             await theft.thief.devices.add(names.pop(), random_identity())
 
     before_each_append(theft.owner, add_spare, monkeypatch)
-    revocation = await theft.owner.devices.revoke(["first"], keep=["tablet"])
+    revocation = await theft.owner.devices.revoke("first", keep=["tablet"])
     assert revocation.devices == ("first", "spare", "spare-of-spare", "during")
     assert device_names(theft.owner) == ["second", "tablet"]
 
 
 async def test_recovery_after_the_thief_has_used_up_every_limit(bus: SharedBus, theft: Theft) -> None:
     thief, key = theft.thief, await create_recovery_key(theft.owner)
-    await thief.devices.revoke(["second"])
+    await thief.devices.revoke("second")
     for number in range(MAX_DEVICES - 1):
         await thief.devices.add(f"spare-{number}", random_identity())
     with pytest.raises(ConstraintError, match="at most 10 devices"):
         await thief.devices.add("one-more", random_identity())
-    await thief.devices.revoke([device_names(thief)[-1]])  # the largest record: nine devices and the recovery key
+    await thief.devices.revoke(device_names(thief)[-1])  # the largest record: nine devices and the recovery key
     with suppress(LimitReachedError):
         for _ in range(30):
             await context_of(thief).writer.append_directory(lambda: LogNote(name="filler", data="A" * 8192))
     with pytest.raises(LimitReachedError):
         await thief.devices.add("one-more", random_identity())
     writer = context_of(thief).writer  # skips the client's own check
-    change = writer.signer().sign_directory_record(thief.directory, UserRevoke(user=thief.user))
+    change = writer.signer().sign_directory_record(directory_of(thief), UserRevoke(user=thief.user_id))
     with pytest.raises(RecoveryCodeRequiredError):
         await context_of(thief).api.append(change.log, change.record, {})
 
     async with connect(bus.url, key) as recovery:
-        await recovery.devices.recover("new", random_identity())
+        await recover(context_of(recovery), "new", random_identity())
         assert device_names(recovery) == ["new"]
 
 
@@ -164,7 +170,7 @@ async def test_recovery_from_an_unreadable_user_key_keeps_the_history(bus: Share
     await theft.admin_room.send("under the thief's key")
 
     async with connect(bus.url, key) as recovery:
-        (outcome,) = (await recovery.devices.recover("new", new)).rooms
+        (outcome,) = (await recover(context_of(recovery), "new", new)).rooms
     assert outcome.status == "failed", "a rotation now could not link to the history"
     assert "wait until another member sends a message" in str(outcome.error)
     await bus.admin.users()

@@ -17,7 +17,7 @@ from tests.support.broker.harness import Member, login_of, try_login
 from tests.support.clients import tail
 from tests.support.devices import SharedBus, Theft, random_identity, stage_theft
 from tests.support.frame_injection import inject_frame
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from unibus import Client, Room
 from unibus._errors import BackupInvalidError, DeviceUnknownError, EpochHiddenError, FrameInvalidError, OldEpochError
 from unibus.client._blobs import blobs
@@ -45,9 +45,9 @@ async def seal(
     epoch: int | None = None,
 ) -> bytes:
     """Seal a frame with the heads and the room key that `client` has now."""
-    state = room.state
+    state = state_of(room)
     key, ref = await context_of(client).keyring.get_current_key(state), state.epoch_ref(epoch or state.epoch.number)
-    content = FrameContent(int(time.time() * 1000), state.head, client.directory.head, (text.encode(),))
+    content = FrameContent(int(time.time() * 1000), state.head, directory_of(client).head, (text.encode(),))
     return seal_frame(signer.signing, key, ref, session or secrets.token_bytes(16), 0, content, purpose).data
 
 
@@ -123,8 +123,10 @@ async def test_frames_are_rejected(bus: SharedBus, theft: Theft) -> None:
     await theft.revoke()
     await room.send("after")
     for frame in (backdated, await seal(thief, theft.owner, room, "with a leaked room key")):
-        await inject_frame(bus.node, room.id, theft.owner.user, frame)
-    await inject_frame(bus.node, room.id, theft.owner.user, await seal(random_identity(), theft.owner, room, "unknown"))
+        await inject_frame(bus.node, room.id, theft.owner.user_id, frame)
+    await inject_frame(
+        bus.node, room.id, theft.owner.user_id, await seal(random_identity(), theft.owner, room, "unknown")
+    )
 
     texts, errors = await read(theft.admin_room)
     assert texts == ["before", "after"]
@@ -135,12 +137,14 @@ async def test_frames_are_rejected(bus: SharedBus, theft: Theft) -> None:
 async def test_frame_under_a_key_that_is_stale_at_its_heads_is_rejected(bus: SharedBus, theft: Theft) -> None:
     owner, room = theft.owner, theft.owner_room
     await context_of(owner).writer.replace_user_key(keep=())  # does not rotate
-    await inject_frame(bus.node, room.id, owner.user, await seal(owner.identity, owner, room, "readable by the thief"))
+    await inject_frame(
+        bus.node, room.id, owner.user_id, await seal(owner.identity, owner, room, "readable by the thief")
+    )
     texts, errors = await read(theft.admin_room)
     assert (texts, [type(error) for error in errors]) == ([], [OldEpochError])
 
     await theft.admin_room.send("the next writer rotates")
-    assert theft.admin_room.state.epoch.number == 2
+    assert state_of(theft.admin_room).epoch.number == 2
 
 
 @first_or_later
@@ -152,7 +156,7 @@ async def test_signal_is_rejected(bus: SharedBus, theft: Theft) -> None:
     connection = await context_of(theft.owner).connections.acquire(room.id)  # stands in for the server
     async with listen_for_signals(theft.admin_room) as listener:
         for frame in (backdated, await seal(theft.owner.identity, theft.owner, room, "valid", purpose=purpose)):
-            await connection.nats.publish(room_signals(room.id, theft.owner.user, ALL), frame)
+            await connection.nats.publish(room_signals(room.id, theft.owner.user_id, ALL), frame)
         assert (await listener.next()).data == b"valid"
         assert "may not write" in (await listener.next_rejection()).error.message
 
@@ -178,7 +182,7 @@ async def test_manifest_is_rejected(theft: Theft, monkeypatch: pytest.MonkeyPatc
 async def test_backup_is_rejected(bus: SharedBus, tmp_path: Path, first: bool) -> None:
     async with stage_theft(bus.admin, bus.url, bus.url, first=first, role="admin") as theft:
         await theft.revoke()
-        await theft.owner.backup(tmp_path / "backup")
+        await theft.owner.admin.backup(tmp_path / "backup")
     forgery = Forgery(tmp_path / "backup", tmp_path)
     forgery.signer = theft.thief.identity.signing
     with pytest.raises(BackupInvalidError, match="not signed by an admin"):
@@ -193,7 +197,7 @@ async def test_backup_is_rejected(bus: SharedBus, tmp_path: Path, first: bool) -
 
 async def test_fork_evidence_ends_with_the_device(bus: SharedBus, theft: Theft) -> None:
     frame = await seal(theft.thief.identity, theft.thief, theft.thief_room, "", epoch=1000)
-    await inject_frame(bus.node, theft.admin_room.id, theft.thief.user, frame)
+    await inject_frame(bus.node, theft.admin_room.id, theft.thief.user_id, frame)
     await read(theft.admin_room)
     with pytest.raises(EpochHiddenError):
         await theft.admin_room.send("blocked")
@@ -206,13 +210,13 @@ async def test_copied_session_id_does_not_displace_a_frame(bus: SharedBus, theft
     room, session = theft.owner_room, secrets.token_bytes(16)
     for client, text in ((theft.thief, "copy"), (theft.owner, "original")):
         frame = await seal(client.identity, theft.owner, room, text, session=session)
-        await inject_frame(bus.node, room.id, client.user, frame)
+        await inject_frame(bus.node, room.id, client.user_id, frame)
     assert await read(theft.admin_room) == (["copy", "original"], [])
 
 
 @first_or_later
 async def test_backdated_room_record_is_rejected(theft: Theft) -> None:
-    thief, state = context_of(theft.thief), theft.thief_room.state
+    thief, state = context_of(theft.thief), state_of(theft.thief_room)
     change = thief.writer.signer().rotate(state, thief.directory, await thief.keyring.get_current_key(state))
     await context_of(theft.owner).writer.replace_user_key(keep=())  # does not rotate, so the record extends the head
     for sender in (thief, context_of(theft.owner)):
@@ -222,7 +226,7 @@ async def test_backdated_room_record_is_rejected(theft: Theft) -> None:
 
 async def test_wait_for_the_audit_log_ends(bus: SharedBus) -> None:
     async with stage_theft(bus.admin, bus.url, bus.url, first=True, role="admin") as theft:
-        entries = await theft.thief.audit_log()
+        entries = await theft.thief.admin.audit_log()
 
         async def follow() -> None:
             while True:
@@ -232,4 +236,4 @@ async def test_wait_for_the_audit_log_ends(bus: SharedBus) -> None:
         await theft.revoke()
         with pytest.raises(UnknownUserError):
             await following
-    assert "device.revoke" not in [entry.action for entry in entries if entry.actor == theft.owner.user]
+    assert "device.revoke" not in [entry.action for entry in entries if entry.actor == theft.owner.user_id]

@@ -9,7 +9,9 @@ import pytest
 from tests.integration.e2e.signals.listeners import listen_for_signals, serve_requests
 from tests.support.clients import TIMEOUT, tail
 from tests.support.devices import SharedBus, Theft, before_each_append, random_identity
-from unibus import connect, new_recovery_code
+from tests.support.internals import directory_of, state_of
+from unibus import connect
+from unibus.admin import new_recovery_code
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import ReplyTimeoutError, RequestDeclinedError
 
@@ -34,7 +36,7 @@ async def test_new_devices_are_reported_until_confirmed_or_revoked(
     assert await read_warnings() == await read_warnings() == ["the device 'spare'", "a recovery code"]
     async with connect(bus.url, identity, state=state) as owner:
         await owner.devices.confirm(owner.devices.unconfirmed[1].id)
-        await owner.devices.revoke(["spare"])
+        await owner.devices.revoke("spare")
     assert await read_warnings() == []
     state.unlink()
     assert await read_warnings() == ["the device 'own'", "the device 'spare'", "a recovery code"]
@@ -75,12 +77,12 @@ async def test_running_device_replaces_the_key_after_a_lock(bus: SharedBus, thef
         await reader.wait_for(1)
         await bus.admin.devices.lock(theft.handle, keep=["second"])
         async with asyncio.timeout(TIMEOUT):
-            while theft.owner.user in bus.admin.directory.exposed:
+            while theft.owner.user_id in directory_of(bus.admin).exposed:
                 await bus.admin.users()
                 await asyncio.sleep(0.02)
         await theft.admin_room.send("after")
         assert await reader.wait_for(2) == ["before", "after"]
-    assert theft.admin_room.state.epoch.number == 2
+    assert state_of(theft.admin_room).epoch.number == 2
 
 
 async def test_requests_work_both_ways_across_a_rekey(bus: SharedBus, theft: Theft) -> None:

@@ -14,7 +14,7 @@ import pytest
 from tests.support.builders import identity
 from tests.support.clients import BusEndpoint, tail
 from tests.support.daemon import Daemon
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of
 from tests.support.node_options import StartDaemon
 from tests.support.proxies import ProxiedNode, ProxyState, proxied_nodes
 from unibus import connect
@@ -67,7 +67,7 @@ async def test_fails_over_from_the_current_node(cluster: ProxiedCluster, state: 
             await reader.wait_for(1)
             original = context_of(ada).api.url
             await cluster.node_at(original).set_state(state)
-            await ada.set_role("bob", "admin")
+            await ada.admin.set_role("bob", "admin")
             assert context_of(ada).api.url != original
             await room.send("after")
             assert await reader.wait_for(2) == ["before", "after"]
@@ -128,17 +128,17 @@ async def test_total_outage_times_out(cluster: ProxiedCluster) -> None:
             await node.set_state(ProxyState.DISCONNECTED)
         started_at = time.monotonic()
         with pytest.raises(UnreachableError, match="cannot reach"):
-            await ada.add_user("dan", identity("dan").card())
+            await ada.admin.add_user("dan", identity("dan").card())
         assert time.monotonic() - started_at > 0.3, "the client should retry before it gives up"
 
 
 async def test_change_with_a_lost_response_is_applied_once(cluster: ProxiedCluster) -> None:
     async with asyncio.timeout(TIMEOUT), cluster.endpoint.connect_as("ada") as ada:
-        before = ada.directory.head.sequence
+        before = directory_of(ada).head.sequence
         original = cluster.node_at(context_of(ada).api.url)
         await original.http.set_state(ProxyState.DROP_RESPONSES)
-        await ada.add_user("dan", identity("dan").card())
-        assert ada.directory.head.sequence == before + 1
+        await ada.admin.add_user("dan", identity("dan").card())
+        assert directory_of(ada).head.sequence == before + 1
         assert "dan" in {user.handle for user in await ada.users()}
         await original.http.set_state(ProxyState.OPEN)
 
@@ -177,7 +177,7 @@ async def test_blob_transfer_fails_over(cluster: ProxiedCluster, tmp_path: Path)
 
 async def test_invite_works_while_any_node_is_up(cluster: ProxiedCluster) -> None:
     async with asyncio.timeout(TIMEOUT), cluster.endpoint.connect_as("ada") as ada:
-        token = read_token((await ada.invite(handle="dan")).text)
+        token = read_token((await ada.admin.invite_user(handle="dan")).text)
         assert token.url == cluster.urls
         await cluster.nodes[0].set_state(ProxyState.DISCONNECTED)
         await cluster.nodes[1].http.set_state(ProxyState.DROP_RESPONSES)

@@ -5,7 +5,7 @@ import json
 
 from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from unibus.model.bodies import LogNote
 from unibus.model.subjects import events
 
@@ -20,26 +20,26 @@ async def test_client_follows_changes_without_http(endpoint: BusEndpoint) -> Non
         await asyncio.gather(*context_of(bob).follower.tasks.values())
         await context_of(bob).api.close()
         longest_handle = "c" * 32
-        await ada.add_user(longest_handle, identity("cyd").card())
+        await ada.admin.add_user(longest_handle, identity("cyd").card())
         await room.add(longest_handle)
         await room.remove(longest_handle)
-        await ada.revoke_user(longest_handle)
-        while (bob_room.state.head, bob.directory.head) != (room.state.head, ada.directory.head):  # noqa: ASYNC110 - no event
+        await ada.admin.revoke_user(longest_handle)
+        while (state_of(bob_room).head, directory_of(bob).head) != (room.state.head, ada.directory.head):  # noqa: ASYNC110 - no event
             await asyncio.sleep(0.01)
-        assert bob_room.state.epoch.number == 2
-        assert await context_of(bob).keyring.get_current_key(bob_room.state) == await context_of(
+        assert state_of(bob_room).epoch.number == 2
+        assert await context_of(bob).keyring.get_current_key(state_of(bob_room)) == await context_of(
             ada
-        ).keyring.get_current_key(room.state)
+        ).keyring.get_current_key(state_of(room))
 
 
 async def test_large_record_is_not_inlined(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         connection = await context_of(bob).connections.acquire()
-        subscription = await connection.nats.subscribe(events(bob.user))
+        subscription = await connection.nats.subscribe(events(bob.user_id))
         await connection.flush_subscriptions()
         await context_of(ada).writer.append_directory(lambda: LogNote(name="large", data="A" * 8192))
         assert not json.loads((await subscription.next_msg(TIMEOUT)).data).get("record")
         await connection.flush_subscriptions()
         await asyncio.gather(*context_of(bob).follower.tasks.values())
-        assert bob.directory.head == ada.directory.head
+        assert directory_of(bob).head == ada.directory.head

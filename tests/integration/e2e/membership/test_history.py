@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.builders import user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
-from tests.support.internals import context_of
+from tests.support.internals import context_of, state_of
 from tests.support.node_options import StartDaemon
 from tests.support.processes import kill_nats_server
 from tests.support.users import add_users
@@ -96,7 +96,7 @@ async def test_revocation_removes_access_and_rotates_every_room_key(endpoint: Bu
             connection = await context_of(cyd).connections.acquire()
             await add_users(ada, "dan", role="admin")
             async with endpoint.connect_as("dan") as dan:  # in neither room, so he cannot rotate their keys
-                await dan.revoke_user("cyd")
+                await dan.admin.revoke_user("cyd")
             await asyncio.wait_for(connection.closed.wait(), 5)
             assert isinstance(await ops_reader.wait_error(), UnknownUserError)
             assert isinstance(await plans_reader.wait_error(), UnknownUserError)
@@ -111,8 +111,8 @@ async def test_revocation_removes_access_and_rotates_every_room_key(endpoint: Bu
             await bob_rooms[1].send("here too")
             assert await bob_reader.wait_for(2) == ["all three", "two of us"]
         for room in (await ada.room("ops"), await ada.room("plans")):
-            assert room.state.epoch.number == 2
-            assert user("cyd") not in room.state.holders()
+            assert state_of(room).epoch.number == 2
+            assert user("cyd") not in state_of(room).holders()
             assert room.members == {"ada": "owner", "bob": "member"}
         assert bob_reader.rejected == []
     with pytest.raises(UnknownUserError):

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.builders import MOVE_ACTIONS, first_identity, identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from tests.support.node_options import StartDaemon
 from unibus import connect
 from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUnknownError, InviteUsedError, WrongBusError
@@ -26,7 +26,7 @@ from unibus.server.daemon.node import Node
 async def test_invite_is_single_use(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
-        token = read_token((await ada.invite()).text)
+        token = read_token((await ada.admin.invite_user()).text)
         assert await join_bus(token, first_identity("zoe"), "zoe", state=tmp_path / "zoe.state") == "zoe"
         with pytest.raises(InviteUsedError, match="someone else has used this invite"):
             await join_bus(token, identity("eve"), "eve")
@@ -35,7 +35,7 @@ async def test_invite_is_single_use(endpoint: BusEndpoint, tmp_path: Path) -> No
         assert await join_bus(token, first_identity("zoe"), "zoe", state=tmp_path / "zoe.state") == "zoe"
         async with connect(endpoint.url, first_identity("zoe"), state=tmp_path / "zoe.state") as zoe:
             assert [entry.handle for entry in await zoe.users()] == ["ada", "zoe"]
-            assert zoe.directory.invites[token.key.public].used_by == user("zoe")
+            assert directory_of(zoe).invites[token.key.public].used_by == user("zoe")
     assert b64u(token.key.seed).encode() not in endpoint.bytes_on_disk()
 
 
@@ -44,24 +44,24 @@ async def test_unusable_invites_raise_distinct_errors(endpoint: BusEndpoint) -> 
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         with pytest.raises(ForbiddenError):
-            await bob.invite()
+            await bob.admin.invite_user()
 
         async def assert_rejected(token: InviteToken, error: type[UnibusError], handle: str | None = "zoe") -> None:
             with pytest.raises(error):
                 await join_bus(token, first_identity("zoe"), handle)
 
-        withdrawn = await ada.invite()
-        await ada.withdraw_invite(withdrawn.key.public)
+        withdrawn = await ada.admin.invite_user()
+        await ada.admin.withdraw_invite(withdrawn.key.public)
         await assert_rejected(withdrawn, InviteRevokedError)
-        expired = await ada.invite(ttl=1)
+        expired = await ada.admin.invite_user(ttl=1)
         await asyncio.sleep(2.1)
         await assert_rejected(expired, InviteExpiredError)
         await assert_rejected(InviteToken(ada.id, identity("eve").signing, endpoint.url), InviteUnknownError)
-        valid_invite = await ada.invite()
+        valid_invite = await ada.admin.invite_user()
         await assert_rejected(InviteToken(b64u(bytes(32)), valid_invite.key, endpoint.url), WrongBusError)
         await assert_rejected(valid_invite, ConstraintError, "bob")
         await assert_rejected(valid_invite, InvalidInputError, None)
-        named_invite = await ada.invite(handle="zoe", role="admin")
+        named_invite = await ada.admin.invite_user(handle="zoe", role="admin")
         with pytest.raises(InvalidInputError, match="for the handle zoe, not zed: omit --handle"):
             await join_bus(named_invite, first_identity("zoe"), "zed")
         assert await join_bus(named_invite, first_identity("zoe"), None) == "zoe"
@@ -73,10 +73,10 @@ async def test_unusable_invites_raise_distinct_errors(endpoint: BusEndpoint) -> 
 async def test_demoting_an_admin_revokes_their_invites(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
-        await ada.set_role("bob", "admin")
+        await ada.admin.set_role("bob", "admin")
         await context_of(bob).replica.sync_directory()
-        token = await bob.invite()
-        await ada.set_role("bob", "member")
+        token = await bob.admin.invite_user()
+        await ada.admin.set_role("bob", "member")
         with pytest.raises(InviteRevokedError):
             await join_bus(token, first_identity("zoe"), "zoe")
 
@@ -85,9 +85,9 @@ async def test_roles_change(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         with pytest.raises(ConstraintError, match="last admin"):
-            await ada.set_role("ada", "member")
+            await ada.admin.set_role("ada", "member")
         with pytest.raises(ForbiddenError):
-            await bob.set_role("cyd", "admin")
+            await bob.admin.set_role("cyd", "admin")
 
 
 async def test_room_role_changes_apply_immediately(endpoint: BusEndpoint) -> None:
@@ -128,8 +128,8 @@ async def test_leaving_rotates_the_key_before_the_next_message(endpoint: BusEndp
         with pytest.raises(NotFoundError):
             await cyd_room.send("goodbye")
         await bob_room.send("cyd has left")
-        assert bob_room.state.epoch.number == 2
-        assert bob_room.state.holders() == {user("ada"), user("bob")}
+        assert state_of(bob_room).epoch.number == 2
+        assert state_of(bob_room).holders() == {user("ada"), user("bob")}
         async with tail(room) as ada_reader:
             assert await ada_reader.wait_for(1) == ["cyd has left"]
             assert ada_reader.rejected == []
@@ -158,7 +158,7 @@ async def test_member_can_take_over_from_a_revoked_owner(endpoint: BusEndpoint) 
         cyd_room = await cyd.accept("ops")
         with pytest.raises(ForbiddenError):
             await cyd_room.set_role("cyd", "owner")
-        await ada.revoke_user("bob")
+        await ada.admin.revoke_user("bob")
         await context_of(cyd).replica.sync_directory()
         with pytest.raises(ForbiddenError):
             await cyd_room.set_role("dan", "member")
@@ -206,7 +206,7 @@ async def test_audit_log_records_actor_action_origin_and_outcome(node: tuple[Nod
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         with pytest.raises(ForbiddenError):
-            await bob.revoke_user("ada")
+            await bob.admin.revoke_user("ada")
         with pytest.raises(NotFoundError):
             await context_of(bob).replica.sync_room(room.id)
         with pytest.raises(ForbiddenError):
@@ -245,10 +245,10 @@ async def test_logs_contain_no_secrets_or_messages(start_daemon: StartDaemon, da
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
-        invite = await ada.invite()
+        invite = await ada.admin.invite_user()
         await join_bus(invite, first_identity("zoe"), "zoe")
         await room.send("the quick brown fox")
-        keys = [await context_of(ada).keyring.get_key(room.state, number) for number in room.state.epochs]
+        keys = [await context_of(ada).keyring.get_key(state_of(room), number) for number in room.state.epochs]
         async with tail(await bob.room("ops")) as bob_reader:
             await bob_reader.wait_for(1)
         audit_log = "\n".join(

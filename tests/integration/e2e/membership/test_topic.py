@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.clients import BusEndpoint
+from tests.support.internals import state_of
 from unibus import History
 from unibus.errors import ForbiddenError, InvalidInputError
 
@@ -23,7 +24,7 @@ async def test_later_members_read_the_topic(endpoint: BusEndpoint, history: Hist
             await bobs.set_topic("mine")
         await bobs.leave()
         await room.set_topic("without bob")
-        assert bobs.state.epoch.number < room.state.epoch.number
+        assert state_of(bobs).epoch.number < room.state.epoch.number
         assert await room.topic() == "without bob"
         await room.set_topic("")
         assert await room.topic() == ""

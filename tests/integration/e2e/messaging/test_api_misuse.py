@@ -10,11 +10,13 @@ import pytest
 
 from tests.support.builders import RECORDS_PER_USER, identity
 from tests.support.clients import BusEndpoint
-from tests.support.internals import context_of
-from unibus import connect, join_bus, load_identity, new_identity
+from tests.support.internals import context_of, directory_of
+from unibus import connect
 from unibus._errors import InviteUnknownError
 from unibus.client.messages import Message, Receipt
+from unibus.client.setup.join import join_bus
 from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, NoRespondersError, ReplyTimeoutError
+from unibus.profiles import load_identity, new_identity
 from unibus.server.daemon.node import Node
 
 
@@ -22,10 +24,10 @@ async def test_idle_client_resolves_current_handles(endpoint: BusEndpoint) -> No
     await endpoint.bootstrap("bob", "cyd")
     async with endpoint.connect_as("ada") as idle_client, endpoint.connect_as("ada") as active_client:
         room = await idle_client.create_room("ops")
-        await active_client.add_user("dan", identity("dan").card())
+        await active_client.admin.add_user("dan", identity("dan").card())
         await room.add("dan")
-        await active_client.add_user("eve", identity("eve").card())
-        await idle_client.revoke_user("eve")
+        await active_client.admin.add_user("eve", identity("eve").card())
+        await idle_client.admin.revoke_user("eve")
         assert [entry.handle for entry in await active_client.users()] == ["ada", "bob", "cyd", "dan"]
         await (await active_client.room(room.id)).add("bob")
         for handle in ("bob", "dan"):
@@ -41,7 +43,7 @@ async def test_room_creation_during_revocations(endpoint: BusEndpoint) -> None:
 
         async def revoke() -> None:
             for name in names:
-                await ada.revoke_user(name)
+                await ada.admin.revoke_user(name)
 
         revoker = asyncio.create_task(revoke())
         room_count = 0
@@ -80,12 +82,12 @@ async def test_concurrent_changes_do_not_conflict(node: tuple[Node, BusEndpoint]
     names = [f"user-{number}" for number in range(40)]
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
-        await asyncio.gather(*(ada.add_user(name, identity(name).card()) for name in names))
+        await asyncio.gather(*(ada.admin.add_user(name, identity(name).card()) for name in names))
         room = await ada.create_room("all")
         await asyncio.gather(*(room.add(name) for name in names))
         assert set(room.members) == {"ada", *names}
         # No append was rejected, which would have counted against ada's rate limit.
-        assert ada.directory.head.sequence == RECORDS_PER_USER + len(names)
+        assert directory_of(ada).head.sequence == RECORDS_PER_USER + len(names)
         audit_log = await server.state.audit.read(0, 500)
         assert [entry for entry in audit_log if entry.outcome == "rejected"] == []
 
@@ -93,7 +95,7 @@ async def test_concurrent_changes_do_not_conflict(node: tuple[Node, BusEndpoint]
 async def test_invalid_arguments_fail_only_their_own_call(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with endpoint.connect_as("ada") as ada:
-        await ada.add_user("cyd", identity("cyd").card() + "\n")  # as read from a file
+        await ada.admin.add_user("cyd", identity("cyd").card() + "\n")  # as read from a file
         room = await ada.create_room("ops")
         invalid_send = room.send({"a", 1})  # type: ignore[arg-type]  # deliberate
         results = await asyncio.gather(room.send("one"), invalid_send, room.send("two"), return_exceptions=True)
@@ -172,10 +174,10 @@ async def test_send_loop_learns_of_failed_sends(endpoint: BusEndpoint) -> None:
 async def test_api_accepts_its_own_results_and_string_paths(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
-        invite, withdrawn = await ada.invite(), await ada.invite()
-        await ada.withdraw_invite(withdrawn)
+        invite, withdrawn = await ada.admin.invite_user(), await ada.invite()
+        await ada.admin.withdraw_invite(withdrawn)
         with pytest.raises(InviteUnknownError) as exc_info:
-            await ada.withdraw_invite(invite.text)
+            await ada.admin.withdraw_invite(invite.text)
         assert invite.text not in str(exc_info.value), "the token is secret"
         dan = new_identity(str(tmp_path / "dan.nk"))
         assert await join_bus(invite, dan, "dan", state=str(tmp_path / "dan.state")) == "dan"

@@ -4,7 +4,7 @@ import gc
 import sys
 
 from tests.support.clients import BusEndpoint
-from tests.support.internals import context_of
+from tests.support.internals import context_of, state_of
 
 
 async def test_closing_the_client_releases_its_room_keys(endpoint: BusEndpoint) -> None:
@@ -14,7 +14,7 @@ async def test_closing_the_client_releases_its_room_keys(endpoint: BusEndpoint) 
         await room.send("stored")
         await room.signal("ephemeral")
         assert [message.text async for message in room.messages("start", follow=False)] == ["stored"]
-        key = await context_of(ada).keyring.get_current_key(room.state)
+        key = await context_of(ada).keyring.get_current_key(state_of(room))
     gc.collect()
     unshared = bytes(bytearray(key))
     references, baseline = sys.getrefcount(key), sys.getrefcount(unshared)

@@ -40,7 +40,7 @@ async def test_sessions_roll_over_without_nonce_reuse(endpoint: BusEndpoint) -> 
         assert all(current[0] != previous[0] or current[1] == previous[1] + 1 for previous, current in pairwise(nonces))
         connection = await context_of(ada).connections.acquire(room.id)
         for frame in frames:
-            await connection.nats.publish(f"room.{room.id}.msg.{ada.user}", frame)
+            await connection.nats.publish(f"room.{room.id}.msg.{ada.user_id}", frame)
         async with tail(room) as reader:
             assert [len(text) for text in await reader.wait_for(10)] == [900_000] * 10
             assert reader.rejected == []

@@ -164,7 +164,7 @@ async def next_event(events: AsyncIterator[Event], room: Room) -> tuple[str, str
 
 async def test_events_follow_membership(bus: BusEndpoint, ada: Client, room: Room) -> None:
     for name in ("dan", "eve"):
-        await ada.add_user(name, identity(name).card())
+        await ada.admin.add_user(name, identity(name).card())
     await (await ada.create_room("known")).add("dan")
     await room.add("eve")
     async with bus.connect_as("dan") as dan, aclosing(dan.events()) as events:
@@ -173,7 +173,7 @@ async def test_events_follow_membership(bus: BusEndpoint, ada: Client, room: Roo
         assert await next_event(events, room) == ("added", "dan", "ada")
         await room.set_role("eve", "reader")
         assert await next_event(events, room) == ("role_changed", "eve", "ada")
-        await ada.revoke_user("eve")
+        await ada.admin.revoke_user("eve")
         assert await next_event(events, room) == ("removed", "eve", "ada")
         announced = await ada.create_room("announced")
         await announced.add("dan")
@@ -183,7 +183,7 @@ async def test_events_follow_membership(bus: BusEndpoint, ada: Client, room: Roo
         await room.add("bob")  # while dan is not a member
         await room.add("dan")
         assert await next_event(events, room) == ("added", "dan", "ada")
-        await ada.revoke_user("dan")
+        await ada.admin.revoke_user("dan")
         with pytest.raises(UnknownUserError):
             await next_event(events, room)
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
-from tests.support.internals import context_of
+from tests.support.internals import context_of, state_of
 from unibus.client.messages import Position, parse_position
 
 
@@ -94,5 +94,5 @@ async def test_reconnects_with_a_state_file(conversation: tuple[BusEndpoint, lis
     states = []
     for _ in range(2):
         async with asyncio.timeout(TIMEOUT), endpoint.connect_as("bob", state) as bob:
-            states.append((bob.id, (await bob.room("ops")).state.head))
+            states.append((bob.id, state_of(await bob.room("ops")).head))
     assert states[0] == states[1]

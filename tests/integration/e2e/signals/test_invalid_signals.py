@@ -15,7 +15,7 @@ from tests.integration.e2e.signals.listeners import SignalListener, listen_for_s
 from tests.support.broker.harness import Member, MemberConnection
 from tests.support.builders import identity, user, user_key
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
-from tests.support.internals import context_of
+from tests.support.internals import context_of, directory_of, state_of
 from tests.support.node_options import StartNode
 from unibus import Client, Room
 from unibus._errors import FrameInvalidError, FrameReplayedError, LogRolledBackError, OldEpochError, SignalStaleError
@@ -63,13 +63,13 @@ class Scenario:
     ) -> bytes:
         """Seal a frame as `by`, with ada's current heads. The defaults give a valid signal."""
         room, purpose = room or self.plans, purpose or signal_purpose(ALL)
-        state = room.state
+        state = state_of(room)
         key = await context_of(self.ada).keyring.get_key(state, state.epoch.number)
-        content = FrameContent(int((time.time() - age) * 1000), state.head, self.ada.directory.head, parts)
+        content = FrameContent(int((time.time() - age) * 1000), state.head, directory_of(self.ada).head, parts)
         ref = state.epoch_ref(state.epoch.number)
         session = session or secrets.token_bytes(16)
-        if purpose.context in self.ada.directory.users:
-            key = derive_pairwise_key(key, user_key(by), self.ada.directory.user_keys[purpose.context][-1].public)
+        if purpose.context in directory_of(self.ada).users:
+            key = derive_pairwise_key(key, user_key(by), directory_of(self.ada).user_keys[purpose.context][-1].public)
         return seal_frame(identity(by).signing, key, ref, session, 0, content, purpose).data
 
     async def publish(self, frame: bytes, *, by: str = "cyd", to: str = ALL) -> None:
@@ -209,7 +209,7 @@ async def test_signal_from_a_removed_member_is_rejected(scenario: Scenario) -> N
 
 
 async def test_old_epoch_and_unknown_head_are_rejected(scenario: Scenario) -> None:
-    state, directory = scenario.plans.state, scenario.ada.directory
+    state, directory = state_of(scenario.plans), directory_of(scenario.ada)
     key = await context_of(scenario.ada).keyring.get_key(state, 1)
     old = state.epoch_ref(1)
     await scenario.plans.rotate()
@@ -239,9 +239,9 @@ async def test_only_the_recipient_can_read_and_reply_to_a_request(scenario: Scen
         await scenario.bob_room.listen()
         request_task = asyncio.create_task(scenario.plans.request("bob", "the code?", timeout=TIMEOUT))
         request = await traffic.get()
-        key = await context_of(scenario.ada).keyring.get_key(scenario.plans.state, 1)
+        key = await context_of(scenario.ada).keyring.get_key(state_of(scenario.plans), 1)
         sealed, envelope = request.data, read_envelope(request.data)
-        ref, purpose = scenario.plans.state.epoch_ref(1), signal_purpose(user("bob"))
+        ref, purpose = state_of(scenario.plans).epoch_ref(1), signal_purpose(user("bob"))
         for other in (key, derive_pairwise_key(key, user_key("cyd"), user_key("ada").public)):
             with pytest.raises(FrameInvalidError, match="cannot decrypt"):  # so no other member can read it
                 open_frame(sealed, envelope, other, ref, purpose)

@@ -244,7 +244,7 @@ async def test_revocation_stops_signals_and_requests(endpoint: BusEndpoint) -> N
                 while not requests:
                     await bob_room.signal("asked?")
                     await ada_listener.next()
-            await ada.revoke_user("bob")
+            await ada.admin.revoke_user("bob")
             assert isinstance(await bob_listener.wait_error(), UnknownUserError)
             with pytest.raises(UnknownUserError):
                 await request_task

@@ -46,12 +46,12 @@ async def test_metrics_follow_the_node(tmp_path: Path) -> None:
             intact = blob.read_bytes()
             blob.write_bytes(intact[:50_000] + bytes(16) + intact[50_016:])
             with pytest.raises(DataDamagedError):
-                await ada.backup(tmp_path / "backup")
+                await ada.admin.backup(tmp_path / "backup")
             metrics = await scrape(node)
             assert (metrics["data_damaged"], metrics["last_backup_timestamp_seconds"]) == (1, 0)
 
             blob.write_bytes(intact)
-            await ada.backup(tmp_path / "backup")
+            await ada.admin.backup(tmp_path / "backup")
             metrics = await scrape(node)
             assert metrics["data_damaged"] == 0
     assert DataDir(data_dir).last_backup() == metrics["last_backup_timestamp_seconds"] >= started_at

@@ -379,7 +379,7 @@ async def test_bootstrap_token_is_checked_before_the_body(tmp_path: Path, clock:
 async def test_user_rates_are_independent(tmp_path: Path, clock: ManualClock) -> None:
     async with open_api(tmp_path / "data", HttpLimits(rate_per_user=2), clock) as (ada, node):
         async with BusEndpoint(str(ada.url), tmp_path / "data").connect_as("ada") as client:
-            await client.add_user("bob", identity("bob").card())
+            await client.admin.add_user("bob", identity("bob").card())
         bob = ControlApi(str(ada.url), identity("bob").signing, time.time)
         assert ada.bus is not None
         bob.bus = ada.bus

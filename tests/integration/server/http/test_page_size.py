@@ -5,6 +5,7 @@ from pathlib import Path
 
 from tests.integration.server.http.harness import ApiHarness
 from tests.support.clients import BusEndpoint
+from tests.support.internals import state_of
 from tests.support.node_options import node_options
 from unibus.crypto.jws import MAX_BYTES
 from unibus.model.bodies import MAX_NOTE_LENGTH, LogNote
@@ -30,4 +31,4 @@ async def test_page_size_is_bounded(tmp_path: Path) -> None:
         assert page is not None
         assert PAGE_BYTES < sum(map(len, page.body["records"])) < PAGE_BYTES + MAX_BYTES
         async with endpoint.connect_as("bob") as client:
-            assert (await client.room(harness.room.id)).state.head == harness.room.state.head
+            assert state_of(await client.room(harness.room.id)).head == harness.room.state.head

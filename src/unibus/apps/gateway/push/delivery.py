@@ -12,8 +12,9 @@ from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from unibus import START, Message, Room
+from unibus import Message, Room
 from unibus._errors import UnreachableError
+from unibus._facade import START
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.push.devices import Device, DeviceStore, Subscription

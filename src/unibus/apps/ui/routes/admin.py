@@ -1,12 +1,13 @@
 """Users, invites, the audit log and the nodes. The bus enforces the permissions."""
 
-import time
 from collections import deque
 
-from unibus import DeviceId, Revocation, Role
+from unibus import Role
+from unibus._facade import DeviceId, directory_of
+from unibus.admin import Revocation
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.operations import AuditEntryView, AuditView, NodeView, RoomStorageView
-from unibus.apps.ui.views.people import InviteView, UserView, invite_views, user_views
+from unibus.apps.ui.views.people import InviteView, UserView, invite_view, user_views
 from unibus.apps.ui.views.rooms import retention_view
 
 MAX_AUDIT_ENTRIES = 200
@@ -28,7 +29,7 @@ class _User(_AdminChange):
 
 @routes.post("/api/directory/revoke_user")
 async def _revoke_user(call: Call, params: _User) -> Revocation:
-    return await call.client.revoke_user(params.handle, recovery_code=params.recovery_code)
+    return await call.client.admin.revoke_user(params.handle, recovery_code=params.recovery_code)
 
 
 class _UserRole(_User):
@@ -37,12 +38,12 @@ class _UserRole(_User):
 
 @routes.post("/api/directory/set_role")
 async def _set_role(call: Call, params: _UserRole) -> None:
-    await call.client.set_role(params.handle, params.role, recovery_code=params.recovery_code)
+    await call.client.admin.set_role(params.handle, params.role, recovery_code=params.recovery_code)
 
 
 @routes.get("/api/invites")
 async def _list_invites(call: Call) -> list[InviteView]:
-    return invite_views(call.client, time.time())
+    return [invite_view(invite) for invite in reversed(await call.client.admin.invites())]
 
 
 class _NewInvite(_AdminChange):
@@ -54,7 +55,7 @@ class _NewInvite(_AdminChange):
 
 @routes.post("/api/invites")
 async def _create_invite(call: Call, params: _NewInvite) -> str:
-    token = await call.client.invite(
+    token = await call.client.admin.invite_user(
         params.role, ttl=params.ttl, handle=params.handle, url=params.url, recovery_code=params.recovery_code
     )
     return token.text
@@ -62,7 +63,7 @@ async def _create_invite(call: Call, params: _NewInvite) -> str:
 
 @routes.post("/api/invites/{invite}/withdraw")
 async def _withdraw_invite(call: Call) -> None:
-    await call.client.withdraw_invite(call.path("invite"))
+    await call.client.admin.withdraw_invite(call.path("invite"))
 
 
 class _AuditFilter(Params, str_strip_whitespace=True, str_to_lower=True):
@@ -81,7 +82,7 @@ class _AuditFilter(Params, str_strip_whitespace=True, str_to_lower=True):
 async def _search_audit_log(call: Call, params: _AuditFilter) -> AuditView:
     matches: deque[AuditEntryView] = deque(maxlen=MAX_AUDIT_ENTRIES)
     after = total = 0
-    while (entries := await call.client.audit_log(after)) and entries[-1].number > after:
+    while (entries := await call.client.admin.audit_log(after)) and entries[-1].number > after:
         after = entries[-1].number
         for entry in entries:
             details = {name: _label(call, str(value)) for name, value in entry.details.items()}
@@ -106,7 +107,7 @@ async def _search_audit_log(call: Call, params: _AuditFilter) -> AuditView:
 
 def _label(call: Call, value: str) -> str:
     """Replace a known user key, device key, invite key or room id with a short name."""
-    directory = call.client.directory
+    directory = directory_of(call.client)
     if feed := call.session.feeds.get(value.removeprefix("room/")):
         return feed.room.name
     if value not in directory.users and (device := directory.devices.get(DeviceId(value))):
@@ -121,7 +122,7 @@ def _label(call: Call, value: str) -> str:
 async def _list_nodes(call: Call) -> list[NodeView]:
     names = call.session.node_names
     nodes: dict[str, NodeView] = {}
-    for node in await call.client.health():
+    for node in await call.client.admin.health():
         if node.health:
             names[node.url] = node.health.node
         name = names.get(node.url, node.url)

@@ -3,7 +3,8 @@
 import asyncio
 from datetime import datetime
 
-from unibus import Revocation, new_recovery_code, read_token
+from unibus._facade import directory_of, read_recovery_code, read_token, suspect_recovery_key
+from unibus.admin import Revocation, new_recovery_code
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.devices import (
     DeviceRevocationView,
@@ -13,7 +14,6 @@ from unibus.apps.ui.views.devices import (
     device_view,
 )
 from unibus.errors import InvalidInputError
-from unibus.formats import read_recovery_code
 
 LONG_POLL_TIMEOUT = 20.0  # seconds; browsers give up on a request before a token expires
 routes = RouteTable()
@@ -30,7 +30,7 @@ async def _list_devices(call: Call, params: _Owner) -> list[DeviceView]:
 
 @routes.get("/api/devices/revoked")
 async def _name_revoked_devices(call: Call) -> dict[str, str]:
-    directory = call.client.directory
+    directory = directory_of(call.client)
     return {device.nkey: directory.devices[device].name for device in directory.revoked_devices}
 
 
@@ -40,9 +40,7 @@ class _Notice(Params):
 
 @routes.post("/api/devices/confirm")
 async def _confirm(call: Call, params: _Notice) -> None:
-    await call.client.devices.confirm(
-        *(item.id for item in call.client.devices.unconfirmed if item.id.nkey == params.id)
-    )
+    await call.client.devices.confirm(*(item.id for item in call.client.devices.unconfirmed if item.id == params.id))
 
 
 class _Device(Params):
@@ -74,7 +72,7 @@ async def _wait_for_request(call: Call, params: _Token) -> bool:
 
 @routes.post("/api/devices/withdraw")
 async def _withdraw(call: Call, params: _Token) -> None:
-    await call.client.withdraw_invite(read_token(params.token))
+    await call.client.admin.withdraw_invite(read_token(params.token))
 
 
 class _Approval(_Device, _Token):
@@ -90,7 +88,7 @@ async def _approve(call: Call, params: _Approval) -> None:
 async def _list_suspects(call: Call, params: _Device) -> list[DeviceView]:
     """List the devices that would be revoked together with a lost one."""
     await call.client.devices.list()  # the plan is as of the last sync
-    plan = call.client.devices.plan_revocation([params.name])
+    plan = call.client.devices.plan_revocation(params.name)
     return [device_view(call.client, device) for device in plan if device.name != params.name]
 
 
@@ -102,9 +100,11 @@ class _Revocation(Params):
 @routes.post("/api/devices/revoke")
 async def _revoke(call: Call, params: _Revocation) -> DeviceRevocationView:
     client = call.client
-    revocation = await client.devices.revoke(params.names, keep=params.keep)
-    suspect = client.devices.suspect_recovery_key(revocation.devices)
-    return DeviceRevocationView(revocation=revocation, suspect_code_at=suspect.added_at if suspect else None)
+    revocation = await client.devices.revoke(*params.names, keep=params.keep)
+    suspect = suspect_recovery_key(client, revocation.devices)
+    return DeviceRevocationView(
+        revocation=revocation, suspect_code_at=suspect.added_at.timestamp() if suspect else None
+    )
 
 
 class _Review(Params):
@@ -114,7 +114,7 @@ class _Review(Params):
 
 @routes.post("/api/devices/review")
 async def _review(call: Call, params: _Review) -> Revocation:
-    return await call.client.devices.review(params.names, since=params.since)
+    return await call.client.devices.review(*params.names, since=params.since)
 
 
 class _Lock(Params):

@@ -7,7 +7,8 @@ from typing import TypeVar
 
 from aiohttp import web
 
-from unibus import START, Message, Position
+from unibus import Message, Position
+from unibus._facade import START
 from unibus.apps.notification import MARKDOWN
 from unibus.apps.ui.feed import PAGE_SIZE
 from unibus.apps.ui.rendering.body import choose_content_type

@@ -1,6 +1,6 @@
 """Rooms, their members and their settings. The bus enforces the permissions."""
 
-from unibus import History, Invitation, RoomRole
+from unibus import History, RoomInvitation, RoomRole
 from unibus.apps.ui.rendering.characters import reveal
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.people import user_views
@@ -34,7 +34,7 @@ async def _decline(call: Call) -> None:
     await call.session.refresh_invitations()
 
 
-def _invitation(call: Call) -> Invitation:
+def _invitation(call: Call) -> RoomInvitation:
     for invitation in call.session.invitations:
         if invitation.room_id == call.path("room"):
             return invitation

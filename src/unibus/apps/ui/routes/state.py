@@ -5,7 +5,8 @@ from contextlib import aclosing
 
 from aiohttp import web
 
-from unibus import Revocation, read_token
+from unibus._facade import read_token
+from unibus.admin import Revocation
 from unibus.apps._web import ServerSentEvent, stream_events
 from unibus.apps.ui.preferences import Theme
 from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, Call, Params, RouteTable

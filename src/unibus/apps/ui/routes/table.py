@@ -8,7 +8,8 @@ from aiohttp import web
 from pydantic import BaseModel, PlainValidator
 from pydantic_core import to_json
 
-from unibus import Client, Position, Room, parse_position
+from unibus import Client, Position, Room
+from unibus._facade import parse_position
 from unibus.apps.ui.feed import RoomFeed
 from unibus.apps.ui.launch import Launch
 from unibus.apps.ui.session import Session

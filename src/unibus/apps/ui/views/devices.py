@@ -4,9 +4,10 @@ from contextlib import suppress
 
 import segno
 
-from unibus import Client, Device, DeviceId, DirectoryState, InviteToken, Revocation
+from unibus import Client, Device
+from unibus._facade import is_local, parse_urls
+from unibus.admin import InviteToken, Revocation
 from unibus.apps.ui.views import View
-from unibus.formats import is_local, parse_urls
 
 
 class DeviceView(View):
@@ -46,21 +47,16 @@ class DeviceRevocationView(View):
 def device_view(client: Client, device: Device) -> DeviceView:
     """Describe a device of any user."""
     return DeviceView(
-        id=device.id.nkey,
+        id=device.id,
         name=device.name,
         current=device == client.devices.current,
         recovery=device.is_recovery,
         unconfirmed=device in client.devices.unconfirmed,
-        added_at=device.added_at,
-        added_by=_signer_name(client.directory, device, device.added_by),
-        revoked_at=device.revoked_at,
-        revoked_by=_signer_name(client.directory, device, device.revoked_by) if device.revoked_by else None,
+        added_at=device.added_at.timestamp(),
+        added_by=device.added_by,
+        revoked_at=device.revoked_at.timestamp() if device.revoked_at else None,
+        revoked_by=device.revoked_by,
     )
-
-
-def _signer_name(directory: DirectoryState, device: Device, signer_id: DeviceId) -> str:
-    signer = directory.devices[signer_id]
-    return signer.name if signer.user == device.user else f"{directory.handle_of(signer.user)}/{signer.name}"
 
 
 def device_token_view(token: InviteToken) -> DeviceTokenView:

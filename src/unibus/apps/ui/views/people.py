@@ -1,6 +1,8 @@
 """Users and invites."""
 
 from unibus import Client, Role
+from unibus._facade import directory_of
+from unibus.admin import Invite
 from unibus.apps.ui.views import View
 
 
@@ -37,38 +39,30 @@ class InviteView(View):
 
 def user_views(client: Client, verified: set[str]) -> list[UserView]:
     """Describe all users, revoked ones last. `verified` holds the fingerprints that have been compared."""
-    users = sorted(client.directory.users.values(), key=lambda user: (user.revoked is not None, user.handle))
+    users = sorted(directory_of(client).users.values(), key=lambda user: (user.revoked is not None, user.handle))
     return [
         UserView(
             user=user.user,
             handle=user.handle,
             role=user.role,
-            me=user.user == client.user,
+            me=user.user == client.user_id,
             revoked=user.revoked is not None,
-            exposed=user.revoked is None and user.user in client.directory.exposed,
+            exposed=user.revoked is None and user.user in directory_of(client).exposed,
             fingerprint=user.fingerprint,
-            devices=[device.name for device in client.directory.devices_of(user.user) if device.revoked is None],
+            devices=[device.name for device in directory_of(client).devices_of(user.user) if device.revoked is None],
             verified=user.fingerprint in verified,
         )
         for user in users
     ]
 
 
-def invite_views(client: Client, now: float) -> list[InviteView]:
-    """Describe all invites for new users, newest first."""
-    handle_of, views = client.directory.handle_of, []
-    for invite in reversed(client.directory.invites.values()):
-        if invite.role == "device":
-            continue
-        states = {"used": invite.used_by, "withdrawn": invite.withdrawn, "expired": invite.expires < now}
-        views.append(
-            InviteView(
-                invite=invite.invite,
-                state=next((state for state, applies in states.items() if applies), "open"),
-                handle=handle_of(invite.used_by) if invite.used_by else invite.handle,
-                role=invite.role,
-                inviter=handle_of(invite.inviter),
-                expires=invite.expires,
-            )
-        )
-    return views
+def invite_view(invite: Invite) -> InviteView:
+    """Describe an invite for a new user."""
+    return InviteView(
+        invite=invite.id,
+        state=invite.state,
+        handle=invite.handle,
+        role=invite.role,
+        inviter=invite.inviter,
+        expires=invite.expires_at.timestamp(),
+    )

@@ -1,6 +1,7 @@
 """A room's members, settings and changes."""
 
 from unibus import Client, History, Room, RoomChange, RoomRole
+from unibus._facade import directory_of, state_of
 from unibus.apps.ui.views import View
 from unibus.apps.ui.views.people import UserView
 
@@ -48,20 +49,20 @@ class ChangeView(View):
 
 def retention_view(room: Room) -> RetentionView:
     """Describe a room's retention."""
-    return RetentionView(seconds=room.state.retention.seconds, bytes=room.state.retention.bytes)
+    return RetentionView(seconds=state_of(room).retention.seconds, bytes=room.state.retention.bytes)
 
 
 def room_details_view(room: Room, users: list[UserView]) -> RoomDetailsView:
     """Describe a room, given all users of the bus."""
-    roles, invited = room.state.roles, room.invited
+    roles, invited = state_of(room).roles, room.invited
     active = [user for user in users if not user.revoked and user.role != "backup"]
     return RoomDetailsView(
         members=[_with_role(user, roles[user.user]) for user in active if user.user in roles],
         invited=[_with_role(user, invited[user.handle]) for user in active if user.handle in invited],
         candidates=[user for user in active if user.user not in roles and user.handle not in invited],
         retention=retention_view(room),
-        history=room.state.history,
-        epoch=room.state.epoch.number,
+        history=state_of(room).history,
+        epoch=state_of(room).epoch.number,
     )
 
 
@@ -71,14 +72,14 @@ def _with_role(user: UserView, role: RoomRole) -> UserView:
 
 def change_views(room: Room, changes: list[RoomChange], client: Client) -> list[ChangeView]:
     """Describe a room's changes and the revocations of its members, by time."""
-    directory = client.directory
+    directory = directory_of(client)
     entries = [
         (change.at.timestamp(), _CHANGES[change.kind].format(change)) for change in changes if change.kind in _CHANGES
     ]
     entries += [
         (at, f"{directory.handle_of(user)} was revoked from the bus")
         for user, at in directory.revoked.items()
-        if user in room.state.roles
+        if user in state_of(room).roles
     ]
     entries.sort(key=lambda entry: entry[0])
     return [ChangeView(sequence=number, at=at, text=text) for number, (at, text) in enumerate(entries)]

@@ -1,0 +1,26 @@
+"""The types of `Client.admin` and `Client.devices`. Provisional: they may change in a minor release."""
+
+from unibus.client._admin.admin import Admin
+from unibus.client._http.health import NodeHealth
+from unibus.client._membership.devices import Devices
+from unibus.client._membership.review import Change
+from unibus.client._membership.revocation import AffectedRoom, Revocation
+from unibus.client.values import Invite
+from unibus.crypto.invites import InviteToken
+from unibus.crypto.recovery import new_recovery_code
+from unibus.model.api.damage import DamageReport
+from unibus.model.api.schemas import AuditEntry
+
+__all__ = [
+    "Admin",
+    "AffectedRoom",
+    "AuditEntry",
+    "Change",
+    "DamageReport",
+    "Devices",
+    "Invite",
+    "InviteToken",
+    "NodeHealth",
+    "Revocation",
+    "new_recovery_code",
+]

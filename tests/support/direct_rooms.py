@@ -9,7 +9,7 @@ from unibus import Client
 
 async def write_at_once(clients: Sequence[Client], rounds: int) -> None:
     """Let clients of two users write at once, and check that all see everything. The last leaves after each round."""
-    handles = {client.user_id: directory_of(client).handle_of(client.user) for client in clients}
+    handles = {client.user_id: directory_of(client).handle_of(client.user_id) for client in clients}
     others = [next(handle for user, handle in handles.items() if user != client.user_id) for client in clients]
 
     async def write(index: int, text: str) -> None:

@@ -219,7 +219,7 @@ class RoomFeed:
         async def attempt() -> Position:
             if attempted or previous is not None:  # the message may have been stored
                 for message in await self.history(SEARCH_PAGE_SIZE):
-                    if message.sender_id == self._client.user and message.headers.get(ID_HEADER) == message_id:
+                    if message.sender_id == self._client.user_id and message.headers.get(ID_HEADER) == message_id:
                         return message.position
             attachment = await self.room.blob(blob) if blob else None
             return await self.room.send(

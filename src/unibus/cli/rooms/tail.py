@@ -202,7 +202,7 @@ class _DeletionWatcher:
             await asyncio.sleep(_WATCH_INTERVAL)
             if head == state_of(room).head:
                 continue
-            head, hides = state_of(room).head, room.state.deletions.hides
+            head, hides = state_of(room).head, state_of(room).deletions.hides
             for sender, message_id, position in self._printed:
                 if hides(sender, message_id):
                     print_note(f"message {position} was deleted")

@@ -126,7 +126,7 @@ def invite(
 
 async def _open_own_room(client: "Client", name: str) -> "Room":
     room = await client.room(name)
-    if state_of(room).roles[client.user_id] != "owner" or room.state.archived or room.state.is_direct:
+    if state_of(room).roles[client.user_id] != "owner" or room.archived or room.state.is_direct:
         raise ForbiddenError(f"cannot add members to {name!r}: choose a room that you own, not archived or direct")
     return room
 
@@ -138,7 +138,7 @@ async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[R
     user, succeeded = await client.admin.wait_for_join(token), True
     for room in rooms:
         try:
-            await room.add(user.user)
+            await room.add(user.id)
             print_note(f"added {user.handle} to {sanitize(room.name)}")
         except UnibusError as error:
             print_note(sanitize(f"cannot add {user.handle} to {room.name}: {error.message}"))

@@ -113,7 +113,9 @@ def offer_code(cli: CliContext) -> None:
     """On a terminal, offer to create a recovery code if the user has none."""
 
     async def needs_code(client: "unibus.Client") -> bool:
-        return not (directory_of(client).recovery_key(client.user_id) or client.directory.is_backup_user(client.user))
+        return not (
+            directory_of(client).recovery_key(client.user_id) or directory_of(client).is_backup_user(client.user_id)
+        )
 
     if sys.stdin.isatty() and sys.stdout.isatty() and not cli.json and cli.run_with_client(needs_code):
         print_note("you have no recovery code, so whoever steals one of your devices can take over your user")

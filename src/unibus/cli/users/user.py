@@ -74,8 +74,7 @@ def list_users(cli: CliContext) -> None:
     async def fetch_users(client: "Client") -> list[dict[str, object]]:
         users, exposed = await client.users(), directory_of(client).exposed
         return [
-            {"handle": user.handle, "role": user.role, "user": user.id, "exposed": user.user in exposed}
-            for user in users
+            {"handle": user.handle, "role": user.role, "user": user.id, "exposed": user.id in exposed} for user in users
         ]
 
     users, header = cli.run_with_client(fetch_users), ["handle", "role", "user"]

@@ -158,7 +158,7 @@ def test_date_line_when_day_changes(ada: CliUser, daemon: CliDaemon, room: str) 
             target = await client.room(room)
             key, epoch = (
                 await context_of(client).keyring.get_current_key(state_of(target)),
-                state_of(target).epoch_ref(len(target.state.epochs)),
+                state_of(target).epoch_ref(len(state_of(target).epochs)),
             )
             heads = state_of(target).head, directory_of(client).head
             connection = await context_of(client).connections.acquire(target.id, write=True)

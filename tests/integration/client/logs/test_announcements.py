@@ -129,7 +129,11 @@ async def test_key_is_fetched_unless_announced_key_is_valid(
     server: FakeControlPlane, bob: Client, room_id: str, offered: str, requests: int
 ) -> None:
     other, change = server.world.fork("a third").rotate(room_id), server.world.rotate(room_id)
-    keys = {"the key": b64u(change.sealed[bob.user_id]), "another key": b64u(other.sealed[bob.user]), "no base64": "?"}
+    keys = {
+        "the key": b64u(change.sealed[bob.user_id]),
+        "another key": b64u(other.sealed[bob.user_id]),
+        "no base64": "?",
+    }
     assert await announce(server, bob, change.log, change.record, sealed=keys.get(offered)) == []
     assert await context_of(bob).keyring.get_current_key(context_of(bob).replica.rooms[room_id]) == server.world.key(
         room_id

@@ -32,7 +32,13 @@ ROOM_ATTACKS = REWRITTEN[ROOM] + FABRICATED[ROOM] + ROOM_RULE_VIOLATIONS
 
 def snapshot(client: Client, room_id: str) -> list[object]:
     room = context_of(client).replica.rooms[room_id]
-    return [directory_of(client).head, client.directory.users.copy(), room.head, room.roles.copy(), room.epochs.copy()]
+    return [
+        directory_of(client).head,
+        directory_of(client).users.copy(),
+        room.head,
+        room.roles.copy(),
+        room.epochs.copy(),
+    ]
 
 
 async def test_honest_logs_are_accepted(server: FakeControlPlane, state: Path, world: World, room_id: str) -> None:

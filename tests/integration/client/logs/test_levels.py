@@ -53,7 +53,7 @@ async def test_notes_change_nothing(server: FakeControlPlane, room_id: str) -> N
     world.append(world.signer("bob").sign_room_record(world.rooms[room_id], world.directory, note))
     async with connect(server.url, BOB) as client:
         room = await client.room("plans")
-        assert (state_of(room).head, room.state.roles) == (world.rooms[room_id].head, members)
+        assert (state_of(room).head, state_of(room).roles) == (world.rooms[room_id].head, members)
         *_, change = await room.changes()
         assert (change.kind, change.name) == ("note", None)
 

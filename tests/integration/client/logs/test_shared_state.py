@@ -56,7 +56,7 @@ async def test_forked_room_records_are_not_applied(world: World, state: Path, ro
     ):
         second_server.page_size = page_size
         room = await second.room(room_id)
-        before, roles = state_of(room).head, room.state.roles.copy()
+        before, roles = state_of(room).head, state_of(room).roles.copy()
         for _ in range(3):
             first_server.world.rotate(room_id)
         await first.room(room_id)
@@ -65,7 +65,7 @@ async def test_forked_room_records_are_not_applied(world: World, state: Path, ro
         second_server.world.rotate(room_id, by="mallory")
         with pytest.raises(LogForkedError):
             await second.room(room_id)
-        assert (state_of(room).head, room.state.roles) == (before, roles)
+        assert (state_of(room).head, state_of(room).roles) == (before, roles)
         second_server.world = first_server.world
         assert state_of(await second.room(room_id)).head == first_server.world.rooms[room_id].head
 

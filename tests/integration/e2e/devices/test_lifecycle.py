@@ -38,7 +38,7 @@ async def test_linked_device_reads_history_and_outlives_the_first(endpoint: BusE
         assert (await joining).user_of(phone.device) == laptop.user_id
 
         async with unibus.connect(endpoint.url, phone) as ada, tail(room) as stolen:
-            assert (ada.user_id, await texts(ada, "plans")) == (laptop.user, ["before"])
+            assert (ada.user_id, await texts(ada, "plans")) == (laptop.user_id, ["before"])
             await stolen.wait_for(1)
             revocation = await ada.devices.revoke("first")
             assert (revocation.devices, revocation.complete) == (("first",), True)
@@ -84,7 +84,7 @@ async def test_kept_device_replaces_the_key_after_a_lock(endpoint: BusEndpoint) 
         assert [device.name for device in await ada.devices.lock("bob", keep=["desktop"])] == ["first"]
         assert directory_of(ada).exposed == {bob.user_id}
     async with unibus.connect(endpoint.url, first_identity("desktop of a test")) as desktop:
-        assert (directory_of(desktop).exposed, desktop.directory.rekeyed) == (set(), {bob.user_id})
+        assert (directory_of(desktop).exposed, directory_of(desktop).rekeyed) == (set(), {bob.user_id})
 
 
 async def test_spare_that_the_thief_has_revoked_is_still_reviewed(endpoint: BusEndpoint) -> None:

@@ -24,7 +24,7 @@ async def test_client_follows_changes_without_http(endpoint: BusEndpoint) -> Non
         await room.add(longest_handle)
         await room.remove(longest_handle)
         await ada.admin.revoke_user(longest_handle)
-        while (state_of(bob_room).head, directory_of(bob).head) != (room.state.head, ada.directory.head):  # noqa: ASYNC110 - no event
+        while (state_of(bob_room).head, directory_of(bob).head) != (state_of(room).head, directory_of(ada).head):  # noqa: ASYNC110 - no event
             await asyncio.sleep(0.01)
         assert state_of(bob_room).epoch.number == 2
         assert await context_of(bob).keyring.get_current_key(state_of(bob_room)) == await context_of(
@@ -42,4 +42,4 @@ async def test_large_record_is_not_inlined(endpoint: BusEndpoint) -> None:
         assert not json.loads((await subscription.next_msg(TIMEOUT)).data).get("record")
         await connection.flush_subscriptions()
         await asyncio.gather(*context_of(bob).follower.tasks.values())
-        assert directory_of(bob).head == ada.directory.head
+        assert directory_of(bob).head == directory_of(ada).head

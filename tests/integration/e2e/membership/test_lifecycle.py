@@ -70,7 +70,7 @@ async def test_room_keys_reach_neither_the_disk_nor_removed_members(
             await room.add(name)
         await room.remove("cyd")
         await room.rotate()
-        keys = {epoch: await context_of(ada).keyring.get_key(state_of(room), epoch) for epoch in room.state.epochs}
+        keys = {epoch: await context_of(ada).keyring.get_key(state_of(room), epoch) for epoch in state_of(room).epochs}
         users = {name: user(name) for name in ("bob", "cyd")}
         log = room_log(room.id)
         sealed = {name: await server.state.store.attachments(log, user, 0, 100) for name, user in users.items()}

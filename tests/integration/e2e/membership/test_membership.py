@@ -248,7 +248,7 @@ async def test_logs_contain_no_secrets_or_messages(start_daemon: StartDaemon, da
         invite = await ada.admin.invite_user()
         await join_bus(invite, first_identity("zoe"), "zoe")
         await room.send("the quick brown fox")
-        keys = [await context_of(ada).keyring.get_key(state_of(room), number) for number in room.state.epochs]
+        keys = [await context_of(ada).keyring.get_key(state_of(room), number) for number in state_of(room).epochs]
         async with tail(await bob.room("ops")) as bob_reader:
             await bob_reader.wait_for(1)
         audit_log = "\n".join(

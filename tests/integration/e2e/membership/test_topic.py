@@ -24,7 +24,7 @@ async def test_later_members_read_the_topic(endpoint: BusEndpoint, history: Hist
             await bobs.set_topic("mine")
         await bobs.leave()
         await room.set_topic("without bob")
-        assert state_of(bobs).epoch.number < room.state.epoch.number
+        assert state_of(bobs).epoch.number < state_of(room).epoch.number
         assert await room.topic() == "without bob"
         await room.set_topic("")
         assert await room.topic() == ""

@@ -174,7 +174,7 @@ async def test_send_loop_learns_of_failed_sends(endpoint: BusEndpoint) -> None:
 async def test_api_accepts_its_own_results_and_string_paths(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
-        invite, withdrawn = await ada.admin.invite_user(), await ada.invite()
+        invite, withdrawn = await ada.admin.invite_user(), await ada.admin.invite_user()
         await ada.admin.withdraw_invite(withdrawn)
         with pytest.raises(InviteUnknownError) as exc_info:
             await ada.admin.withdraw_invite(invite.text)

@@ -49,7 +49,7 @@ class ChangeView(View):
 
 def retention_view(room: Room) -> RetentionView:
     """Describe a room's retention."""
-    return RetentionView(seconds=state_of(room).retention.seconds, bytes=room.state.retention.bytes)
+    return RetentionView(seconds=state_of(room).retention.seconds, bytes=state_of(room).retention.bytes)
 
 
 def room_details_view(room: Room, users: list[UserView]) -> RoomDetailsView:

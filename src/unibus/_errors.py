@@ -1,9 +1,7 @@
-"""The unibus exception hierarchy.
+"""The internal exceptions, the errors that cross the wire, and helpers that describe failures.
 
-The daemon serializes these errors as problem details (RFC 9457), and the client maps them back to the same classes
-through `BY_CODE`. Messages are shown to users, so they say what failed and what to do.
-
-Every layer uses this module, so it must not import other unibus modules.
+The daemon serializes errors as problem details (RFC 9457), and the client maps them back through `BY_CODE`. An error's
+`extra` is sent too. One that reaches library callers derives from the class in `unibus.errors` that says what to do.
 """
 
 import errno
@@ -11,7 +9,22 @@ import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from unibus.errors import ForbiddenError, InvalidInputError, UnibusError, VerificationError
+from unibus.errors import (
+    AccessError,
+    ConstraintError,
+    ForbiddenError,
+    InvalidInputError,
+    LimitReachedError,
+    NotFoundError,
+    QuotaExceededError,
+    RateLimitedError,
+    RollbackError,
+    TooLargeError,
+    UnavailableError,
+    UnibusError,
+    UnknownUserError,
+    VerificationError,
+)
 
 if TYPE_CHECKING:
     from ssl import SSLCertVerificationError
@@ -19,197 +32,192 @@ if TYPE_CHECKING:
 PROBLEM_PREFIX = "urn:unibus:problem:"
 
 
-# Malformed requests
-
-
 class ListTooLongError(InvalidInputError):
     """A request contains, or asks for, more entries than the limit allows."""
 
-    code, status, title = "list-too-long", 400, "List Too Long"
+    code, title = "list-too-long", "List Too Long"
 
 
-class MalformedRecordError(UnibusError):
+class MalformedRecordError(InvalidInputError):
     """A record has an invalid JWS encoding, header, signature, type or field."""
 
-    code, status, title = "malformed-record", 400, "Malformed Record"
+    code, title = "malformed-record", "Malformed Record"
 
 
 class NameInvalidError(MalformedRecordError):
     """A handle or room name has an invalid length or contains invalid characters."""
 
-    code, status, title = "name-invalid", 400, "Invalid Name"
+    code, title = "name-invalid", "Invalid Name"
 
 
-class UriTooLongError(UnibusError):
+class UriTooLongError(InvalidInputError):
     """The request target exceeds the length limit."""
 
-    code, status, title = "uri-too-long", 414, "URI Too Long"
+    code, title = "uri-too-long", "URI Too Long"
 
 
-class HeadersTooLargeError(UnibusError):
+class HeadersTooLargeError(InvalidInputError):
     """The request headers exceed the size or count limit."""
 
-    code, status, title = "headers-too-large", 431, "Request Header Fields Too Large"
+    code, title = "headers-too-large", "Request Header Fields Too Large"
 
 
-class RequestTimeoutError(UnibusError):
+class RequestTimeoutError(UnavailableError):
     """The client did not finish sending its request in time."""
 
-    code, status, title = "request-timeout", 408, "Request Timeout"
+    code, title = "request-timeout", "Request Timeout"
 
 
 # Authentication and authorization
 
 
-class SignatureMissingError(UnibusError):
+class SignatureMissingError(AccessError):
     """The request is unsigned, but the route requires a signature."""
 
-    code, status, title = "signature-missing", 401, "Signature Required"
+    code, title = "signature-missing", "Signature Required"
 
 
-class SignatureInvalidError(UnibusError):
+class SignatureInvalidError(AccessError):
     """The request signature is malformed or does not verify."""
 
-    code, status, title = "signature-invalid", 401, "Invalid Signature"
+    code, title = "signature-invalid", "Invalid Signature"
 
 
-class SignatureStaleError(UnibusError):
+class SignatureStaleError(AccessError):
     """The signature's `created` time is too far from the server's clock, in either direction."""
 
-    code, status, title = "signature-stale", 401, "Stale Signature"
+    code, title = "signature-stale", "Stale Signature"
 
 
-class NonceReplayedError(UnibusError):
+class NonceReplayedError(AccessError):
     """The request is a replay of an earlier signed request."""
 
-    code, status, title = "nonce-replayed", 401, "Nonce Already Used"
+    code, title = "nonce-replayed", "Nonce Already Used"
 
 
-class NonceUnknownError(UnibusError):
+class NonceUnknownError(AccessError):
     """The request uses a server nonce that this node did not issue recently. Sign it again and retry."""
 
-    code, status, title = "nonce-unknown", 401, "Unknown Nonce"
+    code, title = "nonce-unknown", "Unknown Nonce"
 
 
-class WrongBusError(UnibusError):
+class WrongBusError(AccessError):
     """A signature, record or expected bus ID refers to a different bus."""
 
-    code, status, title = "wrong-bus", 403, "Wrong Bus"
+    code, title = "wrong-bus", "Wrong Bus"
 
 
 class RecoveryCodeRequiredError(ForbiddenError):
     """The user has a recovery code, and this change must be signed with it."""
 
-    code, status, title = "recovery-code-required", 403, "Recovery Code Required"
+    code, title = "recovery-code-required", "Recovery Code Required"
 
 
-class BootstrapTokenError(UnibusError):
+class BootstrapTokenError(AccessError):
     """The bootstrap token is wrong or has already been used."""
 
-    code, status, title = "bootstrap-token-invalid", 403, "Invalid Bootstrap Token"
-    default_message = "the bootstrap token is wrong or was already used"
-
-
-# Conflicts with the current state
+    code, title = "bootstrap-token-invalid", "Invalid Bootstrap Token"
+    _default_message = "the bootstrap token is wrong or was already used"
 
 
 class HeadConflictError(UnibusError):
     """The record does not extend the log's current head, whose `sequence` and `hash` are in `extra`."""
 
-    code, status, title = "head-conflict", 409, "Head Conflict"
+    code, title = "head-conflict", "Head Conflict"
+
+
+class ContentionError(HeadConflictError, UnavailableError):
+    """Other writers were first in every attempt to append a record."""
 
 
 class UploadConflictError(UnibusError):
     """An upload part does not start where the previous one ended. `extra` has the `offset` to resume from."""
 
-    code, status, title = "upload-conflict", 409, "Upload Offset Conflict"
+    code, title = "upload-conflict", "Upload Offset Conflict"
 
 
-class InviteUnknownError(UnibusError):
+class InviteUnknownError(AccessError):
     """The invite does not exist on this bus."""
 
-    code, status, title = "invite-unknown", 404, "Unknown Invite"
+    code, title = "invite-unknown", "Unknown Invite"
 
 
-class InviteUsedError(UnibusError):
+class InviteUsedError(AccessError):
     """The invite has already been redeemed."""
 
-    code, status, title = "invite-used", 409, "Invite Already Used"
+    code, title = "invite-used", "Invite Already Used"
 
 
-class InviteExpiredError(UnibusError):
+class InviteExpiredError(AccessError):
     """The invite has expired."""
 
-    code, status, title = "invite-expired", 410, "Invite Expired"
+    code, title = "invite-expired", "Invite Expired"
 
 
-class InviteRevokedError(UnibusError):
+class InviteRevokedError(AccessError):
     """The invite has been revoked."""
 
-    code, status, title = "invite-revoked", 410, "Invite Revoked"
+    code, title = "invite-revoked", "Invite Revoked"
 
 
-class DigestMismatchError(UnibusError):
+class DigestMismatchError(InvalidInputError):
     """The content does not match its declared digest."""
 
-    code, status, title = "digest-mismatch", 422, "Digest Mismatch"
+    code, title = "digest-mismatch", "Digest Mismatch"
 
 
-# Availability
-
-
-class StorageUnavailableError(UnibusError):
+class StorageUnavailableError(UnavailableError):
     """The store cannot be read or written, for example because the disk is full or the store is closed."""
 
-    code, status, title = "storage-unavailable", 503, "Storage Unavailable"
+    code, title = "storage-unavailable", "Storage Unavailable"
 
 
 class NoQuorumError(StorageUnavailableError):
     """A majority of nodes is unreachable or a leader election is in progress. Nothing was changed."""
 
-    code, status, title = "no-quorum", 503, "No Quorum"
+    code, title = "no-quorum", "No Quorum"
 
 
 class NodeOutdatedError(StorageUnavailableError):
     """A newer node has written data that this node cannot use until it is upgraded. Another node may serve it."""
 
-    code, status, title = "node-outdated", 503, "Node Outdated"
+    code, title = "node-outdated", "Node Outdated"
 
 
 class DataDamagedError(UnibusError):
     """Stored data failed verification. Retrying does not help; `unibus verify` lists what is damaged."""
 
-    code, status, title = "data-damaged", 500, "Data Damaged"
+    code, title = "data-damaged", "Data Damaged"
 
 
 class CheckIncompleteError(UnibusError):
     """`unibus verify` found no damage, but could not check everything."""
 
-    code, status, title = "check-incomplete", 503, "Check Incomplete"
+    code, title = "check-incomplete", "Check Incomplete"
 
 
-class BrokerUnavailableError(UnibusError):
+class BrokerUnavailableError(UnavailableError):
     """nats-server is not responding."""
 
-    code, status, title = "broker-unavailable", 503, "Broker Unavailable"
+    code, title = "broker-unavailable", "Broker Unavailable"
 
 
-class ServerTimeoutError(UnibusError):
+class ServerTimeoutError(UnavailableError):
     """The node timed out handling the request. It may still have taken effect, so read the state to find out."""
 
-    code, status, title = "server-timeout", 504, "Server Timeout"
+    code, title = "server-timeout", "Server Timeout"
 
 
-class TooManyConnectionsError(UnibusError):
+class TooManyConnectionsError(UnavailableError):
     """The node has reached its connection limit."""
 
-    code, status, title = "too-many-connections", 503, "Too Many Connections"
+    code, title = "too-many-connections", "Too Many Connections"
 
 
-class RestoreCooldownError(UnibusError):
+class RestoreCooldownError(UnavailableError):
     """The bus was just restored and is not accepting requests yet. `extra` has `retry_after`, in seconds."""
 
-    code, status, title = "restore-cooldown", 503, "Restore Cooldown"
+    code, title = "restore-cooldown", "Restore Cooldown"
 
 
 # Client-side verification failures, never sent over HTTP
@@ -218,13 +226,13 @@ class RestoreCooldownError(UnibusError):
 class TlsDowngradedError(VerificationError):
     """A node reached over HTTPS advertises a NATS connection without TLS."""
 
-    code, status, title = "tls-downgraded", 500, "TLS Downgrade"
+    code, title = "tls-downgraded", "TLS Downgrade"
 
 
 class LogRolledBackError(VerificationError):
     """The server returned a shorter log than this client has already verified."""
 
-    code, status, title = "log-rolled-back", 500, "Log Rolled Back"
+    code, title = "log-rolled-back", "Log Rolled Back"
 
 
 class RoomMissingError(VerificationError):
@@ -234,91 +242,106 @@ class RoomMissingError(VerificationError):
     up to their removal.
     """
 
-    code, status, title = "room-missing", 500, "Room Missing"
+    code, title = "room-missing", "Room Missing"
 
 
 class LogForkedError(VerificationError):
     """The server returned a log that diverges from the one this client has already verified."""
 
-    code, status, title = "log-forked", 500, "Log Forked"
+    code, title = "log-forked", "Log Forked"
+
+
+# A single sender can cause the three errors above. These are raised if the server's own logs show the fault.
+
+
+class ShortenedLogError(LogRolledBackError, RollbackError):
+    """A rollback removed the end of a log."""
+
+
+class RewrittenLogError(LogForkedError, RollbackError):
+    """A log has grown differently since a rollback."""
+
+
+class LostRoomError(RoomMissingError, RollbackError):
+    """A rollback removed a whole room."""
 
 
 class LogInvalidError(VerificationError):
     """The server returned a record that does not verify or violates the log's rules."""
 
-    code, status, title = "log-invalid", 500, "Invalid Log"
+    code, title = "log-invalid", "Invalid Log"
 
 
 class SealedKeyMissingError(VerificationError):
     """The server withholds a room key that was sealed to this identity."""
 
-    code, status, title = "sealed-key-missing", 500, "Sealed Key Missing"
+    code, title = "sealed-key-missing", "Sealed Key Missing"
 
 
 class SealedKeyInvalidError(VerificationError):
     """A sealed key cannot be decrypted or does not match the key commitment in its record."""
 
-    code, status, title = "sealed-key-invalid", 500, "Invalid Sealed Key"
+    code, title = "sealed-key-invalid", "Invalid Sealed Key"
 
 
 class UserKeyUnreadableError(SealedKeyInvalidError):
     """A room key was sealed to a user key that another of the user's devices published without sharing it."""
 
-    code, status, title = "user-key-unreadable", 500, "Unreadable User Key"
+    code, title = "user-key-unreadable", "Unreadable User Key"
 
 
 class HistoryUnreadableError(VerificationError):
     """An epoch's link to the previous key is invalid. `extra` has that `epoch` and its `signer` (a public nkey)."""
 
-    code, status, title = "history-unreadable", 500, "History Unreadable"
+    code, title = "history-unreadable", "History Unreadable"
 
 
 class FrameInvalidError(VerificationError):
     """A frame is malformed, has an invalid signature or sender, or cannot be decrypted."""
 
-    code, status, title = "frame-invalid", 500, "Invalid Frame"
+    code, title = "frame-invalid", "Invalid Frame"
 
 
 class DeviceUnknownError(FrameInvalidError):
     """A frame's signer is not in the directory: the frame is forged, or the server hides a new device."""
 
-    code, status, title = "device-unknown", 500, "Unknown Device"
+    code, title = "device-unknown", "Unknown Device"
 
 
 class EpochHiddenError(VerificationError):
     """A frame uses an epoch that is missing from the server's log. The server may be hiding a removal."""
 
-    code, status, title = "epoch-hidden", 500, "Hidden Epoch"
+    code, title = "epoch-hidden", "Hidden Epoch"
 
 
 class FrameReplayedError(VerificationError):
     """A frame was delivered twice or moved to another position in the stream."""
 
-    code, status, title = "frame-replayed", 500, "Frame Replayed"
+    code, title = "frame-replayed", "Frame Replayed"
 
 
 class FrameReorderedError(VerificationError):
     """A frame was delivered after later frames of the same session."""
 
-    code, status, title = "frame-reordered", 500, "Frame Out of Order"
+    code, title = "frame-reordered", "Frame Out of Order"
 
 
 class OldEpochError(VerificationError):
     """A frame uses a room key from before a removal that its sender knew about."""
 
-    code, status, title = "old-epoch", 500, "Outdated Epoch"
+    code, title = "old-epoch", "Outdated Epoch"
 
 
 class SignalStaleError(VerificationError):
     """A signal's timestamp is outside the accepted window: it was delayed, or a clock is wrong."""
 
-    code, status, title = "signal-stale", 500, "Stale Signal"
+    code, title = "signal-stale", "Stale Signal"
 
 
 class BlobInvalidError(VerificationError):
     """A blob or its manifest was modified, truncated, extended or swapped."""
 
-    code, status, title = "blob-invalid", 500, "Invalid Blob"
+    code, title = "blob-invalid", "Invalid Blob"
 
 
 # Other local errors, never sent over HTTP
@@ -327,41 +350,77 @@ class BlobInvalidError(VerificationError):
 class UnrecognizedError(UnibusError):
     """A newer node sent an error code that this version does not know.
 
-    `status` is the one that the node sent, and decides whether to retry. `extra` has the node's code as `problem`.
+    `status` is the one that the node sent. `extra` has the node's code as `problem`.
     """
 
-    code, status, title = "unrecognized", 500, "Unrecognized Error"
+    code, title = "unrecognized", "Unrecognized Error"
+    status = 500
+
+
+class UnrecognizedUnavailableError(UnrecognizedError, UnavailableError):
+    """An unknown error code whose status says that the problem is temporary."""
 
 
 class BackupInvalidError(UnibusError):
     """A backup is modified, truncated, inconsistent, or not signed by an admin of its bus."""
 
-    code, status, title = "backup-invalid", 500, "Invalid Backup"
+    code, title = "backup-invalid", "Invalid Backup"
 
 
-class UnreachableError(UnibusError):
+class UnreachableError(UnavailableError):
     """The daemon cannot be reached or did not respond."""
 
-    code, status, title = "unreachable", 503, "Server Unreachable"
+    code, title = "unreachable", "Server Unreachable"
+
+
+class ProxyTimeoutError(UnreachableError):
+    """A proxy stopped waiting for the node."""
 
 
 class StartupError(UnibusError):
     """The daemon cannot start. The message says what to change."""
 
-    code, status, title = "startup-failed", 500, "Startup Failed"
+    code, title = "startup-failed", "Startup Failed"
 
 
 class ConfigurationError(StartupError):
     """The daemon's settings are invalid or do not fit its data directory, so another attempt would fail too."""
 
-    code, status, title = "configuration-invalid", 500, "Invalid Configuration"
+    code, title = "configuration-invalid", "Invalid Configuration"
 
 
-def _with_subclasses(base: type[UnibusError]) -> list[type[UnibusError]]:
-    return [base, *(descendant for sub in base.__subclasses__() for descendant in _with_subclasses(sub))]
+_BY_STATUS: Mapping[int, tuple[type[UnibusError], ...]] = {
+    400: (InvalidInputError, ListTooLongError, MalformedRecordError, NameInvalidError),
+    401: (SignatureMissingError, SignatureInvalidError, SignatureStaleError, NonceReplayedError, NonceUnknownError),
+    403: (UnknownUserError, WrongBusError, ForbiddenError, RecoveryCodeRequiredError, BootstrapTokenError),
+    404: (NotFoundError, InviteUnknownError),
+    408: (RequestTimeoutError,),
+    409: (HeadConflictError, UploadConflictError, InviteUsedError),
+    410: (InviteExpiredError, InviteRevokedError),
+    413: (TooLargeError, QuotaExceededError),
+    414: (UriTooLongError,),
+    422: (ConstraintError, LimitReachedError, DigestMismatchError),
+    429: (RateLimitedError,),
+    431: (HeadersTooLargeError,),
+    500: (UnibusError, DataDamagedError),
+    503: (
+        StorageUnavailableError,
+        NoQuorumError,
+        NodeOutdatedError,
+        BrokerUnavailableError,
+        TooManyConnectionsError,
+        RestoreCooldownError,
+    ),
+    504: (ServerTimeoutError,),
+}
+_STATUSES = {error.code: status for status, errors in _BY_STATUS.items() for error in errors}
+BY_CODE = {error.code: error for errors in _BY_STATUS.values() for error in errors}
+"""The errors that cross the wire. A server cannot make the client raise any other class by naming its code."""
 
 
-BY_CODE: Mapping[str, type[UnibusError]] = {error.code: error for error in _with_subclasses(UnibusError)}
+def http_status(error: UnibusError | type[UnibusError]) -> int:
+    """Return the HTTP status that an error is sent with, or 500 if it is never sent."""
+    return error.status if isinstance(error, UnrecognizedError) else _STATUSES.get(error.code, 500)
 
 
 def describe_os_error(error: OSError) -> str:
@@ -377,19 +436,6 @@ def describe_errno(error: OSError) -> str:
 def is_disk_full(error: OSError) -> bool:
     """Return whether the error means a full disk, an exhausted disk quota or a file size limit."""
     return error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
-
-
-def is_rollback(error: BaseException) -> bool:
-    """Return whether the server's logs lack records that were verified, which `unibus rollback accept` resolves.
-
-    The class does not tell: a single sender can also cause a `LogRolledBackError` or a `LogForkedError`.
-    """
-    return isinstance(error, VerificationError) and error.extra.get("rollback") is True
-
-
-def is_wrong_url(error: UnibusError) -> bool:
-    """Return whether something responded at a node's URL, but with another protocol or as another web site."""
-    return error.extra.get("wrong_url") is True
 
 
 def describe_certificate_error(error: "SSLCertVerificationError", option: str) -> str:

@@ -11,7 +11,6 @@ if TYPE_CHECKING:
     from unibus.client._http.health import fetch_health
     from unibus.client._http.nodes import is_local, parse_urls
     from unibus.client.messages import START, StartPosition, parse_position
-    from unibus.client.outages import is_outage
     from unibus.client.setup.bootstrap import create_bus
     from unibus.crypto.invites import read_token
     from unibus.crypto.nkeys import DeviceId
@@ -30,7 +29,6 @@ else:
             "unibus.client._http.health": "fetch_health",
             "unibus.client._http.nodes": "is_local parse_urls",
             "unibus.client.messages": "START StartPosition parse_position",
-            "unibus.client.outages": "is_outage",
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.crypto.invites": "read_token",
             "unibus.crypto.nkeys": "DeviceId",

@@ -1,27 +1,57 @@
-"""The exceptions that a program can catch."""
+"""The exceptions that a program can catch.
+
+An error may be an instance of an internal subclass, so test its class with `except` or `isinstance`. Its `code` names
+the exact cause.
+"""
 
 from collections.abc import Mapping
 from typing import ClassVar
 
+__all__ = [
+    "AccessError",
+    "BusRestoredError",
+    "CertificateRejectedError",
+    "ConstraintError",
+    "CursorInUseError",
+    "ForbiddenError",
+    "FrameMissingError",
+    "InvalidInputError",
+    "JobError",
+    "KeyStoreError",
+    "LimitReachedError",
+    "NoRespondersError",
+    "NotFoundError",
+    "QuotaExceededError",
+    "RateLimitedError",
+    "ReplyTimeoutError",
+    "RequestDeclinedError",
+    "RequestError",
+    "RollbackError",
+    "TooLargeError",
+    "UnavailableError",
+    "UnibusError",
+    "UnknownUserError",
+    "UpgradeRequiredError",
+    "VerificationError",
+    "WrongUrlError",
+]
+
 
 class UnibusError(Exception):
-    """Base class for all unibus errors.
+    """The base of all errors. Show the message, which says what failed and what to do.
 
     Attributes:
-        code: Stable identifier; the problem type is `urn:unibus:problem:<code>`.
-        status: HTTP status code.
-        title: Short summary of the problem type.
-        default_message: Used when the error is raised without a message. Falls back to `title`.
-        extra: Extension members of the problem details. They are visible to the client.
+        code: A stable identifier of the cause, such as `not-found`.
+        title: A short summary of the cause, such as `Not Found`.
+        extra: Details for logs. They may come from the server, and their keys are not stable.
     """
 
     code: ClassVar[str] = "internal"
-    status: int = 500
     title: ClassVar[str] = "Internal Server Error"
-    default_message: ClassVar[str] = ""
+    _default_message: ClassVar[str] = ""
 
     def __init__(self, message: str = "", /, **extra: object) -> None:
-        super().__init__(message or self.default_message or self.title)
+        super().__init__(message or self._default_message or self.title)
         self.extra: Mapping[str, object] = extra
 
     @property
@@ -31,131 +61,177 @@ class UnibusError(Exception):
 
 
 class InvalidInputError(UnibusError):
-    """A value is malformed, such as a handle, name, key or parameter."""
+    """The call cannot succeed as it is, for example because a handle or a name is malformed. Correct it."""
 
-    code, status, title = "invalid-input", 400, "Invalid Input"
-
-
-class TooLargeError(UnibusError):
-    """A payload exceeds its size limit."""
-
-    code, status, title = "too-large", 413, "Content Too Large"
+    code, title = "invalid-input", "Invalid Input"
 
 
-class UnknownUserError(UnibusError):
-    """The signer is not in the directory, or this device or its user has been revoked."""
+class TooLargeError(InvalidInputError):
+    """A payload exceeds its size limit. Send less, or upload large data as a blob."""
 
-    code, status, title = "unknown-user", 403, "Unknown User"
-    default_message = (
+    code, title = "too-large", "Content Too Large"
+
+
+class ConstraintError(InvalidInputError):
+    """The change conflicts with the current state, such as a handle that is taken. Check the state first."""
+
+    code, title = "constraint-violated", "Constraint Violated"
+
+
+class LimitReachedError(InvalidInputError):
+    """A count, such as members per room, is at its limit. Remove something first."""
+
+    code, title = "limit-reached", "Limit Reached"
+
+
+class QuotaExceededError(InvalidInputError):
+    """A storage quota is used up, or a file does not fit on the bus. Delete blobs or shorten retention."""
+
+    code, title = "quota-exceeded", "Quota Exceeded"
+
+
+class AccessError(UnibusError):
+    """The bus refuses this identity, invite or action. Retrying does not help: ask an admin or the room's owner."""
+
+    code, title = "access-denied", "Access Denied"
+
+
+class UnknownUserError(AccessError):
+    """This device or its user is revoked, or was never added. Stop, and enrol again."""
+
+    code, title = "unknown-user", "Unknown User"
+    _default_message = (
         "this identity is not an active user of the bus; ask an admin to add it, "
         "or if only this device was revoked, run `unibus recovery use` or link it again"
     )
 
 
-class ForbiddenError(UnibusError):
-    """The signer is authenticated but lacks the required permission."""
+class ForbiddenError(AccessError):
+    """The user's role does not allow the action. Ask an admin or the room's owner for another role."""
 
-    code, status, title = "forbidden", 403, "Forbidden"
-
-
-class NotFoundError(UnibusError):
-    """The resource does not exist, or the caller is not allowed to see it."""
-
-    code, status, title = "not-found", 404, "Not Found"
+    code, title = "forbidden", "Forbidden"
 
 
-class ConstraintError(UnibusError):
-    """A well-formed record violates a log rule regardless of its signer, such as a duplicate handle or member."""
+class NotFoundError(AccessError):
+    """A room, user, message or blob does not exist, or this user may not see it. Check the name and the membership."""
 
-    code, status, title = "constraint-violated", 422, "Constraint Violated"
-
-
-class LimitReachedError(UnibusError):
-    """A count limit has been reached, such as members per room."""
-
-    code, status, title = "limit-reached", 422, "Limit Reached"
+    code, title = "not-found", "Not Found"
 
 
-class QuotaExceededError(UnibusError):
-    """The storage quota of the user or the bus is exhausted."""
+class UnavailableError(UnibusError):
+    """The bus is unreachable, overloaded or out of disk space. This is the only temporary error: retry later.
 
-    code, status, title = "quota-exceeded", 413, "Quota Exceeded"
+    After a timeout the call may have taken effect, so check before repeating it.
+    """
+
+    code, title = "unavailable", "Unavailable"
+
+    @property
+    def retry_after(self) -> float | None:
+        """The seconds that the server asked to wait, at most a day, or None if it did not say."""
+        seconds = self.extra.get("retry_after")
+        return float(min(seconds, 86_400)) if isinstance(seconds, int | float) and seconds >= 0 else None
 
 
-class RateLimitedError(UnibusError):
-    """An identity or address exceeded its rate limit. `extra` has `retry_after`, in seconds."""
+class RateLimitedError(UnavailableError):
+    """This user or address exceeded a rate limit. Wait for `retry_after`, and slow down."""
 
-    code, status, title = "rate-limited", 429, "Too Many Requests"
+    code, title = "rate-limited", "Too Many Requests"
 
 
 class VerificationError(UnibusError):
-    """Base class for errors that only a faulty or malicious server or sender can cause."""
+    """The server or a sender is faulty or malicious. Do not retry: stop, keep the logs and investigate."""
 
-    code, status, title = "verification-failed", 500, "Verification Failed"
+    code, title = "verification-failed", "Verification Failed"
 
 
 class CertificateRejectedError(VerificationError):
-    """The node's TLS certificate is expired, issued for another host, or signed by an untrusted CA."""
+    """The node's TLS certificate is expired, for another host, or from an untrusted CA. Check the URL and the CA."""
 
-    code, status, title = "certificate-rejected", 500, "Certificate Rejected"
+    code, title = "certificate-rejected", "Certificate Rejected"
+
+
+class RollbackError(VerificationError):
+    """The server's logs lack records that this device has verified, so removed members may have access again.
+
+    If the operator confirms that a backup was restored, run `unibus rollback accept` and retry.
+    """
 
 
 class FrameMissingError(VerificationError):
-    """Stored frames were deleted or withheld. Later frames are still delivered.
+    """Stored messages were lost or withheld. Later ones are still delivered; ask the senders to repeat the rest."""
 
-    `extra` has `restored` if the whole bus lost data or went back in time.
+    code, title = "frame-missing", "Frames Missing"
+
+
+class BusRestoredError(FrameMissingError):
+    """The whole bus lost messages or went back in time. Positions may be used again, so discard those you saved."""
+
+
+class RequestError(UnibusError):
+    """A request to another member got no reply. The subclass says why."""
+
+    code, title = "request-failed", "Request Failed"
+
+
+class ReplyTimeoutError(RequestError):
+    """No reply arrived in time, although the member may have handled the request. Allow more time."""
+
+    code, title = "reply-timeout", "Reply Timeout"
+
+
+class NoRespondersError(RequestError):
+    """The member is not listening for requests. Start their program, or send a message, which is stored."""
+
+    code, title = "no-responders", "No Responders"
+
+
+class RequestDeclinedError(RequestError):
+    """The member declined the request. Show their reason instead of repeating it.
+
+    Attributes:
+        reason: The member's explanation, which may be empty.
     """
 
-    code, status, title = "frame-missing", 500, "Frames Missing"
+    code, title = "declined", "Request Declined"
+
+    def __init__(self, message: str = "", /, *, reason: str = "", **extra: object) -> None:
+        super().__init__(message, **extra)
+        self.reason = reason
+
+
+class WrongUrlError(UnibusError):
+    """Another web site or protocol responded at the URL. Check its scheme, port and path, and any proxy."""
+
+    code, title = "wrong-url", "Wrong URL"
 
 
 class UpgradeRequiredError(UnibusError):
-    """A newer unibus wrote a file or a token, or raised a log's level. The data is intact; upgrade to use it.
+    """A newer unibus wrote a file or a token, or raised a log's level. The data is intact; upgrade to use it."""
 
-    If only one room is affected, `extra` has its id as `room`, and its `name`.
-    """
-
-    code, status, title = "upgrade-required", 500, "Upgrade Required"
-
-
-class ReplyTimeoutError(UnibusError):
-    """A request to another member got no reply. Subclasses give the reason, if it is known."""
-
-    code, status, title = "reply-timeout", 504, "Reply Timeout"
-
-
-class NoRespondersError(ReplyTimeoutError):
-    """The requested member is not listening for requests."""
-
-    code, status, title = "no-responders", 503, "No Responders"
-
-
-class RequestDeclinedError(ReplyTimeoutError):
-    """The requested member declined to reply. `extra` has their `reason`, which may be empty."""
-
-    code, status, title = "declined", 403, "Request Declined"
+    code, title = "upgrade-required", "Upgrade Required"
 
 
 class KeyStoreError(UnibusError):
-    """An identity or secret file is missing, invalid, or readable by other users."""
+    """An identity, profile or state file is missing, invalid, or readable by others. Check the file and its disk."""
 
-    code, status, title = "key-store", 500, "Key Store Error"
+    code, title = "key-store", "Key Store Error"
 
 
 class CursorInUseError(UnibusError):
-    """Another reader is using this durable cursor."""
+    """Another reader is using this durable cursor. Stop it, or choose another name."""
 
-    code, status, title = "cursor-in-use", 409, "Cursor In Use"
+    code, title = "cursor-in-use", "Cursor In Use"
 
 
 class JobError(UnibusError):
-    """Raised by a queue's handler to fail a job with this message, and without a traceback in the log.
+    """Raise this in a queue's handler to fail the job with a message, and without a traceback in the log.
 
     Attributes:
         retry: Whether the job may use its remaining attempts.
     """
 
-    code, status, title = "job-failed", 500, "Job Failed"
+    code, title = "job-failed", "Job Failed"
 
     def __init__(self, message: str = "", /, *, retry: bool = True, **extra: object) -> None:
         super().__init__(message, **extra)

@@ -14,16 +14,16 @@ import pytest
 from scripts import cli_reference
 
 from tests.integration.server.services.harness import open_services
+from tests.support.errors import ALL_BY_CODE
 from tests.support.node_options import node_options
 from tests.support.paths import ROOT
-from unibus._errors import BY_CODE
+from unibus._errors import BY_CODE, http_status
 from unibus.client._signals import rules
 from unibus.crypto import frames, httpsig
 from unibus.crypto.encoding import transcript
-from unibus.errors import UnibusError
+from unibus.errors import VerificationError
 from unibus.model import bodies, records, subjects
 from unibus.model.api import schemas
-from unibus.model.api.problem import from_problem, to_problem
 from unibus.model.bodies import MAX_ROOM_MEMBERS
 from unibus.model.names import is_valid_room_name
 from unibus.server.broker.auth import authorizer
@@ -68,21 +68,14 @@ def code_spans(text: str) -> set[str]:
     return set(re.findall(r"`([^`]+)`", text))
 
 
-def is_wire_error(error: type[UnibusError]) -> bool:
-    """Return whether the error survives a round trip through problem details."""
-    problem = json.dumps(to_problem(error())).encode()
-    return type(from_problem(error.status, problem)) is error
-
-
 def test_problem_table() -> None:
     documented = {row[0].strip("`"): (int(row[1]), row[2]) for row in rows("Problems")}
-    assert documented == {code: (error.status, error.title) for code, error in BY_CODE.items() if is_wire_error(error)}
+    assert documented == {code: (http_status(error), error.title) for code, error in BY_CODE.items()}
 
 
 def test_verification_error_table() -> None:
     documented = set().union(*(code_spans(row[1]) for row in rows("Client verification")))
-    base = BY_CODE["verification-failed"]
-    assert documented == {code for code, error in BY_CODE.items() if issubclass(error, base)}
+    assert documented == {code for code, error in ALL_BY_CODE.items() if issubclass(error, VerificationError)}
 
 
 async def test_metric_table(tmp_path: Path) -> None:

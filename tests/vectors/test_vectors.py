@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from tests.support.builders import reduce_room, seal_chunks
+from tests.support.errors import ALL_BY_CODE
 from tests.vectors.blobs import plaintext
 from tests.vectors.generate import HERE, vectors
-from unibus._errors import BY_CODE
 from unibus.client._blobs.manifests import validate_manifest
 from unibus.crypto import nkeys
 from unibus.crypto.blobs import CHUNK_BYTES, BlobDecryptor, sealed_size
@@ -64,7 +64,7 @@ def head(case: Case) -> Head:
 
 
 def raises_code(error: str) -> Any:
-    return pytest.raises(BY_CODE[error])
+    return pytest.raises(ALL_BY_CODE[error])
 
 
 def test_files_match_generator() -> None:
@@ -315,7 +315,7 @@ def test_manifests(case: Case) -> None:
     view = BlobView(id=valid["blob"], size=sealed_size(5), uploader=valid["sender"], stored_at=0, manifest=frame)
     content = FrameContent(0, users.head, users.head, (bytes.fromhex(case["json_hex"]),))
     if "error" in case:
-        with pytest.raises(BY_CODE[case["error"]], match=r"malformed|newer"):
+        with pytest.raises(ALL_BY_CODE[case["error"]], match=r"malformed|newer"):
             validate_manifest(view, content, users, lambda *_: None)
     else:
         assert validate_manifest(view, content, users, lambda *_: None).name == case["fields"]["name"]

@@ -18,8 +18,8 @@ from aiohttp.typedefs import Handler
 from pydantic import ValidationError
 from yarl import URL
 
-from unibus._errors import StartupError, describe_errno, is_rollback
-from unibus.errors import InvalidInputError, UnibusError
+from unibus._errors import StartupError, describe_errno, http_status
+from unibus.errors import InvalidInputError, RollbackError, UnavailableError, UnibusError
 
 KEEPALIVE_INTERVAL = 15.0  # seconds
 SHUTDOWN_TIMEOUT = 5.0  # seconds that requests in flight get to finish
@@ -114,8 +114,10 @@ async def error_middleware(
                 request.transport.abort()
             return web.Response(status=500)
         if isinstance(error, UnibusError):
-            status = error.status
-            if is_rollback(error):
+            status = http_status(error)
+            if status == 500 and isinstance(error, UnavailableError):  # it arose here, so it has no status of its own
+                status = 503
+            if isinstance(error, RollbackError):
                 _log.warning("%s", error.message)
                 status = 503  # callers should retry, because the request succeeds once the rollback is accepted
             return respond(status, error.code, error.message)

@@ -25,5 +25,7 @@ def ask(prompt: str, accept: Callable[[str], T], *, secret: bool = False) -> T:
         try:
             return accept(click.prompt(prompt, hide_input=secret, err=True))
         except InvalidInputError as error:
+            if error.code != InvalidInputError.code:  # such as a limit, which another answer would reach too
+                raise
             print_note(sanitize(error.message))
     return accept(click.prompt(prompt, hide_input=secret, err=True))

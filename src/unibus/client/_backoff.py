@@ -6,8 +6,6 @@ from collections.abc import Callable, Generator
 
 wait_log = logging.getLogger("unibus.client.waits")
 """Logs, at INFO level, why an operation is taking longer than usual."""
-TRANSIENT_STATUSES = frozenset({429, 503, 504})
-"""HTTP statuses that are worth a retry. No `VerificationError` has one of them."""
 
 
 def backoff_delays(

@@ -13,12 +13,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from unibus._errors import (
-    BrokerUnavailableError,
     NodeOutdatedError,
-    NoQuorumError,
     UnreachableError,
-    is_rollback,
-    is_wrong_url,
 )
 from unibus._util.tasks import BackgroundTasks, wait_first
 from unibus._util.versions import FileFormat
@@ -31,7 +27,7 @@ from unibus.client._queues.queue import check_queue_name
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, bookmark_after
-from unibus.client.outages import is_outage, retry_outages
+from unibus.client.outages import retry_outages
 from unibus.client.room import Room
 from unibus.errors import (
     CursorInUseError,
@@ -39,10 +35,13 @@ from unibus.errors import (
     InvalidInputError,
     JobError,
     NotFoundError,
+    RollbackError,
+    UnavailableError,
     UnibusError,
     UnknownUserError,
     UpgradeRequiredError,
     VerificationError,
+    WrongUrlError,
 )
 from unibus.model.names import HANDLE
 
@@ -51,7 +50,6 @@ RECOVERY_SECONDS = 5.0
 """A room that failed counts as served again once a retry has run for this long."""
 _FATAL_ERRORS = (UnknownUserError, CursorInUseError)
 _FIRST_RUN = FileFormat("first-run file", "the bot skips the commands that were sent while it was stopped")
-_OUTAGE_ERRORS = (UnreachableError, BrokerUnavailableError, NoQuorumError)
 
 _Handler = Callable[..., Coroutine[Any, Any, Any]]
 _RoomTask = Callable[[Room], Coroutine[Any, Any, None]]
@@ -230,9 +228,9 @@ class Bot:
                         _record_first_run, settings.state_path, self._name, started
                     )
                     await self._workers.run(self._follow_rooms(on_ready))
-            except UnibusError as error:
-                if has_connected and is_wrong_url(error):
-                    raise UnreachableError(error.message) from error  # see `_is_temporary`
+            except WrongUrlError as error:
+                if has_connected:  # some proxies respond with 404 while the node is stopped
+                    raise UnreachableError(error.message) from error
                 raise
             finally:
                 self._client, self._workers = None, _Workers()
@@ -294,9 +292,11 @@ class Bot:
                 rooms.append(await self.client.room(name))
             except UnibusError as error:
                 is_closed = isinstance(error, NodeOutdatedError) and "room" in error.extra  # not the whole bus
-                if isinstance(error, _FATAL_ERRORS) or (_is_temporary(error) and not is_closed):
+                if not is_closed and isinstance(
+                    error, (*_FATAL_ERRORS, UnavailableError, WrongUrlError, RollbackError)
+                ):
                     raise
-                if is_closed or isinstance(error, VerificationError | UpgradeRequiredError):
+                if is_closed or isinstance(error, VerificationError | UpgradeRequiredError) or error.code == "internal":
                     errors[name] = error
                 else:
                     level = logging.WARNING if isinstance(error, NotFoundError) else logging.ERROR
@@ -414,10 +414,10 @@ class Bot:
         try:
             async with asyncio.timeout(self._handler_timeout):
                 await handler(*arguments)
-        except _OUTAGE_ERRORS:
+        except (UnavailableError, WrongUrlError, RollbackError):  # not the handler's fault, so it runs again
             raise
-        except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
-            if is_rollback(error) or ((task := asyncio.current_task()) is not None and task.cancelling()):
+        except (Exception, asyncio.CancelledError, SystemExit):  # argparse exits on a mistyped command
+            if (task := asyncio.current_task()) is not None and task.cancelling():
                 raise
             log.exception("the handler for %s failed", label)
             return False
@@ -478,9 +478,9 @@ class _Workers:
                 log.warning("stopped serving %s: %s", room.name, error.message)
                 continue
             except Exception as error:  # whatever a room causes must not reach the others
-                if is_rollback(error):  # concerns the whole bus, so `serve` waits for it
+                if isinstance(error, RollbackError):  # concerns the whole bus, so `serve` waits for it
                     raise
-                if isinstance(error, UnibusError) and _is_temporary(error):
+                if isinstance(error, UnavailableError | WrongUrlError):
                     self._failing.discard(key)
                     log.warning("%s: %s; retrying", room.name, error.message)
                 else:
@@ -495,11 +495,6 @@ class _Workers:
             await asyncio.sleep(next(delays))
         self._running.remove(key)
         self._failing.discard(key)
-
-
-def _is_temporary(error: UnibusError) -> bool:
-    """Return whether a connected bot should retry. Some proxies respond with 404 while the node is stopped."""
-    return is_outage(error) or is_wrong_url(error)
 
 
 def _explain_earlier(message: Message, first_run: datetime, joined: datetime) -> str | None:

@@ -9,7 +9,6 @@ from typing import BinaryIO, Unpack
 
 from pydantic import ValidationError
 
-from unibus._errors import is_rollback
 from unibus.client._blobs.blobs import RoomBlobs, ignore_progress
 from unibus.client._blobs.manifests import Blob
 from unibus.client._blobs.upload import TransferProgress
@@ -46,7 +45,7 @@ from unibus.client.messages import (
 )
 from unibus.client.values import Retention
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import InvalidInputError, NotFoundError, VerificationError
+from unibus.errors import InvalidInputError, NotFoundError, RollbackError, VerificationError
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.room.rules import check_may_delete
 
@@ -387,7 +386,7 @@ class Room:
     async def _wait_out_rollback(
         self, error: VerificationError, on_rollback: Callable[[VerificationError], None] | None
     ) -> None:
-        if on_rollback is None or not is_rollback(error):
+        if on_rollback is None or not isinstance(error, RollbackError):
             raise error
         on_rollback(error)
         await self._context.replica.wait_out_rollback(self.id)

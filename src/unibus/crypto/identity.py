@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from unibus._errors import MalformedRecordError
 from unibus._util.versions import check_prefix, check_version
 from unibus.crypto import jws, nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_json, load_signed_json, unb64u
@@ -150,7 +149,7 @@ def read_card(text: str) -> PublicKeyBundle:
     try:
         verified = jws.verify_compact(text.encode("ascii", "replace"), CARD_TYP)
         payload = load_signed_json(verified.payload)
-    except (MalformedRecordError, InvalidInputError) as error:
+    except InvalidInputError as error:
         raise InvalidInputError(
             f"invalid identity card: {error}; ask its owner to run `unibus identity show --card`"
         ) from error

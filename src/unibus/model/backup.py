@@ -17,7 +17,7 @@ from typing import Annotated, Final, Literal
 
 from pydantic import AfterValidator, ConfigDict, Field, TypeAdapter, ValidationError
 
-from unibus._errors import BackupInvalidError, MalformedRecordError
+from unibus._errors import BackupInvalidError
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, dump_json, load_json
 from unibus.crypto.nkeys import DeviceId, SigningKey
@@ -205,5 +205,5 @@ def read_signature(token: bytes) -> tuple[DeviceId, BackupSignature]:
             case {"v": int(version)} if version > 1:
                 raise newer_backup_error(f"signature version {version}")
         return DeviceId(verified.signer), BackupSignature.model_validate(fields, extra="ignore")
-    except (MalformedRecordError, InvalidInputError, ValidationError) as error:
+    except (InvalidInputError, ValidationError) as error:
         raise BackupInvalidError("invalid signature on the backup: the file was altered or damaged") from error

@@ -10,6 +10,7 @@ from tests.support.cluster import Cluster
 from tests.support.devices import race_recovery, stage_theft
 from tests.support.internals import directory_of
 from unibus import Client, connect
+from unibus._errors import http_status
 from unibus.admin import new_recovery_code
 from unibus.crypto.recovery import recovery_identity
 from unibus.errors import UnknownUserError
@@ -53,7 +54,7 @@ async def test_revocation_is_effective_on_every_node(shared_cluster: Cluster, fi
         assert (await cluster["n2"].health())["broker"]["consumers"] == 0
 
         for node in cluster.nodes:
-            for device, status in ((theft.thief, UnknownUserError.status), (theft.owner, 200)):
+            for device, status in ((theft.thief, http_status(UnknownUserError)), (theft.owner, 200)):
                 assert await CapturedRequest.create(device.identity, cluster.bus_id).send(session, node.url) == status
                 assert await can_log_in(cluster, node.spec.nats_port, device) == (status == 200)
         await theft.admin_room.send("after")

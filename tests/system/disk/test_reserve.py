@@ -89,19 +89,19 @@ async def check_revocations(connect: Connect, disks: list[Path]) -> None:
             flood.rotate,
             ada.admin.invite_user,
         ):
-            with pytest.raises(QuotaExceededError, match="low on disk space"):
+            with pytest.raises(StorageUnavailableError, match="low on disk space"):
                 await write()
         await ops.set_retention(max_age=3600, max_bytes=None)
-        with pytest.raises(QuotaExceededError, match="low on disk space"):
+        with pytest.raises(StorageUnavailableError, match="low on disk space"):
             await ops.set_retention(max_age=7200, max_bytes=MIB)
 
         await set_free((REPAIR + CLEANUP) / 2)
-        with pytest.raises(QuotaExceededError, match="low on disk space"):
+        with pytest.raises(StorageUnavailableError, match="low on disk space"):
             await ops.set_retention(max_age=1800, max_bytes=None)
         await ops.remove("eve")
 
         await set_free(REPAIR * 0.9)
-        with pytest.raises(QuotaExceededError, match="low on disk space"):
+        with pytest.raises(StorageUnavailableError, match="low on disk space"):
             await ops.remove("bob")
         await ada.admin.revoke_user("mallory")
     async with connect("ada") as ada, connect("bob") as bob:

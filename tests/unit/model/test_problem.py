@@ -6,40 +6,62 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unibus._errors import BY_CODE, HeadConflictError, UnreachableError, UnrecognizedError
-from unibus.errors import NotFoundError, ReplyTimeoutError, TooLargeError, UnibusError, VerificationError
+from tests.support.errors import ALL_BY_CODE
+from unibus._errors import (
+    BY_CODE,
+    BackupInvalidError,
+    HeadConflictError,
+    ProxyTimeoutError,
+    StartupError,
+    UnreachableError,
+    UnrecognizedError,
+    http_status,
+)
+from unibus.errors import (
+    AccessError,
+    CursorInUseError,
+    JobError,
+    KeyStoreError,
+    NotFoundError,
+    RequestError,
+    TooLargeError,
+    UnavailableError,
+    UnibusError,
+    UpgradeRequiredError,
+    VerificationError,
+    WrongUrlError,
+)
 from unibus.model.api.problem import MAX_DETAIL_LENGTH, from_problem, plain_problem, to_problem
 
-CLIENT_ONLY_CODES = {
-    code for code, error_type in BY_CODE.items() if issubclass(error_type, VerificationError | ReplyTimeoutError)
-} | {
-    "backup-invalid",
-    "check-incomplete",
-    "configuration-invalid",
-    "cursor-in-use",
-    "job-failed",
-    "key-store",
-    "startup-failed",
-    "unreachable",
-    "unrecognized",
-    "upgrade-required",
-}
+CLIENT_ONLY = (VerificationError, RequestError, WrongUrlError, UpgradeRequiredError, KeyStoreError, CursorInUseError)
 
 
-@pytest.mark.parametrize("code", sorted(set(BY_CODE) - CLIENT_ONLY_CODES))
+@pytest.mark.parametrize("code", BY_CODE)
 def test_round_trip(code: str) -> None:
     error = BY_CODE[code]("what is wrong", sequence=7, hash="ab")
     problem = to_problem(error)
     assert problem["type"] == f"urn:unibus:problem:{code}"
-    parsed = from_problem(error.status, json.dumps(problem).encode())
+    parsed = from_problem(http_status(error), json.dumps(problem).encode())
     assert type(parsed) is type(error)
     assert (parsed.message, dict(parsed.extra)) == ("what is wrong", {"sequence": 7, "hash": "ab"})
 
 
-@pytest.mark.parametrize("code", sorted(CLIENT_ONLY_CODES))
+@pytest.mark.parametrize("code", ALL_BY_CODE)
 def test_server_cannot_send_client_only_errors(code: str) -> None:
-    parsed = from_problem(500, json.dumps(to_problem(BY_CODE[code]("your key file is unsafe"))).encode())
-    assert type(parsed) is UnibusError
+    problem = {"type": f"urn:unibus:problem:{code}", "rollback": True, "wrong_url": True, "restored": True}
+    parsed = from_problem(500, json.dumps(problem).encode())
+    assert not isinstance(parsed, (*CLIENT_ONLY, JobError, StartupError, BackupInvalidError, UnreachableError))
+
+
+@pytest.mark.parametrize("error", BY_CODE.values())
+def test_status_agrees_with_the_class(error: type[UnibusError]) -> None:
+    assert issubclass(error, UnavailableError) == (http_status(error) in {408, 429, 503, 504})
+    assert issubclass(error, AccessError) or http_status(error) not in {401, 403, 404, 410}
+
+
+@pytest.mark.parametrize(("sent", "seconds"), [(2, 2.0), (10**9, 86_400.0), (-1, None), ("2", None), (None, None)])
+def test_retry_after(sent: object, seconds: float | None) -> None:
+    assert UnavailableError(retry_after=sent).retry_after == seconds
 
 
 def test_extra_cannot_override_standard_members() -> None:
@@ -55,7 +77,7 @@ def test_extra_cannot_override_standard_members() -> None:
     ("status", "body", "error_type", "message"),
     [
         (502, b"<html>bad gateway</html>", UnreachableError, "the server returned HTTP 502"),
-        (504, b"", UnreachableError, "the server returned HTTP 504"),
+        (504, b"", ProxyTimeoutError, "the server returned HTTP 504"),
         (503, b'{"detail": "back at noon"}', UnibusError, "back at noon"),
         (500, b"", UnibusError, "the server returned HTTP 500 without details"),
         (200, b"[1, 2]", UnibusError, "the server returned HTTP 200 without details"),

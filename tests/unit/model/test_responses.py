@@ -4,13 +4,12 @@ import json
 
 import pytest
 
-from unibus._errors import NoQuorumError
+from unibus._errors import NoQuorumError, http_status
 from unibus.client._http.nodes import parse_url
-from unibus.client.outages import is_outage
 from unibus.client.setup.doctor import _check_http
 from unibus.deploy.health import parse_health
 from unibus.deploy.posture import NodeReport, find_faults
-from unibus.errors import InvalidInputError
+from unibus.errors import InvalidInputError, UnavailableError
 from unibus.model.api.damage import DamageReport
 from unibus.model.api.health import BriefHealth, Health, PublicHealth
 from unibus.model.api.problem import from_embedded_problem, from_error_reply, to_error_reply
@@ -70,8 +69,8 @@ def test_unknown_code_in_a_reply_or_stream(sent: object, status: int) -> None:
         from_embedded_problem({"type": "urn:unibus:problem:frozen", "detail": "later", "status": sent}),
     ):
         assert error is not None
-        assert (error.message, error.status, error.extra["problem"]) == ("later", status, "frozen")
-        assert is_outage(error) == (status == 503)
+        assert (error.message, http_status(error), error.extra["problem"]) == ("later", status, "frozen")
+        assert isinstance(error, UnavailableError) == (status == 503)
 
 
 def test_error_reply_has_a_status() -> None:

@@ -7,9 +7,8 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import TypeVar
 
 from unibus import Client, Room
-from unibus._errors import UnreachableError
-from unibus._facade import is_outage
-from unibus.errors import UnibusError
+from unibus._errors import UnreachableError, http_status
+from unibus.errors import RollbackError, UnavailableError, UnibusError
 
 _UNAVAILABLE_STATUSES = {401, 408, 503, 504}  # from the bus; callers do not retry a 4xx, and it is not their fault
 _log = logging.getLogger(__name__)
@@ -33,9 +32,7 @@ class Bus:
         async with self._stack:
             try:
                 await self.client()
-            except UnibusError as error:
-                if not is_outage(error):
-                    raise
+            except (UnavailableError, RollbackError) as error:
                 _log.warning("%s; responding with 503 until the bus is reachable", error.message)
             yield
 
@@ -59,7 +56,7 @@ class Bus:
         except TimeoutError as error:
             raise UnreachableError(f"the bus did not respond within {self._timeout:g} s; run unibus health") from error
         except UnibusError as error:
-            if error.status in _UNAVAILABLE_STATUSES:
+            if http_status(error) in _UNAVAILABLE_STATUSES:
                 raise UnreachableError(error.message, **error.extra) from error
             raise
 

@@ -14,6 +14,7 @@ from unibus import Message, Position, RejectedFrame, Room
 from unibus._facade import START
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.gateway.events import Since
+from unibus.errors import BusRestoredError
 
 MAX_BACKLOG = 100  # messages per room for `since=all`
 PASS_INTERVAL = 0.2  # seconds per room between passes; the server limits how often a user may start reading
@@ -45,7 +46,7 @@ class Feed:
         rewinds: list[Position] = []
 
         def notice_restore(rejection: RejectedFrame) -> None:
-            if rejection.error.extra.get("restored"):  # from a disk snapshot, so positions are used again
+            if isinstance(rejection.error, BusRestoredError):  # from a disk snapshot, so positions are used again
                 latest[rejection.room_id] = Position(rejection.sequence, -1)
                 rewinds.append(latest[rejection.room_id])
                 on_rejected(rejection)

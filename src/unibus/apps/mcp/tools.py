@@ -162,7 +162,7 @@ class Tools:
         try:
             reply, declined = (await target.request(handle, text, timeout=timeout)).decode(errors="replace"), False
         except RequestDeclinedError as error:
-            reply, declined = str(error.extra.get("reason", "")), True
+            reply, declined = error.reason, True
         content, reply_id = Content(handle=handle, sender=sender, text=reply), secrets.token_hex(4)
         _put_bounded(self._replies, reply_id, content)
         return results.excerpt(Reply, content, 0, f'read_reply(reply_id="{reply_id}")', declined=declined)

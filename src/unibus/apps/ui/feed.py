@@ -14,7 +14,7 @@ from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.messages import ID_HEADER, is_incoming, plain_text
 from unibus.apps.ui.views.state import DeletionView, RoomView
-from unibus.errors import NotFoundError, UnknownUserError
+from unibus.errors import BusRestoredError, NotFoundError, UnknownUserError
 
 PAGE_SIZE = 50
 RETRY_INTERVAL = 2.0  # seconds
@@ -93,7 +93,7 @@ class RoomFeed:
 
     def _on_rejected(self, rejection: RejectedFrame) -> None:
         self._warnings.report(rejection.error, self.room.name)
-        if rejection.error.extra.get("restored"):  # new messages may get the positions of the lost ones
+        if isinstance(rejection.error, BusRestoredError):  # new messages may get the positions of the lost ones
             while self._recent and self._last.sequence >= rejection.sequence:
                 self._recent.pop()
                 self._timeline = secrets.token_hex(8)

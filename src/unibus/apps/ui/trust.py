@@ -48,13 +48,13 @@ class Warnings:
 
     def report(self, error: errors.UnibusError, room: str = "") -> None:
         """Add a warning if `error` means that the server or a sender cannot be trusted, or that an upgrade is due."""
-        if _errors.is_rollback(error):  # one cause, however many rooms it affects
+        if isinstance(error, errors.RollbackError):  # one cause, however many rooms it affects
             self.rolled_back = True
             self._add(_ROLLBACK_TITLE, _ROLLBACK_ADVICE, error)
             return
         for kinds, title, advice in _ADVICE:
             if isinstance(error, kinds):
-                whole_bus = not room or error.extra.get("restored")
+                whole_bus = not room or isinstance(error, errors.BusRestoredError)
                 self._add(title if whole_bus else f"{title} in {room}", advice, error)
                 return
 

@@ -26,7 +26,7 @@ from unibus.cli.output import (
     with_global_options,
 )
 from unibus.cli.users.invite import parse_time
-from unibus.errors import InvalidInputError
+from unibus.errors import BusRestoredError, InvalidInputError
 
 if TYPE_CHECKING:
     from unibus import Client, Message, Position, RejectedFrame, Room, Signal, UnibusError
@@ -171,7 +171,7 @@ async def _read_from_last(room: "Room", last: int, *, follow: bool) -> "AsyncGen
         _report_rejected(rejection)
 
     def report_new(rejection: "RejectedFrame") -> None:
-        if rejection.sequence > reported_through or rejection.error.extra.get("restored"):
+        if rejection.sequence > reported_through or isinstance(rejection.error, BusRestoredError):
             _report_rejected(rejection)
 
     fetch = partial(room.history, last, on_rejected=report)

@@ -21,10 +21,8 @@ from unibus.cli.users import join, recovery
 from unibus.cli.users.invite import address_options, close_stdout, print_invite
 from unibus.cli.users.revocation import finish_review, format_rooms, review_fields, review_options, run_review
 from unibus.errors import (
-    ConstraintError,
     ForbiddenError,
     InvalidInputError,
-    LimitReachedError,
     NotFoundError,
     UnibusError,
 )
@@ -104,6 +102,8 @@ def _approve(cli: CliContext, token: "InviteToken", name: str) -> "Device":
         cli.run_with_client(lambda client: client.devices.wait_for_request(token))
         return ask("Digits shown on the new machine", approve)
     except InvalidInputError as error:
+        if error.code != InvalidInputError.code:  # a subclass, which is not about the digits
+            raise
         raise InvalidInputError(
             f"no device was added, because the digits were missing or wrong: run unibus device add {name} again. "
             "if you typed them correctly, someone else has used the token"
@@ -119,7 +119,7 @@ def _add_file(cli: CliContext, name: str, path: Path) -> None:
             return await client.devices.add(
                 name, (unibus.profiles.new_identity if is_new else unibus.profiles.load_identity)(path)
             )
-        except (InvalidInputError, ConstraintError, ForbiddenError, LimitReachedError):
+        except (InvalidInputError, ForbiddenError):
             if is_new:  # after any other error it may have been added, and the next attempt needs the file
                 path.unlink()  # noqa: ASYNC240 - nothing else runs on the event loop
             raise

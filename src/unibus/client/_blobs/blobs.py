@@ -15,6 +15,7 @@ from typing import BinaryIO
 
 from yarl import URL
 
+from unibus._errors import ProxyTimeoutError
 from unibus.client._blobs.download import download_blob, stream_blob
 from unibus.client._blobs.manifests import Blob, manifest_envelope, open_manifest, seal_manifest, validate_manifest
 from unibus.client._blobs.parts import PartBuilder
@@ -26,7 +27,6 @@ from unibus.client._blobs.upload import (
     BlobUploader,
     TransferProgress,
     blob_path,
-    is_proxy_timeout,
 )
 from unibus.client._context import ClientContext
 from unibus.client._http.api import JSON_HEADERS
@@ -189,7 +189,7 @@ class RoomBlobs:
                 # the server has discarded the upload, and a retry would only report "upload not found".
                 if not api.is_resumable(error):
                     raise
-                if not is_proxy_timeout(error):
+                if not isinstance(error, ProxyTimeoutError):
                     break
             await asyncio.sleep(1)
         await api.call(BlobView, "POST", target, body)

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Callable
 import aiohttp
 from yarl import URL
 
-from unibus._errors import UnreachableError, UploadConflictError
+from unibus._errors import ProxyTimeoutError, UnreachableError, UploadConflictError
 from unibus._util.tasks import cancel_tasks, resolve_future
 from unibus.client._backoff import backoff_delays
 from unibus.client._blobs.parts import MAX_UNACKED_PARTS, Part, PartBuilder
@@ -38,11 +38,6 @@ TransferProgress = Callable[[int, int], None]
 def blob_path(room: str, blob: str, suffix: str = "") -> URL:
     """Return the URL path of a blob or one of its sub-resources."""
     return URL(f"/v1/rooms/{room}/blobs/{blob}{suffix}")
-
-
-def is_proxy_timeout(error: UnibusError) -> bool:
-    """Return whether a proxy stopped waiting. A node that has restarted may still be hashing the upload."""
-    return "proxy_timeout" in error.extra
 
 
 class BlobUploader:
@@ -86,7 +81,7 @@ class BlobUploader:
         if isinstance(error, TooLargeError) and not self._sliced:
             self._sliced, self._max_unacked = True, 0
             return True
-        if is_proxy_timeout(error):
+        if isinstance(error, ProxyTimeoutError):  # a node that has restarted may still be hashing the upload
             self._stall_timeout = PART_SECONDS
         if isinstance(error, UploadConflictError):  # a load balancer may send pipelined parts to different nodes
             self._max_unacked = max(0, self._max_unacked - 1)

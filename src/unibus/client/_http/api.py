@@ -19,14 +19,14 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus._errors import LogRolledBackError, NonceReplayedError, ServerTimeoutError, UnreachableError, WrongBusError
-from unibus.client._backoff import TRANSIENT_STATUSES, wait_log
+from unibus.client._backoff import wait_log
 from unibus.client._http.bus_id import uninitialized_node_error
 from unibus.client._http.failover import CONNECT_TIMEOUT, READ_TIMEOUT, FailureKind, RetryState, classify_failure
 from unibus.client._http.nodes import NodePool, parse_urls
 from unibus.client._http.session import PrehashedBody, SignedSession, describe_response, read_body
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import NotFoundError, RateLimitedError, UnibusError, VerificationError
+from unibus.errors import NotFoundError, RateLimitedError, UnavailableError, UnibusError, VerificationError
 from unibus.model.api.health import Health
 from unibus.model.api.problem import printable
 from unibus.model.api.response import Response
@@ -303,7 +303,7 @@ class ControlApi:
     def is_resumable(self, error: UnibusError) -> bool:
         """Return whether a transfer should be resumed after `error`."""
         transient = isinstance(error, UnreachableError | NonceReplayedError | RateLimitedError)
-        return transient or (self.nodes.can_fail_over and error.status in TRANSIENT_STATUSES)
+        return transient or (self.nodes.can_fail_over and isinstance(error, UnavailableError))
 
     async def _with_failover(
         self, attempt: Callable[[URL, aiohttp.ClientTimeout | None], Awaitable[T]], pinned_node: URL | None = None

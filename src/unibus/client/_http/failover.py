@@ -16,11 +16,11 @@ from unibus._errors import (
     SignatureStaleError,
     UnreachableError,
     WrongBusError,
-    is_wrong_url,
+    http_status,
 )
-from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._backoff import backoff_delays
 from unibus.client._http.nodes import NodePool
-from unibus.errors import CertificateRejectedError, RateLimitedError, UnibusError, VerificationError
+from unibus.errors import CertificateRejectedError, RateLimitedError, UnavailableError, UnibusError, VerificationError
 
 CONNECT_TIMEOUT = 2.0
 READ_TIMEOUT = 4.0
@@ -54,9 +54,9 @@ def classify_failure(error: UnibusError) -> FailureKind:
             return FailureKind.FINAL
         case NonceReplayedError():
             return FailureKind.TRANSIENT  # each attempt has a new nonce, so the transport duplicated the request
-    if error.status in TRANSIENT_STATUSES and not is_wrong_url(error):
+    if isinstance(error, UnavailableError):
         return FailureKind.TRANSIENT
-    return FailureKind.NODE_FAULT if error.status >= 500 else FailureKind.FINAL
+    return FailureKind.NODE_FAULT if http_status(error) >= 500 else FailureKind.FINAL
 
 
 class RetryState:
@@ -75,7 +75,7 @@ class RetryState:
         if self.best_error is None or kind is FailureKind.FINAL or _rank(error) >= _rank(self.best_error):
             self.best_error = error
         if not self._nodes.can_fail_over:
-            retry = kind is FailureKind.TRANSIENT and error.status in TRANSIENT_STATUSES
+            retry = kind is FailureKind.TRANSIENT and isinstance(error, UnavailableError)
             return max(next(self._backoff), _retry_after(error)) if retry else None
         if kind is FailureKind.FINAL:
             return None
@@ -98,5 +98,4 @@ def _rank(error: UnibusError) -> int:
 
 
 def _retry_after(error: UnibusError) -> float:
-    seconds = error.extra.get("retry_after")
-    return seconds if isinstance(seconds, int | float) and seconds > 0 else 0.0
+    return (error.retry_after or 0.0) if isinstance(error, UnavailableError) else 0.0

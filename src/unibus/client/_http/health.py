@@ -17,7 +17,7 @@ from unibus.client._http.nodes import format_url, parse_urls
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.session import connection_error, describe_response, new_session, read_body
 from unibus.crypto.identity import Identity
-from unibus.errors import ForbiddenError, UnibusError, VerificationError
+from unibus.errors import ForbiddenError, UnibusError, VerificationError, WrongUrlError
 from unibus.model.api.health import BriefHealth, Health, PublicHealth
 from unibus.model.api.problem import GATEWAY_STATUSES
 
@@ -83,7 +83,7 @@ async def fetch_public_health(url: str, timeout: float, tls: ssl.SSLContext | No
     """Return the first node that responds, and its `/healthz`."""
     *others, last = parse_urls(url)
     for node in others:
-        with contextlib.suppress(UnreachableError):
+        with contextlib.suppress(UnreachableError, WrongUrlError):
             return node, await _fetch(node, timeout, tls)
     return last, await _fetch(last, timeout, tls)
 

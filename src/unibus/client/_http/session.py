@@ -18,7 +18,6 @@ import aiohttp
 from yarl import URL
 
 from unibus._errors import NonceUnknownError, RestoreCooldownError, UnreachableError, UnrecognizedError, describe_errno
-from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._http.nodes import MAX_NODES, endpoint_url
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.server_nonces import ServerNonceCache
@@ -26,9 +25,15 @@ from unibus.client._http.tls import certificate_error
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER, sign
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import CertificateRejectedError, RateLimitedError, UnibusError, VerificationError
+from unibus.errors import (
+    RateLimitedError,
+    UnavailableError,
+    UnibusError,
+    VerificationError,
+    WrongUrlError,
+)
 from unibus.model.api.client_header import CLIENT_HEADER
-from unibus.model.api.problem import from_problem, printable
+from unibus.model.api.problem import UNAVAILABLE_STATUSES, from_problem, printable
 
 CLOSED_MESSAGE = "the connection to the bus is closed"
 MAX_RESPONSE_BYTES = 64 * 2**20
@@ -40,7 +45,7 @@ _NOT_TLS = {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"}  # OpenSSL's reasons
 _RETRY_AFTER = re.compile(r"[0-9]{1,9}")
 
 
-def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> UnreachableError | CertificateRejectedError:
+def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> UnibusError:
     """Convert a connection failure to an error that names the likely cause."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         verify_error = error.certificate_error
@@ -66,22 +71,22 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> Unreacha
         )
     if isinstance(cause, ssl.SSLError):
         detail = (cause.reason or str(cause)).replace("_", " ").lower()
-        return UnreachableError(
-            f"TLS handshake with {str(url).rstrip('/')} failed: {detail}; if the node has no TLS, use http://",
-            wrong_url=cause.reason in _NOT_TLS,
+        return (WrongUrlError if cause.reason in _NOT_TLS else UnreachableError)(
+            f"TLS handshake with {str(url).rstrip('/')} failed: {detail}; if the node has no TLS, use http://"
         )
-    hint, extra = "is the daemon (unibus-membershipd) running there?", {}
+    kind: type[UnibusError] = UnreachableError
+    hint = "is the daemon (unibus-membershipd) running there?"
     if disconnected:
         reason = "connection closed by the server"
         hint += " if it has TLS, use https://"
     elif isinstance(cause, OSError):
         reason = describe_errno(cause) or "timed out"  # TimeoutError has no message
     elif isinstance(cause, aiohttp.ClientResponseError):  # its message would include the raw response
-        reason, extra = "the response is not HTTP", {"wrong_url": True}
+        reason, kind = "the response is not HTTP", WrongUrlError
         hint = "use the daemon's HTTP port, not the NATS port"
     else:
         reason = str(cause)
-    return UnreachableError(f"cannot reach {str(url).rstrip('/')}: {reason}; {hint}", **extra)
+    return kind(f"cannot reach {str(url).rstrip('/')}: {reason}; {hint}")
 
 
 def _proxy_error(
@@ -301,9 +306,9 @@ def response_error(response: aiohttp.ClientResponse, body: bytes) -> UnibusError
         # A proxy gives the delay only in the header (RFC 9110 section 10.2.3).
         seconds = response.headers.get("Retry-After", "")
         return RateLimitedError(error.message, retry_after=int(seconds) if _RETRY_AFTER.fullmatch(seconds) else 0)
-    is_known_transient = error.status in TRANSIENT_STATUSES and not isinstance(error, UnrecognizedError)
-    if response.status in TRANSIENT_STATUSES and not is_known_transient:
+    is_known_transient = isinstance(error, UnavailableError) and not isinstance(error, UnrecognizedError)
+    if response.status in UNAVAILABLE_STATUSES and not is_known_transient:
         return UnreachableError(error.message, **error.extra)  # an unknown problem type, but worth a retry
     if error.code == UnibusError.code and response.status < 500 and response.status != 408:
-        return UnibusError(error.message, wrong_url=True)
+        return WrongUrlError(error.message)
     return error

@@ -8,7 +8,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from unibus._errors import HeadConflictError
+from unibus._errors import ContentionError, HeadConflictError
 
 CONFLICT_TIMEOUT = 30.0
 _IMMEDIATE_ATTEMPTS = 4
@@ -23,9 +23,9 @@ async def retry_on_conflict(attempt: Callable[[], Awaitable[T]], timeout: float 
     while True:
         try:
             return await attempt()
-        except HeadConflictError:
+        except HeadConflictError as error:
             attempts += 1
             if loop.time() >= deadline:
-                raise
+                raise ContentionError(error.message, **error.extra) from error
         if attempts >= _IMMEDIATE_ATTEMPTS:
             await asyncio.sleep(random.uniform(0.0, _MAX_RETRY_DELAY))  # noqa: S311 - jitter

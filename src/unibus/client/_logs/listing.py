@@ -8,10 +8,10 @@ import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
-from unibus._errors import NodeOutdatedError, RoomMissingError, is_rollback
+from unibus._errors import NodeOutdatedError, RoomMissingError
 from unibus._util.tasks import for_each
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import NotFoundError, UnibusError, UpgradeRequiredError, VerificationError
+from unibus.errors import NotFoundError, RollbackError, UnibusError, UpgradeRequiredError, VerificationError
 from unibus.model.api.schemas import RoomsPage
 from unibus.model.room import VerifiedRoom
 
@@ -38,7 +38,7 @@ def report_invalid(room: str, on_invalid: InvalidRoomHandler | None) -> Iterator
         else:
             on_invalid(room, error)
     except VerificationError as error:
-        if on_invalid is None or is_rollback(error):
+        if on_invalid is None or isinstance(error, RollbackError):
             raise
         on_invalid(room, error)
 

@@ -41,17 +41,26 @@ from unibus._errors import (
     LogForkedError,
     LogInvalidError,
     LogRolledBackError,
+    LostRoomError,
+    RewrittenLogError,
     RoomMissingError,
-    is_rollback,
+    ShortenedLogError,
 )
-from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._http.api import ControlApi
 from unibus.client._http.pages import read_pages
 from unibus.client._logs.unknown_devices import describe_unknown_device, find_unknown_devices
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UpgradeRequiredError, VerificationError
+from unibus.errors import (
+    NotFoundError,
+    RollbackError,
+    UnavailableError,
+    UnibusError,
+    UnknownUserError,
+    UpgradeRequiredError,
+    VerificationError,
+)
 from unibus.model.api.schemas import RecordsPage
 from unibus.model.directory import Directory
 from unibus.model.levels import is_supported
@@ -64,6 +73,11 @@ MIN_SYNC_INTERVAL = 0.1
 throttled, because a member has to append a record to cause each one.
 """
 ROLLBACK_POLL_INTERVAL = 2.0  # seconds
+_ROLLBACKS: dict[type[VerificationError], type[RollbackError]] = {
+    LogRolledBackError: ShortenedLogError,
+    LogForkedError: RewrittenLogError,
+    RoomMissingError: LostRoomError,
+}
 _ROLLBACK_ADVICE = (
     "the server is hiding records or was restored to an earlier state; "
     "if its operator confirms a restore, run `unibus rollback accept`"
@@ -148,11 +162,9 @@ class LogReplica:
             self._api.check_open()
             try:
                 await self.catch_up(room)
-            except UnibusError as error:
-                if not is_rollback(error) and error.status not in TRANSIENT_STATUSES:
-                    raise
-            else:
-                return
+            except (RollbackError, UnavailableError):
+                continue
+            return
 
     async def check_current(self, room: str) -> None:
         """Sync the directory and a room, unless both have been verified since the last outage."""
@@ -291,8 +303,8 @@ class LogReplica:
             yield
         except VerificationError as error:
             self._suspect_logs.add(log)
-            if isinstance(error, LogRolledBackError | LogForkedError | RoomMissingError) and not is_rollback(error):
-                raise type(error)(f"{error.message}; {_ROLLBACK_ADVICE}", rollback=True) from error
+            if rollback := _ROLLBACKS.get(type(error)):
+                raise rollback(f"{error.message}; {_ROLLBACK_ADVICE}") from error
             raise
         except UpgradeRequiredError:
             self._suspect_logs.add(log)

@@ -9,11 +9,11 @@ from typing import Literal
 
 from unibus._errors import RoomMissingError
 from unibus._util.tasks import wait_first
-from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._backoff import backoff_delays
 from unibus.client._context import ClientContext
 from unibus.client._logs.invitations import RoomInvitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, report_invalid
-from unibus.errors import NotFoundError, UnibusError
+from unibus.errors import NotFoundError, UnavailableError
 from unibus.model.api.schemas import MAX_PAGE_SIZE
 from unibus.model.bodies import (
     RoomAccept,
@@ -127,12 +127,8 @@ class EventStream:
     async def _fetch_with_retry(self) -> None:
         room_ids, self._to_fetch = self._to_fetch, set()
         for delay in backoff_delays():
-            try:
+            with suppress(UnavailableError):
                 await self._fetch(room_ids)
-            except UnibusError as error:
-                if error.status not in TRANSIENT_STATUSES:
-                    raise
-            else:
                 return
             await self._context.connections.acquire()  # raises once the client is closed
             await asyncio.sleep(delay)

@@ -18,9 +18,9 @@ from itertools import chain, islice
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
-from unibus._errors import BrokerUnavailableError, SignatureStaleError, TlsDowngradedError
+from unibus._errors import BrokerUnavailableError, SignatureStaleError, TlsDowngradedError, http_status
 from unibus._util.tasks import cancel_tasks
-from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._backoff import backoff_delays
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import (
     CONNECT_TIMEOUT,
@@ -36,6 +36,7 @@ from unibus.errors import (
     ForbiddenError,
     InvalidInputError,
     LimitReachedError,
+    UnavailableError,
     UnibusError,
     VerificationError,
 )
@@ -341,7 +342,7 @@ class ConnectionManager:
             return None  # clock skew can be corrected
         except UnibusError as reason:
             if isinstance(reason, VerificationError) or (
-                reason.status < 500 and reason.status not in TRANSIENT_STATUSES
+                http_status(reason) < 500 and not isinstance(reason, UnavailableError)
             ):
                 return reason
         return None

@@ -7,13 +7,12 @@ from contextlib import aclosing, suppress
 from datetime import UTC, datetime, timedelta
 
 from unibus._util.tasks import cancel_tasks, wait_first
-from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._queues.events import RequestClaim
 from unibus.client._queues.log import QueueLog, log
 from unibus.client._queues.worker import new_worker_id
 from unibus.client._signals.requests import Request, request_key
 from unibus.client._signals.rules import MAX_SIGNAL_AGE
-from unibus.errors import UnibusError
+from unibus.errors import UnavailableError
 
 CLAIM_TIMEOUT = 10.0  # seconds
 MAX_CLAIMS = 4096  # far more than the requests that a busy worker keeps
@@ -62,9 +61,7 @@ class _RequestClaims:
         try:
             if key not in self.winners:
                 await self._queue.send(RequestClaim(worker=self.worker, request=key))
-        except UnibusError as error:
-            if error.status not in TRANSIENT_STATUSES:
-                raise
+        except UnavailableError:
             return
         while key not in self.winners:
             self._changed.clear()

@@ -16,16 +16,14 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
-from unibus._errors import is_rollback
 from unibus._util.tasks import cancel_tasks, wait_first
-from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._queues.backlog import Backlog
 from unibus.client._queues.events import ClaimedJob, Failure, JobRef, QueueEvent, Update, shorten_error
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
 from unibus.client._queues.state import QueueState, retry_delay
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import START, Bookmark, Message, Position, RejectedFrame, log_rejection
-from unibus.errors import JobError, UnibusError
+from unibus.errors import BusRestoredError, JobError, RollbackError, UnavailableError, UnibusError
 
 RENEWALS_PER_LEASE = 3
 LEAVE_TIMEOUT = 1.5  # seconds
@@ -116,7 +114,7 @@ class Worker:
 
         def on_rejected(rejection: RejectedFrame) -> None:
             log_rejection(rejection)
-            if started and rejection.error.extra.get("restored"):
+            if started and isinstance(rejection.error, BusRestoredError):
                 raise _RestoredError
 
         start = Bookmark(Position(*state.through))
@@ -196,7 +194,7 @@ class Worker:
                 raise JobError("its worker died or lost the lease", retry=False)  # noqa: TRY301 - reported like any other
             await self._handler(message)
         except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
-            if is_rollback(error) or ((task := asyncio.current_task()) is not None and task.cancelling()):
+            if isinstance(error, RollbackError) or ((task := asyncio.current_task()) is not None and task.cancelling()):
                 raise
             final = isinstance(error, JobError) and not error.retry
             delay = None if final else retry_delay(attempts, limit, self._limits.backoff)
@@ -220,9 +218,7 @@ class Worker:
             state = self._state
             try:
                 receipt = await self._queue.send(event)
-            except UnibusError as error:
-                if error.status not in TRANSIENT_STATUSES:
-                    raise
+            except UnavailableError as error:
                 log.warning("queue %s: %s; retrying", self._queue.name, error.message)
                 await asyncio.sleep(_RESEND_DELAY)
             else:

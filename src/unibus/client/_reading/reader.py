@@ -19,7 +19,7 @@ from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
 
 from unibus._errors import BrokerUnavailableError, HistoryUnreadableError, RoomMissingError, StorageUnavailableError
-from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._backoff import backoff_delays
 from unibus.client._checkpoint import NO_CHECKPOINT
 from unibus.client._context import ClientContext
 from unibus.client._nats.connection import BrokerConnection, arrival_time, parse_reply
@@ -43,9 +43,11 @@ from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.frames import Envelope, read_envelope
 from unibus.crypto.heads import Head
 from unibus.errors import (
+    BusRestoredError,
     FrameMissingError,
     InvalidInputError,
     NotFoundError,
+    UnavailableError,
     UnibusError,
     UnknownUserError,
     VerificationError,
@@ -233,9 +235,7 @@ class RoomReader:
         """
         try:
             head = (await self._replica.sync_room(self._room)).head
-        except UnibusError as error:
-            if error.status not in TRANSIENT_STATUSES:
-                raise
+        except UnavailableError:
             return
         # The node may be lagging, or we were added again in the meantime.
         self._denials = self._denials + 1 if head == self._denied_at else 1
@@ -300,7 +300,7 @@ class RoomReader:
 
     def _report_loss(self, sequence: int, cause: str) -> None:
         message = f"{cause}, so some messages may be gone; all messages sent since then are delivered"
-        self._on_rejected(RejectedFrame(self._room, sequence, None, FrameMissingError(message, restored=True)))
+        self._on_rejected(RejectedFrame(self._room, sequence, None, BusRestoredError(message)))
 
     def _range(self, after: int | None) -> dict[str, object]:
         """Return the fields of a delivery request that select its frames."""
@@ -353,9 +353,7 @@ class RoomReader:
         while True:
             try:
                 messages = await self._process(frame, first_offset)
-            except UnibusError as error:
-                if error.status not in TRANSIENT_STATUSES:
-                    raise
+            except UnavailableError as error:
                 if self._failure is not None:
                     raise copy(self._failure) from error
             else:

@@ -1,7 +1,6 @@
 """Parses the server's reply to a published frame (a JetStream PubAck)."""
 
-from unibus._errors import StorageUnavailableError
-from unibus.client._backoff import TRANSIENT_STATUSES
+from unibus._errors import StorageUnavailableError, http_status
 from unibus.client._nats.connection import parse_reply
 from unibus.errors import (
     ForbiddenError,
@@ -54,20 +53,20 @@ def read_ack(data: bytes, headers: dict[str, str] | None) -> int | UnibusError |
 
 def retry_delay(error: RateLimitedError) -> float:
     """Return the seconds to wait after a rate limit, bounded so that a server cannot cause a busy loop or a hang."""
-    seconds = error.extra.get("retry_after")
-    if isinstance(seconds, int | float) and seconds >= 0:
-        return min(max(seconds, MIN_RETRY_SECONDS), MAX_RETRY_SECONDS)
-    return DEFAULT_RETRY_SECONDS
+    seconds = error.retry_after
+    return DEFAULT_RETRY_SECONDS if seconds is None else min(max(seconds, MIN_RETRY_SECONDS), MAX_RETRY_SECONDS)
 
 
 def _read_error(code: int, description: str, details: dict[object, object]) -> UnibusError | None:
     message = f"the server rejected the message: {printable(description)}"
-    if code == RateLimitedError.status and details.get("type") == RateLimitedError.code:
+    if code == http_status(RateLimitedError) and details.get("type") == RateLimitedError.code:
         return RateLimitedError(message, retry_after=details.get("retry_after"))
+    if code == 507 and details.get("type") == StorageUnavailableError.code:
+        return StorageUnavailableError(message)
     if code in _FINAL_ERRORS:
         return _FINAL_ERRORS[code](message)
     if details.get("err_code") == INSUFFICIENT_RESOURCES or description in STREAM_FULL:
         return StorageUnavailableError("the bus is out of storage for messages; ask an admin to run `unibus health`")
-    if details.get("err_code") == DUPLICATE_IN_PROGRESS or code >= 500 or code in TRANSIENT_STATUSES:
+    if details.get("err_code") == DUPLICATE_IN_PROGRESS or code >= 500 or code == http_status(RateLimitedError):
         return None
     return LimitReachedError(message)

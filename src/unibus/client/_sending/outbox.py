@@ -16,7 +16,7 @@ from nats.errors import MaxPayloadError
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
-from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._backoff import backoff_delays
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._nats.manager import ConnectionManager
@@ -26,7 +26,7 @@ from unibus.client._sending.clock import PauseAwareClock
 from unibus.client._sending.congestion import CongestionWindow
 from unibus.client._sending.sealer import SealFunction, unix_ms
 from unibus.crypto.encoding import b64u
-from unibus.errors import ForbiddenError, RateLimitedError, TooLargeError, UnibusError
+from unibus.errors import ForbiddenError, RateLimitedError, TooLargeError, UnavailableError, UnibusError
 from unibus.model.subjects import room_messages
 
 ACK_TIMEOUT = 3.0  # seconds before a frame is sent again
@@ -170,7 +170,9 @@ class Outbox:
                 await self._send_queued()
                 self._transient_error, backoff = None, backoff_delays()
             except UnibusError as error:
-                self._transient_error = error if is_retryable(error) else None
+                # A `BrokerUnavailableError` comes from a wait that has already timed out.
+                retry = isinstance(error, UnavailableError) and not isinstance(error, BrokerUnavailableError)
+                self._transient_error = error if retry else None
                 if self._transient_error is None:
                     self.fail(error)
                     continue
@@ -353,8 +355,3 @@ class Outbox:
         if isinstance(outcome, UnibusError) and batch.has_unawaited:
             self._failure = self._failure or outcome
         batch.settle(outcome)
-
-
-def is_retryable(error: UnibusError) -> bool:
-    """Return whether `error` is a transient control plane failure."""
-    return error.status in TRANSIENT_STATUSES and not isinstance(error, BrokerUnavailableError)

@@ -18,7 +18,6 @@ from nats.errors import Error as NatsError
 
 from unibus._errors import BrokerUnavailableError, FrameInvalidError
 from unibus._util.tasks import cancel_tasks
-from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._context import ClientContext
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._logs.room_log import RoomLog
@@ -48,6 +47,7 @@ from unibus.errors import (
     InvalidInputError,
     NotFoundError,
     ReplyTimeoutError,
+    UnavailableError,
     UnibusError,
     UpgradeRequiredError,
     VerificationError,
@@ -209,9 +209,7 @@ class RoomSignals:
         """Send a reply, or drop it on a transient error: the requester times out, and the responder keeps serving."""
         try:
             await self._send(recipient, direct_signal)
-        except UnibusError as error:
-            if error.status not in TRANSIENT_STATUSES:
-                raise
+        except UnavailableError as error:
             log.warning("a reply in room %s was not sent: %s", self._room.id, error.message)
 
     async def _receive_loop(self) -> None:

@@ -7,21 +7,21 @@ import asyncio
 import contextlib
 import secrets
 from collections.abc import AsyncGenerator, Callable, Generator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from copy import copy
 
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
 from unibus._util.tasks import cancel_tasks
-from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._backoff import backoff_delays
 from unibus.client._context import ClientContext
 from unibus.client._logs.room_log import RoomLog
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._signals.dropping_queue import DroppingQueue
 from unibus.client._signals.rules import MAX_SIGNAL_FRAME_BYTES
 from unibus.crypto.encoding import b64u
-from unibus.errors import UnibusError
+from unibus.errors import UnavailableError, UnibusError
 from unibus.model.subjects import inbox_prefix, room_signals
 
 MAX_QUEUED_FRAMES = 256
@@ -130,11 +130,8 @@ class SignalSubscriptions:
         return self._room.state.may_write(self._context.user, self._context.directory)
 
     async def _catch_up(self) -> None:
-        try:
+        with suppress(UnavailableError):
             await self._room.catch_up()
-        except UnibusError as error:
-            if error.status not in TRANSIENT_STATUSES:
-                raise
 
     @asynccontextmanager
     async def _subscribe(self, connection: BrokerConnection) -> AsyncGenerator[None, None]:

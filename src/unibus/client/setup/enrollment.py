@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
-from unibus._errors import WrongBusError, is_rollback
+from unibus._errors import WrongBusError
 from unibus.client._config.identity_file import load_identity, new_identity, replace_identity
 from unibus.client._config.profiles import (
     Profile,
@@ -41,9 +41,9 @@ from unibus.errors import (
     InvalidInputError,
     KeyStoreError,
     NotFoundError,
+    RollbackError,
     UnknownUserError,
     UpgradeRequiredError,
-    VerificationError,
 )
 from unibus.model.directory.device_rules import require_new_name
 from unibus.model.directory.state import DirectoryState
@@ -238,11 +238,9 @@ async def recover_profile(
             f"the bus at {profile.url} does not accept this recovery code: "
             "it was replaced or is for another bus, or its user was revoked"
         ) from None
-    except VerificationError as error:
-        if is_rollback(error):
-            advice = "if this device is newer than the restored backup, add --profile NAME"
-            raise type(error)(f"{error.message}; {advice}") from error
-        raise
+    except RollbackError as error:
+        advice = "if this device is newer than the restored backup, add --profile NAME"
+        raise type(error)(f"{error.message}; {advice}") from error
     result = await asyncio.to_thread(
         _save, replace(profile, bus=bus_id), revocation.handle, user, (), directory_of(client)
     )

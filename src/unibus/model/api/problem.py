@@ -13,45 +13,28 @@ from pydantic import ConfigDict
 from unibus._errors import (
     BY_CODE,
     PROBLEM_PREFIX,
-    BackupInvalidError,
-    CheckIncompleteError,
-    StartupError,
+    ProxyTimeoutError,
     UnreachableError,
     UnrecognizedError,
+    UnrecognizedUnavailableError,
+    http_status,
 )
 from unibus.crypto.encoding import load_json
 from unibus.errors import (
-    CursorInUseError,
     InvalidInputError,
-    JobError,
-    KeyStoreError,
-    ReplyTimeoutError,
     TooLargeError,
     UnibusError,
-    UpgradeRequiredError,
-    VerificationError,
 )
 from unibus.model.api.response import Response
 
 CONTENT_TYPE = "application/problem+json"
 MAX_DETAIL_LENGTH = 500
 GATEWAY_STATUSES = frozenset({502, 503, 504})
+UNAVAILABLE_STATUSES = frozenset({429, 503, 504})
+"""The statuses that make a response with an unknown code an `UnavailableError`."""
 
 _ERROR_STATUSES = frozenset(status for status in HTTPStatus if status >= 400)
 _RESERVED = frozenset({"type", "title", "status", "detail", "instance"})
-_CLIENT_ONLY_ERRORS = (
-    VerificationError,
-    BackupInvalidError,
-    CheckIncompleteError,
-    CursorInUseError,
-    JobError,
-    KeyStoreError,
-    StartupError,
-    ReplyTimeoutError,
-    UnreachableError,
-    UnrecognizedError,
-    UpgradeRequiredError,
-)
 
 
 class Problem(Response):
@@ -85,7 +68,7 @@ def to_problem(error: UnibusError) -> dict[str, object]:
         **error.extra,
         "type": PROBLEM_PREFIX + error.code,
         "title": error.title,
-        "status": error.status,
+        "status": http_status(error),
         "detail": error.message,
     }
 
@@ -97,7 +80,7 @@ def plain_problem(status: int, detail: str) -> dict[str, object]:
 
 def to_error_reply(error: UnibusError) -> dict[str, object]:
     """Convert an error to the body of a NATS reply."""
-    return {"error": {"code": error.code, "message": error.message, "status": error.status}}
+    return {"error": {"code": error.code, "message": error.message, "status": http_status(error)}}
 
 
 def from_error_reply(reply: object) -> UnibusError | None:
@@ -128,7 +111,7 @@ def from_problem(status: int, body: bytes, fallback: str = "") -> UnibusError:
         The matching class for a unibus problem, `UnrecognizedError` if its code is unknown, `UnreachableError` for a
             bare gateway error, and otherwise a plain `UnibusError`.
     """
-    if status == TooLargeError.status and PROBLEM_PREFIX.encode() not in body:
+    if status == http_status(TooLargeError) and PROBLEM_PREFIX.encode() not in body:
         return TooLargeError("the request is too large for a proxy; raise its limit (nginx: client_max_body_size)")
     return _to_error(status, _parse_members(body), fallback)
 
@@ -139,18 +122,18 @@ def _to_error(status: int, members: Mapping[str, object], fallback: str = "") ->
     if isinstance(problem_type, str) and problem_type.startswith(PROBLEM_PREFIX):
         code = problem_type.removeprefix(PROBLEM_PREFIX)
         extra = {name: value for name, value in members.items() if name not in _RESERVED}
-        if code not in BY_CODE:
-            error = UnrecognizedError(detail or printable(code), **extra | {"problem": printable(code)})
-            # An unregistered status counts as the first of its class (RFC 9110 section 15).
-            error.status = status if status in _ERROR_STATUSES else 400 if 400 <= status < 500 else 500
-            return error
-        if not issubclass(BY_CODE[code], _CLIENT_ONLY_ERRORS):
+        if code in BY_CODE:
             return BY_CODE[code](detail, **extra)
+        kind = UnrecognizedUnavailableError if status in UNAVAILABLE_STATUSES else UnrecognizedError
+        error = kind(detail or printable(code), **extra | {"problem": printable(code)})
+        # An unregistered status counts as the first of its class (RFC 9110 section 15).
+        error.status = status if status in _ERROR_STATUSES else 400 if 400 <= status < 500 else 500
+        return error
     if detail:
         return UnibusError(detail)
     message = fallback or f"the server returned HTTP {status} without details"
     if status == HTTPStatus.GATEWAY_TIMEOUT:
-        return UnreachableError(message, proxy_timeout=True)
+        return ProxyTimeoutError(message)
     return UnreachableError(message) if status in GATEWAY_STATUSES else UnibusError(message)
 
 

@@ -5,6 +5,7 @@ Only an authenticated identity is ever recorded as an actor.
 
 import os
 
+from unibus._errors import http_status
 from unibus.errors import UnibusError
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.external.key_file import load_or_create_keys
@@ -87,7 +88,7 @@ class BrokerAuditor:
 
     def on_delivery_rejected(self, user: str, room: str | None, error: UnibusError) -> None:
         """Record a rejected delivery request."""
-        if error.status >= 500:
+        if http_status(error) >= 500:
             return  # a server failure, not a rejection
         if self._mode == "enforce":
             self._record_rejection("bus.deliver", error, user, room, None)

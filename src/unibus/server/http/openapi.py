@@ -10,7 +10,7 @@ from aiohttp import web
 from pydantic import BaseModel
 from pydantic.json_schema import models_json_schema
 
-from unibus._errors import PROBLEM_PREFIX
+from unibus._errors import PROBLEM_PREFIX, http_status
 from unibus.errors import UnibusError
 from unibus.model.api.problem import CONTENT_TYPE, Problem
 from unibus.server.http.operations import Auth, Operation, Parameter, ResponseSpec
@@ -173,7 +173,7 @@ def _content(body: type[BaseModel] | str) -> dict[str, Any]:
 def _error_responses(operation: Operation) -> dict[str, dict[str, Any]]:
     by_status: dict[int, list[type[UnibusError]]] = {400: []}
     for problem in operation.all_errors():
-        by_status.setdefault(problem.status, []).append(problem)
+        by_status.setdefault(http_status(problem), []).append(problem)
     # A status that is also a regular response, such as 503 from /healthz, lists both bodies.
     declared = {response.status: response for response in operation.responses}
     return {

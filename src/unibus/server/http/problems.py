@@ -15,7 +15,7 @@ import structlog
 from aiohttp import ClientConnectionResetError, hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 
-from unibus._errors import TooManyConnectionsError
+from unibus._errors import TooManyConnectionsError, http_status
 from unibus.errors import NotFoundError, TooLargeError, UnibusError
 from unibus.model.api.problem import CONTENT_TYPE, plain_problem, to_problem
 from unibus.server.http.progress import OPEN_STREAM
@@ -31,11 +31,11 @@ _MAY_BE_OLDER = "this node may be older than the client"
 def problem_response(error: UnibusError) -> web.Response:
     """Create the response for `error`."""
     # RFC 9110 section 15.5.2: a 401 must name the authentication scheme.
-    headers: dict[str, str] = {hdrs.WWW_AUTHENTICATE: 'Signature realm="unibus"'} if error.status == 401 else {}
+    headers: dict[str, str] = {hdrs.WWW_AUTHENTICATE: 'Signature realm="unibus"'} if http_status(error) == 401 else {}
     retry_after = error.extra.get("retry_after")
     if isinstance(retry_after, float):
         headers[hdrs.RETRY_AFTER] = str(math.ceil(retry_after))
-    return _response(error.status, to_problem(error), headers)
+    return _response(http_status(error), to_problem(error), headers)
 
 
 def _from_http_exception(error: web.HTTPException) -> web.Response:
@@ -107,7 +107,7 @@ def error_middleware(
             response = await handler(request)
             status = response.status
         except UnibusError as error:
-            status, failure = error.status, error
+            status, failure = http_status(error), error
             if status >= 500:
                 failures.log_expected(error, request, started_at)
             return await _send_error(request, error)

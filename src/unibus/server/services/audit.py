@@ -16,7 +16,7 @@ from weakref import WeakSet
 from unibus._errors import StorageUnavailableError
 from unibus.crypto.encoding import load_json
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import InvalidInputError, QuotaExceededError, UnibusError
+from unibus.errors import InvalidInputError, UnibusError
 from unibus.model.api.damage import Damage
 from unibus.model.api.schemas import AuditEntry
 from unibus.server.services.log_throttle import LogThrottle
@@ -193,7 +193,7 @@ class AuditLog:
             with self._track_write(pending) as entry:
                 self._reserve.check()
                 await self._store.append(entry)
-        except (StorageUnavailableError, QuotaExceededError):  # only successful actions are guaranteed an entry
+        except StorageUnavailableError:  # only successful actions are guaranteed an entry
             self._throttle.restore_suppressed(pending.throttle_key, 1)
 
 

@@ -167,10 +167,13 @@ class BlobService:
     ) -> Upload:
         """Store the upload part that starts at `offset`. See `BlobStore.write_part` for arguments and errors."""
         key = await self._authorize_upload(actor, room, blob)
+        received = offset
 
         async def while_writable() -> AsyncIterator[bytes]:
+            nonlocal received
             async for block in blocks:
                 self._reserve.check(len(block))
+                received += len(block)
                 yield block
             await self._authorize_upload(actor, room, blob)  # queueing and receiving the part can take minutes
 
@@ -181,6 +184,8 @@ class BlobService:
             if error.message == DISK_LOW:  # otherwise one file that is too large would block the bus for a day
                 await self._drop_upload(key)
             await self._lock_and_sync_ledger(key)
+            if error.message == DISK_LOW and received > BATCH_BYTES:  # it filled the disk itself, and would again
+                raise QuotaExceededError(f"the file does not fit: {DISK_LOW}") from error
             raise
 
     async def complete(self, actor: str, room: str, upload: str, manifest: bytes, blob: str | None = None) -> BlobInfo:

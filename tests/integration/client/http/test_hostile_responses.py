@@ -19,12 +19,18 @@ from tests.integration.client.fake_control_plane import (
 from tests.support.builders import identity
 from tests.support.world import World
 from unibus import __version__, connect
-from unibus._errors import BrokerUnavailableError, StorageUnavailableError, UnreachableError, is_wrong_url
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError, UnreachableError
 from unibus.client._http.api import ControlApi
 from unibus.client._http.nodes import parse_url
 from unibus.client._http.session import MAX_RESPONSE_BYTES
-from unibus.client.outages import is_outage
-from unibus.errors import ForbiddenError, InvalidInputError, UnibusError, VerificationError
+from unibus.errors import (
+    ForbiddenError,
+    InvalidInputError,
+    UnavailableError,
+    UnibusError,
+    VerificationError,
+    WrongUrlError,
+)
 
 BOB = identity("bob")
 RECORDS = "/v1/directory/records"
@@ -211,8 +217,8 @@ async def test_unknown_code_is_handled_by_its_status(server: FakeControlPlane, a
     sent: set[str] = set()
     server.handlers[RECORDS] = handler
     error = await expect_error(api)
-    assert (error.message, is_outage(error)) == ("the room is frozen", status in {429, 503, 504})
-    assert not is_wrong_url(error)
+    assert (error.message, isinstance(error, UnavailableError)) == ("the room is frozen", status in {429, 503, 504})
+    assert not isinstance(error, WrongUrlError)
     assert sent == {f'version="{__version__}", level=1'}
 
 

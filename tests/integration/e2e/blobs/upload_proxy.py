@@ -9,7 +9,7 @@ import aiohttp
 from aiohttp import web
 from yarl import URL
 
-from unibus._errors import UploadConflictError
+from unibus._errors import UploadConflictError, http_status
 from unibus.model.api.problem import to_problem
 
 _HOP_HEADERS = {"content-length", "transfer-encoding", "connection", "date", "server"}
@@ -36,7 +36,9 @@ class UploadProxy:
         if is_part and self.in_flight and not self._allow_parallel:
             self.rejected += 1
             error = UploadConflictError("another request has taken over this upload", offset=self.acked_offset)
-            return web.json_response(to_problem(error), status=error.status, content_type="application/problem+json")
+            return web.json_response(
+                to_problem(error), status=http_status(error), content_type="application/problem+json"
+            )
         self.in_flight += is_part
         self.max_in_flight = max(self.max_in_flight, self.in_flight)
         try:

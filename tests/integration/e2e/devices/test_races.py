@@ -13,7 +13,7 @@ from tests.support.devices import SharedBus, Theft, before_each_append, race_rec
 from tests.support.internals import context_of, directory_of
 from tests.support.node_options import node_options
 from unibus import Client, connect
-from unibus._errors import InviteRevokedError, InviteUsedError, RecoveryCodeRequiredError
+from unibus._errors import InviteRevokedError, InviteUsedError, RecoveryCodeRequiredError, http_status
 from unibus.admin import InviteToken, new_recovery_code
 from unibus.client._http.api import JSON_HEADERS
 from unibus.client._membership.devices import recover
@@ -202,9 +202,9 @@ async def test_thief_cannot_use_up_the_owners_rate_limit(tmp_path: Path) -> None
                 with pytest.raises((RateLimitedError, InvalidInputError)) as error:
                     async with context_of(client).api.stream("POST", URL("/v1/directory/records"), b"{}", JSON_HEADERS):
                         pass
-                return error.value.status
+                return http_status(error.value)
 
             async with asyncio.timeout(TIMEOUT):
-                while await append(theft.thief) != RateLimitedError.status:
+                while await append(theft.thief) != http_status(RateLimitedError):
                     continue
-            assert await append(theft.owner) == InvalidInputError.status
+            assert await append(theft.owner) == http_status(InvalidInputError)

@@ -19,7 +19,14 @@ from tests.support.devices import SharedBus, Theft, random_identity, stage_theft
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import context_of, directory_of, state_of
 from unibus import Client, Room
-from unibus._errors import BackupInvalidError, DeviceUnknownError, EpochHiddenError, FrameInvalidError, OldEpochError
+from unibus._errors import (
+    BackupInvalidError,
+    DeviceUnknownError,
+    EpochHiddenError,
+    FrameInvalidError,
+    OldEpochError,
+    http_status,
+)
 from unibus.client._blobs import blobs
 from unibus.client._blobs.manifests import seal_manifest
 from unibus.crypto import httpsig
@@ -101,7 +108,7 @@ async def test_body_that_was_held_back_is_rejected(bus: SharedBus, theft: Theft,
 
     assert await send("PUT", url, start, revoke=False) == 200
     target = url if method == "PUT" else f"{url}?offset=0"
-    assert await send(method, target, body, revoke=True) == UnknownUserError.status
+    assert await send(method, target, body, revoke=True) == http_status(UnknownUserError)
 
 
 async def test_download_is_cut_off(theft: Theft) -> None:

@@ -11,7 +11,7 @@ from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.node_options import StartDaemon
 from unibus import Room, connect
 from unibus.client._signals.signals import SEND_TIMEOUT
-from unibus.errors import ReplyTimeoutError
+from unibus.errors import ReplyTimeoutError, RequestError
 
 REQUEST_TIMEOUT = 1.0  # seconds for a call to the control plane
 
@@ -67,7 +67,7 @@ async def test_responder_survives_a_daemon_crash(start_daemon: StartDaemon, data
             await room.request("bob", "first", timeout=SEND_TIMEOUT + 1)
         await start_daemon(*bind_flags)
         while True:
-            with contextlib.suppress(ReplyTimeoutError):
+            with contextlib.suppress(RequestError):
                 assert await room.request("bob", "second") == b"second"
                 break
             assert not responder.done()

@@ -15,7 +15,7 @@ from tests.support.builders import identity, seal_chunks
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon, fork
 from tests.support.processes import wait_nats_server_exit
-from unibus._errors import BY_CODE
+from unibus._errors import BY_CODE, http_status
 from unibus._util.version import __version__, build_id
 from unibus.model.api.problem import Problem, to_problem
 
@@ -118,7 +118,7 @@ async def test_every_operation_lists_its_errors(daemon: Daemon) -> None:
             }
             for status, types in errors.items():
                 codes = [problem_type.rpartition(":")[2] for problem_type in types if problem_type != "about:blank"]
-                assert [BY_CODE[code].status for code in codes] == [status] * len(codes), (method, path)
+                assert [http_status(BY_CODE[code]) for code in codes] == [status] * len(codes), (method, path)
                 assert ("storage-unavailable" in codes) == ("no-quorum" in codes), (method, path)
             if method != "head":
                 assert {400, 414, 429, 431, 500, 503, 504} <= set(errors), (method, path)

@@ -16,6 +16,7 @@ from unibus._errors import (
     SignatureMissingError,
     StorageUnavailableError,
     TooManyConnectionsError,
+    http_status,
 )
 from unibus.crypto.encoding import b64u
 from unibus.crypto.sealing import SEALED_BYTES
@@ -43,19 +44,19 @@ async def test_expected_error_is_serialized(error_type: type[UnibusError]) -> No
     async with serve([web.get("/", raising(error_type("what is wrong", sequence=7)))]) as server:
         response = await server.send(raw_request("GET", "/", HOST))
     assert response is not None
-    assert response.status == error_type.status
+    assert response.status == http_status(error_type)
     assert response.headers["content-type"] == "application/problem+json"
     assert response.headers["cache-control"] == "no-store"
     assert response.body == {
         "type": f"urn:unibus:problem:{error_type.code}",
         "title": error_type.title,
-        "status": error_type.status,
+        "status": http_status(error_type),
         "detail": "what is wrong",
         "sequence": 7,
     }
-    assert ("www-authenticate" in response.headers) == (error_type.status == 401)
+    assert ("www-authenticate" in response.headers) == (http_status(error_type) == 401)
     # Anyone can exceed the connection limit, so that is counted but not logged.
-    assert bool(server.log) == (error_type.status >= 500 and error_type is not TooManyConnectionsError)
+    assert bool(server.log) == (http_status(error_type) >= 500 and error_type is not TooManyConnectionsError)
 
 
 @pytest.mark.parametrize(

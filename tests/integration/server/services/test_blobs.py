@@ -160,7 +160,7 @@ async def test_non_member_cannot_probe_blobs(
     for actor, error in (("eve", NotFoundError), ("nobody", UnknownUserError)):
         with pytest.raises(error) as caught:
             await (READS | WRITES)[operation](blobs, room, actor)
-        assert caught.value.message in {"no such room, or you are not a member", UnknownUserError.default_message}
+        assert caught.value.message in {"no such room, or you are not a member", UnknownUserError().message}
     assert blobs.stored_bytes == (len(DATA) + BLOB_OVERHEAD if exists else 0)
 
 

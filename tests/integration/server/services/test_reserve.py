@@ -8,7 +8,8 @@ import pytest
 
 from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import user
-from unibus.errors import ForbiddenError, QuotaExceededError, RateLimitedError
+from unibus._errors import StorageUnavailableError
+from unibus.errors import ForbiddenError, RateLimitedError
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.claims import LOW_SPACE_BURST, ClaimService
 from unibus.server.services.reserve import REPAIR, REVOCATION, Space, SpaceReserve, reserve_size
@@ -34,7 +35,7 @@ def test_reserve_size(total: int, reserve: int) -> None:
 def test_writes_in_flight_cannot_overcommit() -> None:
     reserve = FixedReserve(Space(35 * MIB, 32 * MIB))
     with reserve.hold(MIB):
-        with pytest.raises(QuotaExceededError, match="low on disk space"):
+        with pytest.raises(StorageUnavailableError, match="low on disk space"):
             reserve.check(MIB)
         assert reserve.fits(MIB, REPAIR)
     assert reserve.fits(MIB)

@@ -139,8 +139,9 @@ class _Lane:
                     device.subscription = device.problem = None
             except (UnreachableError, InvalidInputError) as error:
                 self._record(error.message)
-                delay, asked = min(2 * delay, MAX_RETRY_DELAY), error.extra.get("retry_after")
-                await asyncio.sleep(max(delay, min(asked, MAX_RETRY_AFTER)) if isinstance(asked, float) else delay)
+                delay = min(2 * delay, MAX_RETRY_DELAY)
+                asked = error.retry_after if isinstance(error, UnreachableError) else None
+                await asyncio.sleep(max(delay, min(asked or 0, MAX_RETRY_AFTER)))
             else:
                 self._record(None)
                 return

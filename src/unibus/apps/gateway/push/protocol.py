@@ -57,7 +57,7 @@ class PushSender:
         Raises:
             InvalidInputError: The endpoint is not allowed.
             NotFoundError: The subscription has expired.
-            UnreachableError: The service did not accept the message. `extra` has `retry_after`, in seconds.
+            UnreachableError: The service did not accept the message.
         """
         url = self._check_endpoint(subscription.endpoint)
         body = http_ece.encrypt(

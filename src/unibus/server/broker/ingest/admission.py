@@ -4,7 +4,7 @@ import hashlib
 import re
 from dataclasses import dataclass
 
-from unibus._errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError
 from unibus._util.rate_limit import TokenBuckets
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.errors import ForbiddenError, InvalidInputError, QuotaExceededError, RateLimitedError, TooLargeError
@@ -59,7 +59,7 @@ def unavailable(reason: str) -> Rejection:
     return Rejection(503, BrokerUnavailableError.code, reason)
 
 
-def over_quota(error: QuotaExceededError) -> Rejection:
+def over_quota(error: QuotaExceededError | StorageUnavailableError) -> Rejection:
     """Reject a frame because its sender has stored too much, or the disk is nearly full."""
     return Rejection(507, error.code, error.message)
 

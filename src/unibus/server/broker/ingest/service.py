@@ -18,7 +18,7 @@ from nats.aio.msg import Msg
 from unibus._errors import BrokerUnavailableError, StorageUnavailableError
 from unibus._util.tasks import BackgroundTasks, log_errors
 from unibus.crypto.encoding import dump_json
-from unibus.errors import InvalidInputError, QuotaExceededError, UnibusError
+from unibus.errors import InvalidInputError, UnibusError
 from unibus.model import subjects
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.consumers.manager import ConsumerManager
@@ -209,7 +209,7 @@ class IngestService:
         try:
             with self._context.reserve.hold(len(frame.data)):
                 reply = await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)
-        except QuotaExceededError as error:
+        except StorageUnavailableError as error:
             return self._reject(admission.over_quota(error))
         except (nats.errors.Error, OSError) as error:
             return self._reject(unavailable(f"JetStream did not acknowledge the frame ({error}): try again"))

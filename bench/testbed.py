@@ -12,7 +12,7 @@ from bench.support.processes import HttpReference, Server, daemon, nats_client, 
 from unibus.client.client import Client, connect
 from unibus.client.room import Room
 from unibus.client.setup.bootstrap import create_bus
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.server.data_dir import TOKEN_FILE
 
 
@@ -48,7 +48,7 @@ async def start_testbed(directory: Path) -> AsyncIterator[Testbed]:
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         url, data = await enter(daemon(directory))
-        sender, receiver = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(2))
+        sender, receiver = (IdentityKeys.from_secret(secrets.token_bytes(32)) for _ in range(2))
         await create_bus(url, sender, (data / TOKEN_FILE).read_text().strip(), "sender")
         admin = await enter(connect(url, sender))
         await admin.admin.add_user("receiver", receiver.card())

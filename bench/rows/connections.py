@@ -10,6 +10,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 
+from tests.support.internals import context_of
+
 from bench.harness import Case, Metric, Sample, Variant, run_concurrently
 from bench.plan import Plan
 from bench.support import raw_nats, swarm
@@ -28,7 +30,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     users = swarm.derive_identities(secret, plan.clients)
     await prepare_bus(
         directory / "unibus",
-        testbed.sender.identity,
+        context_of(testbed.sender).identity,
         [(f"user-{number}", user) for number, user in enumerate(users)],
         0,
     )

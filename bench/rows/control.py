@@ -5,7 +5,7 @@ import time
 from base64 import b64encode
 from collections.abc import AsyncGenerator
 
-from tests.support.internals import directory_of
+from tests.support.internals import context_of, directory_of
 from yarl import URL
 
 from bench.harness import Case, Metric, Sample, Variant
@@ -42,7 +42,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 async def _read(testbed: Testbed, count: int) -> Sample:
     head = directory_of(testbed.sender).head.sequence
     url = URL(testbed.url) / "v1/directory/records" % {"after": str(head)}
-    key, bus, now = testbed.sender.identity.signing, testbed.sender.id, int(time.time())
+    key, bus, now = context_of(testbed.sender).identity.signing, testbed.sender.id, int(time.time())
     node_nonce = await fetch_nonce(url)
 
     def signed() -> dict[str, str]:
@@ -56,7 +56,7 @@ async def _read(testbed: Testbed, count: int) -> Sample:
 
 async def _reference_read(testbed: Testbed, count: int) -> Sample:
     url = URL(f"http://127.0.0.1:{testbed.http_reference.port}/")
-    key = testbed.sender.identity.signing
+    key = context_of(testbed.sender).identity.signing
 
     def signed() -> dict[str, str]:
         text = b64u(os.urandom(16))
@@ -79,7 +79,7 @@ async def _append(testbed: Testbed, count: int) -> Sample:
 
 
 def _create_room_request(client: Client, number: int) -> tuple[str, bytes]:
-    signer = RecordSigner(client.identity, int(time.time()), os.urandom)
+    signer = RecordSigner(context_of(client).identity, int(time.time()), os.urandom)
     room, change = signer.create_room(directory_of(client), f"room {number}", "shared")
     sealed = {user: b64u(key) for user, key in change.sealed.items()}
     return f"v1/rooms/{room}/records", AppendRequest(
@@ -89,13 +89,13 @@ def _create_room_request(client: Client, number: int) -> tuple[str, bytes]:
 
 def _sign_post(client: Client, target: URL, body: bytes, node_nonce: str) -> bytes:
     nonce, now = b64u(os.urandom(16)), int(time.time())
-    key = client.identity.signing
+    key = context_of(client).identity.signing
     signed = sign(key, "POST", str(target), body, bus=client.id, created=now, nonce=nonce, server_nonce=node_nonce)
     return encode_request("POST", target, signed, body)
 
 
 async def _reference_append(testbed: Testbed, count: int) -> Sample:
-    key, url = testbed.sender.identity.signing, URL(f"http://127.0.0.1:{testbed.http_reference.port}/")
+    key, url = context_of(testbed.sender).identity.signing, URL(f"http://127.0.0.1:{testbed.http_reference.port}/")
     headers = {"X-Signature": b64encode(key.sign(RECORD)).decode("ascii")}
     return (
         await request_rate(

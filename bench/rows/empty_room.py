@@ -3,6 +3,8 @@
 from collections.abc import AsyncGenerator
 from functools import partial
 
+from tests.support.internals import context_of
+
 from bench.harness import Case, Metric, Variant
 from bench.plan import Plan
 from bench.support.clusters import connect_owner, unibus_cluster
@@ -14,11 +16,11 @@ from unibus.deploy.local import client_ca_path
 
 
 async def cases(testbed: Testbed, _plan: Plan) -> AsyncGenerator[Case, None]:
-    cli = CommandLine(testbed.directory / "cli", testbed.url, testbed.sender.identity)
+    cli = CommandLine(testbed.directory / "cli", testbed.url, context_of(testbed.sender).identity)
     yield await _build_case("one node", testbed.sender, cli)
     base = make_directory(testbed.directory / "cluster")
     async with unibus_cluster(base) as nodes, connect_owner(base, nodes) as owner:
-        cli = CommandLine(base / "cli", nodes.url, owner.identity, "--ca", str(client_ca_path(base)))
+        cli = CommandLine(base / "cli", nodes.url, context_of(owner).identity, "--ca", str(client_ca_path(base)))
         yield await _build_case("three nodes", owner, cli)
 
 

@@ -18,7 +18,7 @@ from bench.support.processes import make_directory, nats_client
 from bench.testbed import Testbed
 from unibus.cli.cluster.local_nodes import LocalNodes
 from unibus.client.client import Client
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.deploy.local import LocalNode
 from unibus.errors import UnibusError
 
@@ -64,7 +64,7 @@ async def _unibus(nodes: LocalNodes, bus: Client, numbers: Iterator[int]) -> Sam
 
     async def add_user() -> bool:
         try:
-            await bus.admin.add_user(f"user-{next(numbers)}", Identity.from_secret(secrets.token_bytes(32)).card())
+            await bus.admin.add_user(f"user-{next(numbers)}", IdentityKeys.from_secret(secrets.token_bytes(32)).card())
         except UnibusError:
             return False
         return True

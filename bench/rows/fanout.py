@@ -18,7 +18,7 @@ from bench.testbed import Testbed
 from unibus._util.tasks import cancel_tasks
 from unibus.client.client import connect
 from unibus.client.room import Room
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 
 BODY = os.urandom(128)
 SYNAPSE_LOAD_DIVISOR = 20  # with the full message count, one round takes minutes
@@ -98,7 +98,7 @@ async def _subscribed_room(testbed: Testbed, receivers: int) -> AsyncIterator[tu
     readers: list[asyncio.Task[None]] = []
     async with AsyncExitStack() as stack:
         for number in range(receivers):
-            identity = Identity.from_secret(secrets.token_bytes(32))
+            identity = IdentityKeys.from_secret(secrets.token_bytes(32))
             await testbed.sender.admin.add_user(f"reader-{receivers}-{number}", identity.card())
             await room.add(identity.device.nkey)
             bus = await stack.enter_async_context(connect(testbed.url, identity))

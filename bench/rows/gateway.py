@@ -16,8 +16,8 @@ from bench.support.ntfy import run_ntfy
 from bench.support.processes import peak_memory_bytes, run_server
 from bench.testbed import Testbed
 from unibus.apps.gateway.tokens import Token, TokenStore
+from unibus.client._config.identity_file import new_identity
 from unibus.deploy.ports import free_ports
-from unibus.profiles import new_identity
 
 CONCURRENCY = 32
 BODY = b"x" * 128

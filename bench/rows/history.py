@@ -5,6 +5,8 @@ import time
 from collections.abc import AsyncGenerator
 from functools import partial
 
+from tests.support.internals import context_of
+
 from bench.harness import Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support.commands import CommandLine
@@ -24,8 +26,8 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     large, quiet = await sender.create_room("large"), await sender.create_room("quiet")
     chatty = [await sender.create_room(f"chatty-{number}") for number in range(CHATTY_ROOMS)]
     async with daemon(base) as (url, data):
-        await create_bus(url, sender.identity, (data / TOKEN_FILE).read_text().strip(), "sender")
-        async with connect(url, sender.identity) as client:
+        await create_bus(url, context_of(sender).identity, (data / TOKEN_FILE).read_text().strip(), "sender")
+        async with connect(url, context_of(sender).identity) as client:
             small = await client.create_room("small")
             for _ in range(PAGE):
                 await asyncio.gather(small.send(BODY), quiet.send(BODY))
@@ -34,8 +36,8 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
                 for _ in range(plan.history_messages // PAGE):
                     large.send_nowait(BODY)
                 await large.flush()
-            busy_cli = CommandLine(testbed.directory / "cli", testbed.url, sender.identity)
-            small_cli = CommandLine(base / "cli", url, sender.identity)
+            busy_cli = CommandLine(testbed.directory / "cli", testbed.url, context_of(sender).identity)
+            small_cli = CommandLine(base / "cli", url, context_of(sender).identity)
             for label, room in ((f"{plan.history_messages:,} messages", large), ("quiet room on a busy bus", quiet)):
                 yield Case(
                     (Metric(f"tail -n {PAGE}, {label}", "ms"), Metric(f"history(), {label}", "ms")),

@@ -13,13 +13,14 @@ from bench.plan import Plan
 from bench.support.datasets import build_bus, build_room, write_store
 from bench.support.processes import daemon, make_directory
 from bench.testbed import Testbed
-from unibus import Identity, connect
+from unibus import connect
 from unibus.client.setup.join import redeem_token
+from unibus.crypto.identity import IdentityKeys
 
 
-async def link_device(url: str, identity: Identity, state: Path) -> Sample:
+async def link_device(url: str, identity: IdentityKeys, state: Path) -> Sample:
     """Time both machines, from connecting until the new one has verified that it was added."""
-    name, new = secrets.token_hex(4), Identity.from_secret(secrets.token_bytes(32))
+    name, new = secrets.token_hex(4), IdentityKeys.from_secret(secrets.token_bytes(32))
     digits: asyncio.Queue[str] = asyncio.Queue()
     started = time.perf_counter()
     async with connect(url, identity, state=state) as client, asyncio.TaskGroup() as tasks:
@@ -36,7 +37,7 @@ async def link_device(url: str, identity: Identity, state: Path) -> Sample:
 
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     directory = make_directory(testbed.directory / "linking")
-    owner, *users = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(3))
+    owner, *users = (IdentityKeys.from_secret(secrets.token_bytes(32)) for _ in range(3))
     bus = build_bus(owner, [(f"user-{number}", user) for number, user in enumerate(users)])
     rooms = [
         build_room(bus, bus.signer, f"room {number}", members=users[:1] if number else users)

@@ -17,7 +17,7 @@ from bench.support.processes import run_until_ready
 from bench.support.queue_workers import QUEUE, STREAM, SUBJECT
 from bench.testbed import Testbed
 from unibus import Room
-from unibus.profiles import new_identity
+from unibus.client._config.identity_file import new_identity
 
 SLOW_JOB_SECONDS = 0.1
 CONCURRENCIES = (1, 16)

@@ -24,7 +24,7 @@ from unibus.client._logs.user_keys import UserKeys
 from unibus.client.client import Client
 from unibus.client.room import Room
 from unibus.crypto.devices import SEED_BYTES, create_device_card
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.model.bodies import RoomArchive, RoomSetRole, StrictModel, UserRevoke
 from unibus.model.directory.state import FIRST_DEVICE_NAME
 
@@ -41,10 +41,10 @@ class DisconnectDelay:
     from_response: float
 
 
-BuildChange = Callable[[Client, Identity, str], Awaitable[SignedChange]]
+BuildChange = Callable[[Client, IdentityKeys, str], Awaitable[SignedChange]]
 
 
-async def _revoke(client: Client, victim: Identity, _room: str) -> SignedChange:
+async def _revoke(client: Client, victim: IdentityKeys, _room: str) -> SignedChange:
     return (
         context_of(client)
         .writer.signer()
@@ -52,7 +52,7 @@ async def _revoke(client: Client, victim: Identity, _room: str) -> SignedChange:
     )
 
 
-async def _remove(client: Client, victim: Identity, room: str) -> SignedChange:
+async def _remove(client: Client, victim: IdentityKeys, room: str) -> SignedChange:
     state = context_of(client).replica.rooms[room]
     return (
         context_of(client)
@@ -63,7 +63,7 @@ async def _remove(client: Client, victim: Identity, room: str) -> SignedChange:
     )
 
 
-async def _demote(client: Client, victim: Identity, room: str) -> SignedChange:
+async def _demote(client: Client, victim: IdentityKeys, room: str) -> SignedChange:
     return (
         context_of(client)
         .writer.signer()
@@ -75,7 +75,7 @@ async def _demote(client: Client, victim: Identity, room: str) -> SignedChange:
     )
 
 
-async def _archive(client: Client, _victim: Identity, room: str) -> SignedChange:
+async def _archive(client: Client, _victim: IdentityKeys, room: str) -> SignedChange:
     return (
         context_of(client)
         .writer.signer()
@@ -96,13 +96,13 @@ class BusyBus:
     client: Client
     url: str
     nats_port: int
-    victims: list[tuple[Identity, str]]
+    victims: list[tuple[IdentityKeys, str]]
 
 
 @asynccontextmanager
 async def busy_bus(directory: Path, others: int, victims: int) -> AsyncIterator[BusyBus]:
-    owner = Identity.from_secret(secrets.token_bytes(32))
-    users = [Identity.from_secret(secrets.token_bytes(32)) for _ in range(others + victims)]
+    owner = IdentityKeys.from_secret(secrets.token_bytes(32))
+    users = [IdentityKeys.from_secret(secrets.token_bytes(32)) for _ in range(others + victims)]
     named = [(f"user-{number}", user) for number, user in enumerate(users)]
     rooms = await prepare_bus(directory / "unibus", owner, named, victims)
     async with daemon(directory) as (url, _):
@@ -122,7 +122,7 @@ async def busy_bus(directory: Path, others: int, victims: int) -> AsyncIterator[
 
 
 async def measure_disconnect(
-    busy: BusyBus, victim: Identity, room: str, build_change: BuildChange, api: ControlApi | None = None
+    busy: BusyBus, victim: IdentityKeys, room: str, build_change: BuildChange, api: ControlApi | None = None
 ) -> DisconnectDelay:
     """Time a change that is submitted through `api`, by default the admin's."""
     client = busy.client
@@ -143,7 +143,7 @@ async def measure_disconnect(
 
 
 @asynccontextmanager
-async def open_api(busy: BusyBus, identity: Identity) -> AsyncIterator[ControlApi]:
+async def open_api(busy: BusyBus, identity: IdentityKeys) -> AsyncIterator[ControlApi]:
     """Open an HTTP connection without a `Client`, which would first verify the whole directory."""
     api = ControlApi(busy.url, identity.signing, time.time, DEFAULT_TIMEOUT, None)
     api.bus = busy.client.id
@@ -155,17 +155,17 @@ async def open_api(busy: BusyBus, identity: Identity) -> AsyncIterator[ControlAp
         await api.close()
 
 
-async def measure_device_disconnect(busy: BusyBus, victim: Identity, room: str) -> DisconnectDelay:
+async def measure_device_disconnect(busy: BusyBus, victim: IdentityKeys, room: str) -> DisconnectDelay:
     """Give the victim a second device, and time its revocation of the first."""
-    client, second = busy.client, Identity.from_secret(secrets.token_bytes(32))
+    client, second = busy.client, IdentityKeys.from_secret(secrets.token_bytes(32))
 
-    def sign(device: Identity, body: StrictModel | None) -> SignedChange:
+    def sign(device: IdentityKeys, body: StrictModel | None) -> SignedChange:
         assert body is not None
         return RecordSigner(device, int(time.time()), secrets.token_bytes).sign_directory_record(
             directory_of(client), body
         )
 
-    async def revoke(_client: Client, _victim: Identity, _room: str) -> SignedChange:
+    async def revoke(_client: Client, _victim: IdentityKeys, _room: str) -> SignedChange:
         return sign(second, UserKeys(second).revoke_others(directory_of(client), (), secrets.token_bytes(SEED_BYTES)))
 
     async with open_api(busy, victim) as api:
@@ -222,9 +222,9 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 
 
 @asynccontextmanager
-async def large_room(directory: Path, users: int, members: int) -> AsyncIterator[tuple[Room, list[Identity]]]:
+async def large_room(directory: Path, users: int, members: int) -> AsyncIterator[tuple[Room, list[IdentityKeys]]]:
     """Yield the owner's view of a room with `members` members, and all other users of the bus."""
-    owner, *others = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(users))
+    owner, *others = (IdentityKeys.from_secret(secrets.token_bytes(32)) for _ in range(users))
     bus = build_bus(owner, [(f"user-{number}", user) for number, user in enumerate(others)])
     room = build_room(bus, bus.signer, "large", members=others[: members - 1])
     await write_store(make_directory(directory) / "unibus", [*bus.changes, *room.changes()])

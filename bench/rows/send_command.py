@@ -5,6 +5,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
 
+from tests.support.internals import context_of
 from yarl import URL
 
 from bench.harness import REPORTED, Case, Metric, Sample, Variant
@@ -38,7 +39,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         return (counter.count,)
 
     await testbed.create_room("ops")
-    cli = CommandLine(testbed.directory / "cli", testbed.url, testbed.sender.identity)
+    cli = CommandLine(testbed.directory / "cli", testbed.url, context_of(testbed.sender).identity)
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         direct = await nats_port(testbed.url)

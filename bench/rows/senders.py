@@ -14,7 +14,7 @@ from bench.support import flooder
 from bench.support.processes import nats_client, run_until_ready
 from bench.testbed import Testbed
 from unibus import connect
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 
 MESSAGE_BYTES = 400
 SEND_INTERVAL = 0.01  # seconds between sends beside a flood; keeps the measured sender below its own rate limit
@@ -58,8 +58,8 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         )
 
 
-async def _add_user(testbed: Testbed, handle: str) -> Identity:
-    identity = Identity.from_secret(os.urandom(32))
+async def _add_user(testbed: Testbed, handle: str) -> IdentityKeys:
+    identity = IdentityKeys.from_secret(os.urandom(32))
     await testbed.sender.admin.add_user(handle, identity.card())
     return identity
 

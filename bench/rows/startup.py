@@ -6,6 +6,8 @@ from collections.abc import AsyncGenerator
 from functools import partial
 from pathlib import Path
 
+from tests.support.internals import context_of
+
 from bench.harness import MEGABYTE, Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support.datasets import prepare_bus
@@ -15,8 +17,8 @@ from bench.testbed import Testbed
 
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     large, empty = (make_directory(testbed.directory / name) for name in ("large", "empty"))
-    await prepare_bus(large / "unibus", testbed.sender.identity, [], plan.rooms)
-    await prepare_bus(empty / "unibus", testbed.sender.identity, [], 0)
+    await prepare_bus(large / "unibus", context_of(testbed.sender).identity, [], plan.rooms)
+    await prepare_bus(empty / "unibus", context_of(testbed.sender).identity, [], 0)
     yield Case(
         (Metric(f"start with {plan.rooms:,} rooms", "s"), Metric("idle memory with nats-server", "MB", "<= 120")),
         (

@@ -21,7 +21,7 @@ from unibus import Profile, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.server import serve_ui
-from unibus.profiles import new_identity
+from unibus.client._config.identity_file import new_identity
 
 RATE = 1000  # messages per second
 BATCH = 10

@@ -10,8 +10,9 @@ from bench.harness import Case, Metric, Variant
 from bench.plan import Plan
 from bench.rows import publish, receive
 from bench.testbed import Testbed
-from unibus import Client, Identity, Room, connect
+from unibus import Client, Room, connect
 from unibus.client._state.trust_store import TrustStore
+from unibus.crypto.identity import IdentityKeys
 
 TARGET = (">= 0.7",)
 
@@ -43,7 +44,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 
 async def _connect(testbed: Testbed, stack: AsyncExitStack, transport: str) -> Client:
     """Connect a new user whose state file remembers `transport` as the one that works."""
-    identity, path = Identity.from_secret(secrets.token_bytes(32)), testbed.directory / f"{transport}.state"
+    identity, path = IdentityKeys.from_secret(secrets.token_bytes(32)), testbed.directory / f"{transport}.state"
     await testbed.sender.admin.add_user(transport, identity.card())
     state = TrustStore(path)
     state.pin_bus(testbed.sender.id)

@@ -8,9 +8,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from bench.support.processes import Server, run_nats, wait_healthy
-from unibus import Client, Identity, connect
+from unibus import Client, connect
 from unibus.cli.cluster.local_nodes import LocalNodes, local_nodes
 from unibus.client.setup.bootstrap import create_bus
+from unibus.crypto.identity import IdentityKeys
 from unibus.deploy.local import client_ca_path, data_dir
 from unibus.deploy.ports import free_nodes, free_ports
 from unibus.server.data_dir import TOKEN_FILE
@@ -31,7 +32,7 @@ async def unibus_cluster(base: Path) -> AsyncIterator[LocalNodes]:
 
 @asynccontextmanager
 async def connect_owner(base: Path, nodes: LocalNodes) -> AsyncIterator[Client]:
-    owner = Identity.from_secret(secrets.token_bytes(32))
+    owner = IdentityKeys.from_secret(secrets.token_bytes(32))
     token = (data_dir(base, nodes.nodes[0]) / TOKEN_FILE).read_text().strip()
     await create_bus(nodes.nodes[0].url, owner, token, "owner", tls=nodes.tls)
     async with connect(nodes.url, owner, ca=client_ca_path(base), timeout=CLIENT_TIMEOUT) as bus:

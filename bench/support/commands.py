@@ -9,8 +9,9 @@ from pathlib import Path
 
 from bench.harness import Sample
 from bench.support.processes import make_directory
-from unibus import Identity, UnibusError
+from unibus import UnibusError
 from unibus._util.files import write_new
+from unibus.crypto.identity import IdentityKeys
 
 
 async def time_python(directory: Path, *arguments: str, lines: int = 0) -> Sample:
@@ -37,7 +38,7 @@ async def time_process(directory: Path, *arguments: str, lines: int) -> Sample:
 class CommandLine:
     """The `unibus` command of one identity, with its files in the new `directory`."""
 
-    def __init__(self, directory: Path, url: str, identity: Identity, *options: str) -> None:
+    def __init__(self, directory: Path, url: str, identity: IdentityKeys, *options: str) -> None:
         self._directory = make_directory(directory)
         path, script = directory / "identity.nk", Path(sysconfig.get_path("scripts")) / "unibus"
         write_new(path, f"{identity.seed}\n".encode())

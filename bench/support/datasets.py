@@ -11,7 +11,7 @@ from pathlib import Path
 from unibus.client._logs.changes import RecordSigner, SignedChange
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head, digest
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.roomkey import EpochRef, seal_to, sealed_digest
 from unibus.model.bodies import RoomAdd, RoomRetention, UserAdmit
 from unibus.model.directory import Directory
@@ -32,7 +32,7 @@ class BusData:
     changes: Sequence[Append]
 
 
-def build_bus(owner: Identity, users: Sequence[tuple[str, Identity]]) -> BusData:
+def build_bus(owner: IdentityKeys, users: Sequence[tuple[str, IdentityKeys]]) -> BusData:
     signer, directory = RecordSigner(owner, int(time.time()), os.urandom), Directory()
     changes = [_apply(signer.create_bus("owner"), directory)]
     for handle, user in users:
@@ -42,7 +42,7 @@ def build_bus(owner: Identity, users: Sequence[tuple[str, Identity]]) -> BusData
 
 
 def build_room(
-    bus: BusData, signer: RecordSigner, name: str, records: int = 1, members: Sequence[Identity] = ()
+    bus: BusData, signer: RecordSigner, name: str, records: int = 1, members: Sequence[IdentityKeys] = ()
 ) -> "RoomData":
     """Build a room, padding its log with retention records up to `records` records."""
     room, change = signer.create_room(bus.directory, name, "shared")
@@ -58,7 +58,7 @@ class RoomData:
     name: str
     created: SignedChange
     key: bytes
-    members: Sequence[Identity]
+    members: Sequence[IdentityKeys]
     records: int
 
     def changes(self) -> Iterator[Append]:
@@ -100,7 +100,9 @@ async def write_store(data: Path, changes: Iterable[Append]) -> None:
             await store.close()
 
 
-async def prepare_bus(data: Path, owner: Identity, users: Sequence[tuple[str, Identity]], rooms: int) -> list[str]:
+async def prepare_bus(
+    data: Path, owner: IdentityKeys, users: Sequence[tuple[str, IdentityKeys]], rooms: int
+) -> list[str]:
     """Write a bus with `users` and `rooms` rooms of the owner's, and return the room ids."""
     bus = build_bus(owner, users)
     room_data = [build_room(bus, bus.signer, f"room {number}") for number in range(rooms)]

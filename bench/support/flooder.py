@@ -15,7 +15,7 @@ from nats.errors import Error as NatsError
 from bench.support.processes import nats_port
 from unibus import connect
 from unibus.client._nats.connection import BrokerConnection, open_connection
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.model.subjects import room_messages
 
 WILDCARD_REPLIES = "wildcard replies"
@@ -25,7 +25,7 @@ BURST_INTERVAL = 0.01  # seconds
 FRAME_BYTES = 400
 
 
-async def flood(url: str, identity: Identity, attack: str) -> None:
+async def flood(url: str, identity: IdentityKeys, attack: str) -> None:
     """Flood until the process is terminated, and reconnect whenever the server disconnects."""
     async with connect(url, identity) as client:
         room = await client.create_room("flood")
@@ -58,4 +58,4 @@ async def _publish(connection: BrokerConnection, subject: str, attack: str) -> N
 
 
 if __name__ == "__main__":
-    uvloop.run(flood(sys.argv[1], Identity.from_seed(Path(sys.argv[2]).read_text()), sys.argv[3]))
+    uvloop.run(flood(sys.argv[1], IdentityKeys.from_seed(Path(sys.argv[2]).read_text()), sys.argv[3]))

@@ -22,19 +22,19 @@ from unibus.client._backoff import backoff_delays
 from unibus.client._nats.connection import CONNECT_TIMEOUT
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER, sign
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.nats_login import NatsLogin
 
 INITIAL_CONNECTS_PER_SECOND = 400
 STATIC_BUS = "static"
 
 
-def derive_identities(secret: bytes, count: int) -> list[Identity]:
-    return [Identity.from_secret(hashlib.sha256(secret + n.to_bytes(4, "big")).digest()) for n in range(count)]
+def derive_identities(secret: bytes, count: int) -> list[IdentityKeys]:
+    return [IdentityKeys.from_secret(hashlib.sha256(secret + n.to_bytes(4, "big")).digest()) for n in range(count)]
 
 
 class Swarm:
-    def __init__(self, url: URL | None, nats_port: int, users: Sequence[Identity]) -> None:
+    def __init__(self, url: URL | None, nats_port: int, users: Sequence[IdentityKeys]) -> None:
         self._url = url
         self._nats_port = nats_port
         self._users = users
@@ -53,7 +53,7 @@ class Swarm:
             connection.close()
             self._connected -= 1
 
-    async def _reconnect(self, user: Identity) -> RawConnection:
+    async def _reconnect(self, user: IdentityKeys) -> RawConnection:
         for pause in backoff_delays():
             await asyncio.sleep(pause)
             try:
@@ -63,12 +63,12 @@ class Swarm:
                 pass
         raise AssertionError
 
-    def _login(self, user: Identity, bus: str) -> NatsLogin:
+    def _login(self, user: IdentityKeys, bus: str) -> NatsLogin:
         if user.device.nkey not in self._logins:
             self._logins[user.device.nkey] = user.nats_login(bus, user.device.nkey)
         return self._logins[user.device.nkey]
 
-    async def _connect(self, user: Identity) -> RawConnection:
+    async def _connect(self, user: IdentityKeys) -> RawConnection:
         if self._url is None:
             return await connect(self._nats_port, self._login(user, STATIC_BUS), [])
         head, body = await _get(self._url / "v1/bus", {})
@@ -85,7 +85,7 @@ class Swarm:
             raise
         return connection
 
-    async def _sync_directory(self, user: Identity, bus: str, node_nonce: str) -> None:
+    async def _sync_directory(self, user: IdentityKeys, bus: str, node_nonce: str) -> None:
         assert self._url is not None
         target = self._url / "v1/directory/records" % {"after": str(len(self._users) + 1)}
         now, nonce = int(time.time()), b64u(os.urandom(16))

@@ -8,11 +8,13 @@ from unibus.client._internals import directory_of, state_of, suspect_recovery_ke
 
 if TYPE_CHECKING:
     from unibus.client._bots.chains import BotChains
+    from unibus.client._config.identity_file import load_identity, new_identity
     from unibus.client._http.health import fetch_health
     from unibus.client._http.nodes import is_local, parse_urls
     from unibus.client.messages import START, StartPosition, parse_position
     from unibus.client.setup.bootstrap import create_bus
-    from unibus.crypto.invites import read_token
+    from unibus.crypto.identity import IdentityKeys
+    from unibus.crypto.invites import DecodedToken, read_token
     from unibus.crypto.nkeys import DeviceId
     from unibus.crypto.recovery import read_recovery_code
     from unibus.model.blobs import check_blob_id, check_blob_name, normalize_blob_name, windows_file_name
@@ -30,7 +32,9 @@ else:
             "unibus.client._http.nodes": "is_local parse_urls",
             "unibus.client.messages": "START StartPosition parse_position",
             "unibus.client.setup.bootstrap": "create_bus",
-            "unibus.crypto.invites": "read_token",
+            "unibus.client._config.identity_file": "load_identity new_identity",
+            "unibus.crypto.identity": "IdentityKeys",
+            "unibus.crypto.invites": "DecodedToken read_token",
             "unibus.crypto.nkeys": "DeviceId",
             "unibus.crypto.recovery": "read_recovery_code",
             "unibus.model.blobs": "check_blob_id check_blob_name normalize_blob_name windows_file_name",

@@ -1,6 +1,8 @@
 """Saved connection settings and identity files, and the ways to enrol in a bus."""
 
-from unibus.client._config.identity_file import load_identity, new_identity
+from pathlib import Path
+
+from unibus.client._config import identity_file
 from unibus.client._config.profiles import (
     current_profile_name,
     list_profiles,
@@ -12,6 +14,7 @@ from unibus.client._config.profiles import (
 )
 from unibus.client.setup.enrollment import Enrollment, init_profile, join_profile, link_profile, recover_profile
 from unibus.client.setup.rollback import RolledBackLog, UndoneChange, accept_rollback
+from unibus.crypto.identity import Identity
 
 __all__ = [
     "Enrollment",
@@ -32,3 +35,34 @@ __all__ = [
     "save_profile",
     "use_profile",
 ]
+
+
+def load_identity(path: Path | str) -> Identity:
+    """Load an identity from a file.
+
+    Args:
+        path: The identity file, or a pipe from a secret manager.
+
+    Returns:
+        The identity.
+
+    Raises:
+        KeyStoreError: The file is missing, invalid, or has an unsafe owner or mode.
+        UpgradeRequiredError: A newer unibus wrote it.
+    """
+    return identity_file.load_identity(path)
+
+
+def new_identity(path: Path | str) -> Identity:
+    """Generate an identity and save it.
+
+    Args:
+        path: The file to create, with mode 0600. Missing directories are created.
+
+    Returns:
+        The identity.
+
+    Raises:
+        KeyStoreError: The file exists or cannot be written.
+    """
+    return identity_file.new_identity(path)

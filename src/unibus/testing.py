@@ -38,7 +38,7 @@ class TemporaryBus:
 
     def __init__(self, directory: Path | str, users: Sequence[str] = ("alice", "bob"), room: str = "ops") -> None:
         self._directory = Path(directory).absolute()
-        self._users = users
+        self._users = [users] if isinstance(users, str) else users
         self._room_name = room
         self._http, self._nats = (f"127.0.0.1:{port}" for port in free_ports(2))
         self._daemon = ExitStack()
@@ -50,7 +50,7 @@ class TemporaryBus:
         with ExitStack() as stack:
             stack.callback(self.stop)
             self.start()
-            identity = unibus.profiles.new_identity(self.profile(admin).identity)
+            identity = _facade.new_identity(self.profile(admin).identity)
             token = (self._directory / "data" / "bootstrap-token").read_text()
             with ThreadPoolExecutor(1) as thread:  # this thread may already have an event loop
                 thread.submit(asyncio.run, _facade.create_bus(self.url, identity, token, admin)).result()
@@ -72,7 +72,7 @@ class TemporaryBus:
     def add_user(self, handle: str) -> unibus.Profile:
         """Add a user to the bus, but not to the room, and return their settings."""
         profile = self.profile(handle)
-        self._admin.run(self._admin.aio.admin.add_user(handle, unibus.profiles.new_identity(profile.identity).card()))
+        self._admin.run(self._admin.aio.admin.add_user(handle, _facade.new_identity(profile.identity).card()))
         return profile
 
     @contextmanager

@@ -29,7 +29,7 @@ from unibus.client.bot import _record_first_run
 from unibus.client.messages import Bookmark
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u
-from unibus.crypto.identity import CARD_TYP, check_card_version, read_card
+from unibus.crypto.identity import CARD_TYP, IdentityKeys, check_card_version, read_card
 from unibus.crypto.invites import read_token
 from unibus.crypto.recovery import read_recovery_code
 from unibus.errors import InvalidInputError, KeyStoreError, UpgradeRequiredError
@@ -242,7 +242,7 @@ NEWER_CARD = jws.sign(identity("ada").signing, CARD_TYP, b'{"v":2}').decode()
         (read_token, "unibus2.SECRET"),
         (read_token, "unibus device link unibus-link2.SECRET"),
         (read_token, " unibus join unibus10.SECRET.a.b\n"),
-        (unibus.Identity.from_seed, "unibus-identity-v2.SECRET"),
+        (IdentityKeys.from_seed, "unibus-identity-v2.SECRET"),
         (load_identity_text, "unibus-identity-v2.SECRET"),
         (read_recovery_code, "UNIBUS2.SECRET"),
         (check_card_version, NEWER_CARD),

@@ -16,7 +16,7 @@ from unibus.crypto.blobs import CHUNK_BYTES, BlobEncryptor, sealed_size
 from unibus.crypto.devices import UserKeyRef, create_device_card, link_seeds, seal_seed
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.roomkey import commitment, link, sealed_digest
 from unibus.crypto.sealing import SEALED_BYTES, SealingKey
@@ -54,15 +54,15 @@ RECORDS_PER_USER = 1 + len(MOVE_ACTIONS)
 
 
 @cache
-def first_identity(name: str) -> Identity:
+def first_identity(name: str) -> IdentityKeys:
     """Return the device that `name` joins with."""
-    return Identity.from_secret(sha256(b"unibus test identity " + name.encode()).digest())
+    return IdentityKeys.from_secret(sha256(b"unibus test identity " + name.encode()).digest())
 
 
 @cache
-def identity(name: str) -> Identity:
+def identity(name: str) -> IdentityKeys:
     """Return the second device of `name`, which they use after joining."""
-    return Identity.from_secret(sha256(b"unibus second device " + name.encode()).digest())
+    return IdentityKeys.from_secret(sha256(b"unibus second device " + name.encode()).digest())
 
 
 def user(name: str) -> str:
@@ -80,12 +80,12 @@ def user_key(name: str) -> SealingKey:
     return SealingKey.from_seed(_user_key_seed(identity(name)))
 
 
-def _user_key_seed(second: Identity) -> bytes:
+def _user_key_seed(second: IdentityKeys) -> bytes:
     return sha256(b"unibus test user key " + second.signing.seed).digest()
 
 
 @cache
-def move_to_device(bus: str, first: Identity, second: Identity) -> tuple[tuple[Identity, StrictModel], ...]:
+def move_to_device(bus: str, first: IdentityKeys, second: IdentityKeys) -> tuple[tuple[IdentityKeys, StrictModel], ...]:
     """Return the signers and bodies of the records with which a new user adds `second` and revokes `first`."""
     owner, seed = first.device.nkey, _user_key_seed(second)
     old, new = UserKeyRef(bus, owner, 1), UserKeyRef(bus, owner, 2)
@@ -104,7 +104,7 @@ def move_to_device(bus: str, first: Identity, second: Identity) -> tuple[tuple[I
     return *((first, body) for body in additions), (second, revocation)
 
 
-def identity_in(directory: Directory, name: str) -> Identity:
+def identity_in(directory: Directory, name: str) -> IdentityKeys:
     """Return the second device of `name` if `directory` has it, and otherwise the first."""
     return identity(name) if device(name) in directory.devices else first_identity(name)
 
@@ -150,7 +150,7 @@ class DirectoryBuilder:
     def sign(self, by: str, body: StrictModel) -> bytes:
         return self.sign_with(identity_in(self.directory, by), body)
 
-    def sign_with(self, signer: Identity, body: StrictModel) -> bytes:
+    def sign_with(self, signer: IdentityKeys, body: StrictModel) -> bytes:
         return write_record(signer.signing, self.bus, DIRECTORY, self.directory.head, body, at=self.at)
 
     def sign_admit(self, name: str, *, by: str = "ada", role: Role = "member", handle: str | None = None) -> bytes:

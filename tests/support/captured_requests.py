@@ -11,7 +11,7 @@ from yarl import URL
 
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import sign
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 
 
 @dataclass(frozen=True)
@@ -26,7 +26,7 @@ class CapturedRequest:
     @classmethod
     def create(
         cls,
-        signer: Identity,
+        signer: IdentityKeys,
         bus: str,
         path: str = "/v1/rooms",
         host: str = "bus.example",

@@ -20,7 +20,7 @@ from unibus.client._logs.changes import RecordSigner, SignedChange
 from unibus.client._logs.user_keys import UserKeys
 from unibus.client._membership.devices import recover
 from unibus.crypto.devices import SEED_BYTES, DeviceCard, create_device_card
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import RateLimitedError, UnknownUserError
 from unibus.model.api.schemas import AppendRequest, HeadView
 from unibus.model.bodies import InviteCreate, Role, StrictModel, UserRekey
@@ -29,14 +29,14 @@ from unibus.model.records import Record
 from unibus.server.daemon.node import Node
 
 
-def random_identity() -> Identity:
-    return Identity.from_secret(secrets.token_bytes(32))
+def random_identity() -> IdentityKeys:
+    return IdentityKeys.from_secret(secrets.token_bytes(32))
 
 
 class Machine:
     """An identity that signs records in a `World`, with the client's own code. It need not be on the bus."""
 
-    def __init__(self, world: World, identity: Identity | None = None) -> None:
+    def __init__(self, world: World, identity: IdentityKeys | None = None) -> None:
         self.world = world
         self.identity = identity or random_identity()
         self.id = self.identity.device
@@ -63,7 +63,7 @@ class Machine:
     def append(self, body: StrictModel) -> Record:
         return self.world.append(self.sign(body))
 
-    def add(self, name: str | None, identity: Identity | None = None) -> "Machine":
+    def add(self, name: str | None, identity: IdentityKeys | None = None) -> "Machine":
         """Add a device, or without `name` a recovery key."""
         directory, new = self.world.directory, Machine(self.world, identity)
         if directory.devices[self.id].sealing is None:
@@ -139,7 +139,7 @@ def before_each_append(client: Client, action: Callable[[], Awaitable[object]], 
 
 
 async def race_recovery(
-    recovery: Client, thief: Identity, urls: Sequence[str], patch: pytest.MonkeyPatch, ca: Path | None = None
+    recovery: Client, thief: IdentityKeys, urls: Sequence[str], patch: pytest.MonkeyPatch, ca: Path | None = None
 ) -> list[str]:
     """Recover a user while `thief` appends first whenever a node in `urls` lets it. Return the nodes that did."""
     winners: list[str] = []

@@ -13,18 +13,19 @@ import aiohttp
 from tests.support.builders import first_identity, identity
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.users import add_moved_user, create_test_bus
-from unibus import Identity, Profile, Room, connect
+from unibus import Profile, Room, connect
 from unibus.apps._web import serve
 from unibus.apps.gateway.push.devices import DeviceStore
 from unibus.apps.gateway.server import GatewayOptions, create_app
 from unibus.apps.gateway.tokens import TokenStore
-from unibus.profiles import new_identity
+from unibus.client._config.identity_file import new_identity
+from unibus.crypto.identity import IdentityKeys
 
 
 @dataclass(frozen=True)
 class AppBus:
     url: str
-    ada: Identity
+    ada: IdentityKeys
     app: CliUser
     nats_port: int = 0
 

@@ -12,7 +12,7 @@ from bench.support.datasets import prepare_bus
 from bench.support.processes import bus_id, daemon, nats_port
 from bench.support.raw_nats import LoginError, connect
 
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.nats_login import NatsLogin
 from unibus.server.broker.auth import callout_protocol
 from unibus.server.broker.auth.permissions import permissions_for
@@ -30,14 +30,14 @@ class LoginSize:
 class ManyRooms:
     url: str
     nats_port: int
-    owner: Identity
+    owner: IdentityKeys
     rooms: Sequence[str]
     login: NatsLogin
 
 
 @asynccontextmanager
 async def many_rooms(directory: Path, rooms: int) -> AsyncIterator[ManyRooms]:
-    owner = Identity.from_secret(secrets.token_bytes(32))
+    owner = IdentityKeys.from_secret(secrets.token_bytes(32))
     room_ids = await prepare_bus(directory / "unibus", owner, [], rooms)
     async with daemon(directory) as (url, _):
         yield ManyRooms(

@@ -11,7 +11,7 @@ from unibus.client._http.api import ControlApi
 from unibus.client.setup.bootstrap import create_bus
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.model.bodies import Role
 from unibus.model.records import DIRECTORY, read_record, write_record
 
@@ -35,7 +35,9 @@ async def add_users(admin: Client, *names: str, role: Role = "member", single_de
             await add_moved_user(admin, name, first_identity(name), identity(name), role)
 
 
-async def add_moved_user(admin: Client, handle: str, first: Identity, second: Identity, role: Role = "member") -> None:
+async def add_moved_user(
+    admin: Client, handle: str, first: IdentityKeys, second: IdentityKeys, role: Role = "member"
+) -> None:
     """Like `add_users`, for one user with the given devices."""
     context = context_of(admin)
     await admin.admin.add_user(handle, first.card(), role)
@@ -43,7 +45,9 @@ async def add_moved_user(admin: Client, handle: str, first: Identity, second: Id
     await context.replica.sync_directory()
 
 
-async def _move(url: str, tls: ssl.SSLContext | None, bus: str, head: Head, first: Identity, second: Identity) -> None:
+async def _move(
+    url: str, tls: ssl.SSLContext | None, bus: str, head: Head, first: IdentityKeys, second: IdentityKeys
+) -> None:
     """Post the records directly, which is much faster than connecting a client for each device."""
     apis = {signer.device: ControlApi(url, signer.signing, time.time, tls=tls) for signer in (first, second)}
     async with AsyncExitStack() as stack:

@@ -6,7 +6,7 @@ from hashlib import shake_256
 
 from tests.support.builders import SIGNED_AT, first_identity, identity, identity_in, move_to_device, user
 from unibus.client._logs.changes import RecordSigner, SignedChange
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.model.bodies import History, Role, RoomLeave, RoomRole, UserAdmit, UserRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_record
@@ -76,7 +76,7 @@ class World:
             self.append(RecordSigner(signer, SIGNED_AT, self.random).sign_directory_record(self.directory, body))
 
     def sign_add_user(
-        self, handle: str, new_identity: Identity, role: Role = "member", *, by: str = "ada"
+        self, handle: str, new_identity: IdentityKeys, role: Role = "member", *, by: str = "ada"
     ) -> SignedChange:
         """Sign a record that adds a user, without checking that `by` is allowed to."""
         return self.signer(by).sign_directory_record(

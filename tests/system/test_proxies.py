@@ -35,11 +35,11 @@ from unibus import connect
 from unibus._errors import DataDamagedError
 from unibus.client._blobs import upload
 from unibus.client._blobs.source import PART_SIZE
+from unibus.client._config.identity_file import load_identity
 from unibus.deploy.health import parse_health
 from unibus.deploy.ports import free_ports
 from unibus.errors import ConstraintError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
-from unibus.profiles import load_identity
 from unibus.server.backup import export
 from unibus.server.backup.verify import verify
 from unibus.server.daemon.conversion import convert

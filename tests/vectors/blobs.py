@@ -9,7 +9,7 @@ from tests.vectors.strict_json import REJECTED
 from unibus.crypto.blobs import COMMITMENT_BYTES, commitment
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.frames import FrameContent, seal_frame
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.model.blobs import BlobManifest, manifest_purpose
 
@@ -121,7 +121,7 @@ def _manifests() -> list[Json]:
 
 
 def _invite() -> Json:
-    token = InviteToken(EPOCH.bus, SigningKey.from_seed(bytes([7] * 32)), "http://192.0.2.1:8470")
+    token = DecodedToken(EPOCH.bus, SigningKey.from_seed(bytes([7] * 32)), "http://192.0.2.1:8470")
     return {
         "comment": "an invite token's contents, and the invite proof for this identity",
         "token": token.text,

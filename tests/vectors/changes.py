@@ -21,7 +21,7 @@ from unibus._errors import (
     NameInvalidError,
 )
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.crypto.roomkey import encrypt_topic
 from unibus.errors import ConstraintError, ForbiddenError, UnibusError
@@ -248,7 +248,7 @@ def _join_record(
     proof: str | None = None,
     by: str | None = None,
 ) -> bytes:
-    valid_proof = InviteToken(dir_builder.bus, _key(invite), "").prove(first_identity(name).device)
+    valid_proof = DecodedToken(dir_builder.bus, _key(invite), "").prove(first_identity(name).device)
     body = UserJoin(
         invite=_key(invite).public, handle=handle or name, card=first_identity(name).card(), proof=proof or valid_proof
     )
@@ -258,7 +258,7 @@ def _join_record(
 
 
 def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
-    eves_proof = InviteToken(dir_builder.bus, _key("open"), "").prove(first_identity("eve").device)
+    eves_proof = DecodedToken(dir_builder.bus, _key("open"), "").prove(first_identity("eve").device)
     mistyped = InviteCreate.model_construct(invite="U" + "A" * 55, role="member", expires=SIGNED_AT + 3600, handle=None)
     with_user_key = InviteCreate(invite=user("cyd"), role="member", expires=SIGNED_AT + 3600)
     expired = InviteCreate(invite=_key("another").public, role="member", expires=dir_builder.at)

@@ -10,8 +10,8 @@ from tests.vectors.logs import Json
 from unibus.crypto.devices import UserKeyRef, create_device_card, link_seeds, seal_seed
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY_HEAD, Head
-from unibus.crypto.identity import Identity
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.identity import IdentityKeys
+from unibus.crypto.invites import DecodedToken, read_token
 from unibus.crypto.nkeys import SigningKey
 from unibus.crypto.recovery import recovery_identity
 from unibus.crypto.roomkey import commitment, link
@@ -49,8 +49,10 @@ def recovery_code(name: str) -> str:
 
 
 @cache
-def _identity(name: str, bus: str | None) -> Identity:
-    return recovery_identity(recovery_code(name), bus or "") if "code" in name else Identity.from_secret(secret(name))
+def _identity(name: str, bus: str | None) -> IdentityKeys:
+    return (
+        recovery_identity(recovery_code(name), bus or "") if "code" in name else IdentityKeys.from_secret(secret(name))
+    )
 
 
 class DeviceBus:
@@ -70,7 +72,7 @@ class DeviceBus:
     def id(self) -> str:
         return self.directory.bus or ""
 
-    def identity(self, name: str) -> Identity:
+    def identity(self, name: str) -> IdentityKeys:
         return _identity(name, self.directory.bus)
 
     def nkey(self, name: str) -> str:
@@ -94,16 +96,16 @@ class DeviceBus:
     def card(self, name: str, *, user: str | None = None, bus: str | None = None) -> str:
         return create_device_card(self.identity(name), bus or self.id, self.user(user or name)).text
 
-    def token(self, invite: str) -> InviteToken:
-        return InviteToken(self.id, SigningKey.from_seed(secret("invite " + invite)), "https://bus.example:8470")
+    def token(self, invite: str) -> DecodedToken:
+        return DecodedToken(self.id, SigningKey.from_seed(secret("invite " + invite)), "https://bus.example:8470")
 
     def invite(self, name: str, role: InviteRole = "device", seconds: int = 600) -> InviteCreate:
-        return InviteCreate(invite=self.token(name).key.public, role=role, expires=SIGNED_AT + seconds)
+        return InviteCreate(invite=read_token(self.token(name).text).key.public, role=role, expires=SIGNED_AT + seconds)
 
     def request(self, invite: str, name: str) -> DeviceRequest:
         token = self.token(invite)
-        proof = token.prove(self.identity(name).device)
-        return DeviceRequest(invite=token.key.public, card=self.card(name), proof=proof)
+        proof = read_token(token.text).prove(self.identity(name).device)
+        return DeviceRequest(invite=token.id, card=self.card(name), proof=proof)
 
     def ref(self, name: str, generation: int) -> UserKeyRef:
         return UserKeyRef(self.id, self.user(name), generation)

@@ -16,6 +16,7 @@ from unibus._errors import (
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.crypto.heads import Head
+from unibus.crypto.invites import read_token
 from unibus.errors import ConstraintError, ForbiddenError, UnibusError, UnknownUserError
 from unibus.model.bodies import (
     MAX_DEVICES,
@@ -100,7 +101,7 @@ def _lock(bus: DeviceBus, user: str, *names: str) -> UserLock:
 
 
 def _withdraw(bus: DeviceBus, invite: str) -> InviteWithdraw:
-    return InviteWithdraw(invite=bus.token(invite).key.public)
+    return InviteWithdraw(invite=read_token(bus.token(invite).text).key.public)
 
 
 def _link_bobs_devices(bus: DeviceBus) -> None:

@@ -11,6 +11,7 @@ from unibus._errors import SealedKeyInvalidError
 from unibus.crypto import jws
 from unibus.crypto.devices import CARD_TYP, link_seeds, read_device_card
 from unibus.crypto.encoding import b64u, dump_json
+from unibus.crypto.invites import read_token
 from unibus.errors import InvalidInputError
 
 OTHER_BUS = b64u(bytes(32))
@@ -36,11 +37,11 @@ def device_vectors(sealed: Mapping[str, bytes]) -> Json:
         "recovery_codes_invalid": _invalid_recovery_codes(),
         "link_token": {
             "token": token.text,
-            "bus": token.bus,
-            "user": token.user,
-            "handle": token.handle,
-            "seed_hex": token.key.seed.hex(),
-            "url": token.url,
+            "bus": read_token(token.text).bus,
+            "user": read_token(token.text).user,
+            "handle": read_token(token.text).handle,
+            "seed_hex": read_token(token.text).key.seed.hex(),
+            "url": read_token(token.text).url,
             "refused": [
                 token.text.replace("unibus-link1.", "unibus1."),
                 bus.token("open").text.replace("unibus1.", "unibus-link1."),

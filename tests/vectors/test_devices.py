@@ -10,7 +10,7 @@ from unibus.client._reading.decryptor import check_publisher
 from unibus.client._reading.validator import FrameValidator
 from unibus.crypto.devices import UserKeyRef, create_device_card, follow_seed_link, open_seed, read_device_card
 from unibus.crypto.frames import open_frame, read_envelope
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.invites import read_token
 from unibus.crypto.recovery import read_recovery_code, recovery_identity
 from unibus.crypto.sealing import SealingKey
@@ -27,7 +27,7 @@ def key_ref(case: Case) -> UserKeyRef:
 
 @cases(FILE, "cards")
 def test_cards(case: Case) -> None:
-    card = create_device_card(Identity.from_seed(case["seed"]), case["bus"], case["user"])
+    card = create_device_card(IdentityKeys.from_seed(case["seed"]), case["bus"], case["user"])
     assert (card.device.nkey, card.text, card.digits) == (case["device"], case["card"], case["digits"])
     assert read_device_card(case["card"]) == card
 
@@ -39,7 +39,7 @@ def test_invalid_cards(case: Case) -> None:
 
 
 def open_case(case: Case) -> bytes:
-    return open_seed(Identity.from_seed(case["seed"]), bytes.fromhex(case["sealed_hex"]), key_ref(case))
+    return open_seed(IdentityKeys.from_seed(case["seed"]), bytes.fromhex(case["sealed_hex"]), key_ref(case))
 
 
 @cases(FILE, "sealed_seeds")
@@ -82,7 +82,7 @@ def test_link_token() -> None:
 
 @cases(FILE, "user_keys")
 def test_user_keys(case: Case) -> None:
-    state, identity = directory(FILE), Identity.from_seed(case["seed"])
+    state, identity = directory(FILE), IdentityKeys.from_seed(case["seed"])
     keys = UserKeys(identity)
     for key in state.user_keys[state.user_of(identity.device)]:
         if seed := case["seeds_hex"].get(str(key.generation)):

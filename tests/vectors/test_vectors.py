@@ -24,7 +24,7 @@ from unibus.crypto.frames import (
     seal_frame,
 )
 from unibus.crypto.heads import Head
-from unibus.crypto.identity import Identity, read_card
+from unibus.crypto.identity import IdentityKeys, read_card
 from unibus.crypto.invites import read_token, verify_invite_proof
 from unibus.crypto.nats_login import verify_certificate
 from unibus.crypto.nkeys import DeviceId
@@ -93,7 +93,7 @@ def test_signatures(case: Case) -> None:
 
 @cases("identities.json", "identities")
 def test_identities(case: Case) -> None:
-    identity = Identity.from_seed(case["seed"])
+    identity = IdentityKeys.from_seed(case["seed"])
     assert (identity.device.nkey, identity.sealing.public.hex(), identity.card()) == (
         case["user"],
         case["sealing_hex"],
@@ -104,7 +104,9 @@ def test_identities(case: Case) -> None:
 
 @cases("nats-logins.json", "logins")
 def test_nats_logins(case: Case) -> None:
-    login = Identity.from_seed(case["seed"]).nats_login(case["bus"], Identity.from_seed(case["seed"]).device.nkey)
+    login = IdentityKeys.from_seed(case["seed"]).nats_login(
+        case["bus"], IdentityKeys.from_seed(case["seed"]).device.nkey
+    )
     assert (login.seed, login.key.public, login.certificate) == (case["nats_seed"], case["nkey"], case["certificate"])
     assert verify_certificate(case["certificate"], case["nkey"], case["bus"]).nkey == login.user
 
@@ -178,7 +180,7 @@ def test_every_record_type_is_covered() -> None:
 
 
 def open_key(case: Case) -> bytes:
-    identity, sealed = Identity.from_seed(case["seed"]), bytes.fromhex(case["sealed_hex"])
+    identity, sealed = IdentityKeys.from_seed(case["seed"]), bytes.fromhex(case["sealed_hex"])
     return open_sealed(
         identity.sealing, identity.device.nkey, sealed, epoch(case), bytes.fromhex(case["commitment_hex"])
     )
@@ -213,7 +215,7 @@ def test_topics(case: Case) -> None:
 
 @cases("room-keys.json", "pairs")
 def test_pairs(case: Case) -> None:
-    member, other = (Identity.from_seed(case[name]) for name in ("seed", "other_seed"))
+    member, other = (IdentityKeys.from_seed(case[name]) for name in ("seed", "other_seed"))
     assert (
         derive_pairwise_key(bytes.fromhex(case["room_key_hex"]), member.sealing, other.sealing.public).hex()
         == case["pair_key_hex"]
@@ -240,7 +242,7 @@ def test_frames(case: Case) -> None:
     )
     content = FrameContent(case["sent_at_ms"], head(case["room_head"]), head(case["directory_head"]), messages)
     key, session = bytes.fromhex(case["room_key_hex"]), bytes.fromhex(case["session_hex"])
-    signing = Identity.from_seed(case["seed"]).signing
+    signing = IdentityKeys.from_seed(case["seed"]).signing
     frame = seal_frame(signing, key, epoch(case), session, case["counter"], content).data
     assert frame.hex() == case["frame_hex"]
     assert open_frame(frame, read_envelope(frame), key, epoch(case)) == content._replace(frame_id=case["id"])

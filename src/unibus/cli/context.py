@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 import unibus
+from unibus import _facade
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus.cli.output import format_table, print_json, print_line, print_note
 from unibus.cli.start import defer_interrupt
@@ -20,7 +21,8 @@ from unibus.cli.start import defer_interrupt
 if TYPE_CHECKING:
     import ssl
 
-    from unibus import Client, Identity, Profile, Room
+    from unibus import Client, Profile, Room
+    from unibus._facade import IdentityKeys
 
 REQUEST_TIMEOUT = 5.0  # seconds
 CLUSTER_REQUEST_TIMEOUT = 30.0  # long enough for a leader election
@@ -86,9 +88,9 @@ class CliContext:
         """Make later connections retry each request and each message for this long."""
         self._timeouts = {"timeout": seconds, "send_timeout": seconds}
 
-    def load_identity(self) -> "Identity":
+    def load_identity(self) -> "IdentityKeys":
         """Load the identity from its file."""
-        return unibus.profiles.load_identity(self.identity_path)
+        return _facade.load_identity(self.identity_path)
 
     def print_result(self, value: object, *lines: str) -> None:
         """Print `value` with --json, otherwise `lines`."""

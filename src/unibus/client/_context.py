@@ -17,7 +17,7 @@ from unibus.client._nats.dialer import NatsAddress, nats_addresses
 from unibus.client._nats.manager import ConnectionManager
 from unibus.client._state.flusher import StateFlusher
 from unibus.client._state.trust_store import TrustStore
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import ForbiddenError
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY
@@ -29,7 +29,7 @@ class ClientContext:
     def __init__(
         self,
         api: ControlApi,
-        identity: Identity,
+        identity: IdentityKeys,
         trust_store: TrustStore,
         replica: LogReplica,
         rooms: Mapping[str, RoomListener],

@@ -27,7 +27,7 @@ from unibus.client._sending.outbox import SEND_TIMEOUT
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.room import Room
 from unibus.client.values import User, to_user
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import Identity, IdentityKeys
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import (
     History,
@@ -43,8 +43,7 @@ class Client:
 
     Attributes:
         id: The bus id. Pass it to `connect` as `bus` to pin it.
-        identity: The identity of the device that this client acts as.
-        user_id: The id of that device's user.
+        user_id: The id of the user that this client acts as.
         devices: That user's devices and recovery code. Provisional.
         admin: Users, invites, backups and nodes. Provisional.
     """
@@ -59,7 +58,6 @@ class Client:
         bot: bool = False,
     ) -> None:
         self.id = context.bus_id
-        self.identity = context.identity
         self.user_id = context.user
         self.devices = Devices(context, ca)
         self.admin = Admin(context, ca)
@@ -284,15 +282,15 @@ async def connect(
         VerificationError: The node's certificate or directory is invalid.
         KeyStoreError: The state file or CA file cannot be used.
     """
-    if not isinstance(identity, Identity | Path | str | None):
+    if not isinstance(identity, IdentityKeys | Path | str | None):
         raise InvalidInputError(f"identity must be an Identity or a path, not {type(identity).__name__}")
-    if url is None or profile is not None or not isinstance(identity, Identity):
-        path = None if isinstance(identity, Identity) else identity
+    if url is None or profile is not None or not isinstance(identity, IdentityKeys):
+        path = None if isinstance(identity, IdentityKeys) else identity
         settings = resolve_profile(profile, url=url, identity=path, state=state)
         url, bus = settings.url, bus or settings.bus
         if tls is None:
             ca, client_cert = ca or settings.ca, client_cert or settings.client_cert
-        if not isinstance(identity, Identity):
+        if not isinstance(identity, IdentityKeys):
             identity, state = load_identity(settings.identity), settings.state_path
     api = ControlApi(url, identity.signing, time.time, timeout, resolve_tls_context(tls, ca, client_cert))
     await api.open()

@@ -18,7 +18,7 @@ from unibus._errors import MalformedRecordError
 from unibus.crypto import jws, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_signed_json, transcript, unb64u
 from unibus.crypto.fingerprint import fingerprint
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError
 
@@ -47,7 +47,7 @@ class DeviceCard:
         return " ".join(fingerprint(self.device.nkey, self.sealing)[:_CONFIRMATION_GROUPS])
 
 
-def create_device_card(identity: Identity, bus: str, user: str) -> DeviceCard:
+def create_device_card(identity: IdentityKeys, bus: str, user: str) -> DeviceCard:
     """Sign the card with which `identity` can become a device of `user`. The result is deterministic."""
     public = identity.device_key().public
     payload = {"bus": bus, "sealing": {"key": b64u(public), "suite": sealing.SUITE}, "user": user, "v": 1}
@@ -91,7 +91,7 @@ def seal_seed(seed: bytes, ref: UserKeyRef, device: DeviceId, public_key: bytes)
     return sealing.seal(public_key, seed, _seed_info(ref, device))
 
 
-def open_seed(identity: Identity, sealed: bytes, ref: UserKeyRef) -> bytes:
+def open_seed(identity: IdentityKeys, sealed: bytes, ref: UserKeyRef) -> bytes:
     """Decrypt a seed. The caller must check that it yields the public key in the directory.
 
     Raises:

@@ -5,6 +5,7 @@ attacker cannot pair a user's signing key with a sealing key of their own. See `
 """
 
 import hashlib
+from abc import ABC, abstractmethod
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -34,9 +35,40 @@ class PublicKeyBundle:
     text: str
 
 
+class Identity(ABC):
+    """One device's secret keys. Get one from `unibus.profiles.load_identity` or `new_identity`."""
+
+    __slots__ = ()
+
+    @classmethod
+    def from_seed(cls, text: str) -> "Identity":
+        """Parse the text form of an identity's secret.
+
+        Args:
+            text: The content of an identity file, without the final newline.
+
+        Returns:
+            The identity.
+
+        Raises:
+            InvalidInputError: The text is in another format or damaged. The message never quotes it.
+            UpgradeRequiredError: A newer unibus wrote it.
+        """
+        return IdentityKeys.from_seed(text)
+
+    @property
+    @abstractmethod
+    def device_id(self) -> str:
+        """The device's id, as in `Device.id` and `Message.device_id`."""
+
+    @abstractmethod
+    def card(self) -> str:
+        """Return the public keys, as the text that an admin passes to `Admin.add_user`."""
+
+
 @dataclass(frozen=True, slots=True)
-class Identity:
-    """A device's private keys.
+class IdentityKeys(Identity):
+    """The only implementation of `Identity`, with the key material that is not public API.
 
     Attributes:
         signing: The Ed25519 key for records, requests and frames.
@@ -47,7 +79,7 @@ class Identity:
     sealing: SealingKey
 
     @classmethod
-    def from_secret(cls, secret: bytes) -> "Identity":
+    def from_secret(cls, secret: bytes) -> "IdentityKeys":
         """Derive an identity from its secret.
 
         Args:
@@ -59,19 +91,8 @@ class Identity:
         return cls(nkeys.SigningKey.from_seed(secret), SealingKey.from_seed(_derive(secret, _CARD_KEY_INFO)))
 
     @classmethod
-    def from_seed(cls, text: str) -> "Identity":
-        """Parse the text form of an identity's secret.
-
-        Args:
-            text: The value of `Identity.seed`.
-
-        Returns:
-            The identity.
-
-        Raises:
-            InvalidInputError: The text is in another format or damaged. The message never quotes it.
-            UpgradeRequiredError: A newer unibus wrote it.
-        """
+    def from_seed(cls, text: str) -> "IdentityKeys":
+        """Parse the value of `seed`."""
         check_prefix("this identity", text, SEED_FAMILY)
         if text.startswith("SU"):
             raise InvalidInputError("this is a NATS seed, not a unibus identity: create one with unibus identity new")
@@ -86,6 +107,11 @@ class Identity:
     def device(self) -> nkeys.DeviceId:
         """The device's public key. `Client.user_id` is the user that it belongs to."""
         return nkeys.DeviceId(self.signing.public)
+
+    @property
+    def device_id(self) -> str:
+        """`device` as text."""
+        return self.signing.public
 
     @property
     def card_seed(self) -> bytes:
@@ -115,11 +141,7 @@ class Identity:
         return NatsLogin.derive(self.signing, bus, user)
 
     def card(self) -> str:
-        """Create the card that an admin needs to add this user.
-
-        Returns:
-            A deterministic compact JWS that contains only public keys.
-        """
+        """Create a deterministic compact JWS that contains only public keys."""
         payload = {
             "sealing": {"key": b64u(self.sealing.public), "suite": sealing.SUITE},
             "user": self.signing.public,

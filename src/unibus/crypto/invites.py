@@ -11,6 +11,7 @@ The bus id, secret and user have 32 bytes each. A link token names the user, so 
 """
 
 import re
+from abc import ABC, abstractmethod
 from dataclasses import dataclass
 
 from unibus._util.versions import check_prefix
@@ -24,9 +25,25 @@ MAX_INVITE_CAS = 4
 _DAMAGED = "invalid invite token: it is mistyped or truncated"
 
 
+class InviteToken(ABC):
+    """The secret of an invite or a device link, from `Admin.invite_user` or `Devices.invite`."""
+
+    __slots__ = ()
+
+    @property
+    @abstractmethod
+    def id(self) -> str:
+        """The invite's id, as in `Invite.id`. It is not secret."""
+
+    @property
+    @abstractmethod
+    def text(self) -> str:
+        """The token to hand over. Keep it secret until it has been used."""
+
+
 @dataclass(frozen=True, slots=True)
-class InviteToken:
-    """A decoded invite or link token.
+class DecodedToken(InviteToken):
+    """The only implementation of `InviteToken`, with the fields that are not public API.
 
     Attributes:
         bus: The ID of the bus to join.
@@ -45,6 +62,11 @@ class InviteToken:
     fallback: tuple[str, ...] = ()
     user: str | None = None
     handle: str = ""
+
+    @property
+    def id(self) -> str:
+        """The public half of `key`."""
+        return self.key.public
 
     @property
     def text(self) -> str:
@@ -77,7 +99,7 @@ class InviteToken:
         return b64u(self.key.sign(_proof_transcript(self.bus, self.key.public, device)))
 
 
-def read_token(text: str) -> InviteToken:
+def read_token(text: str) -> DecodedToken:
     """Parse an invite or a link token.
 
     Args:
@@ -108,7 +130,7 @@ def read_token(text: str) -> InviteToken:
         raise InvalidInputError(_DAMAGED)
     user = nkeys.encode_public("U", secret[64:96]) if is_link else None
     key = nkeys.SigningKey.from_seed(secret[32:64])
-    return InviteToken(b64u(secret[:32]), key, url, ca, tuple(fallback), user, handle)
+    return DecodedToken(b64u(secret[:32]), key, url, ca, tuple(fallback), user, handle)
 
 
 def verify_invite_proof(bus: str, invite: str, device: nkeys.DeviceId, proof: str) -> bool:

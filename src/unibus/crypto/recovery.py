@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from unibus._util.versions import check_prefix
 from unibus.crypto.encoding import transcript
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import InvalidInputError
 
 _SECRET_BYTES, _CHECK_BYTES = 20, 5
@@ -50,10 +50,10 @@ def read_recovery_code(code: str) -> bytes:
     return secret
 
 
-def recovery_identity(code: str, bus: str) -> Identity:
+def recovery_identity(code: str, bus: str) -> IdentityKeys:
     """Derive a code's device for one bus with HKDF-SHA256 (RFC 5869). Raises as `read_recovery_code`."""
     kdf = HKDF(SHA256(), length=32, salt=None, info=transcript("unibus recovery v1", bus))
-    return Identity.from_secret(kdf.derive(read_recovery_code(code)))
+    return IdentityKeys.from_secret(kdf.derive(read_recovery_code(code)))
 
 
 def _encode(secret: bytes) -> str:

@@ -11,8 +11,9 @@ import aiohttp
 import pytest
 
 from tests.support.gateway import AppBus, run_bus, run_gateway, serve_gateway
-from unibus import Identity, Room, connect
+from unibus import Room, connect
 from unibus.apps.gateway.routes import subscribe
+from unibus.crypto.identity import IdentityKeys
 
 
 @pytest.fixture(scope="module")
@@ -56,7 +57,7 @@ async def poll_texts(phone: aiohttp.ClientSession, topics: str, query: str = "")
 async def test_message_from_a_revoked_device_is_marked(
     bus: AppBus, phone: aiohttp.ClientSession, rooms: list[Room]
 ) -> None:
-    room, stolen = rooms[0], Identity.from_secret(b"stolen".ljust(32))
+    room, stolen = rooms[0], IdentityKeys.from_secret(b"stolen".ljust(32))
     async with connect(bus.url, bus.ada) as ada:
         await ada.devices.add("stolen", stolen)
         async with connect(bus.url, stolen) as thief:

@@ -17,7 +17,7 @@ from tests.support.builders import user
 from tests.support.cli import UNIBUS
 from tests.support.gateway import AppBus
 from unibus import Attachment, Room, connect
-from unibus.profiles import load_identity, new_identity
+from unibus.client._config.identity_file import load_identity, new_identity
 
 READ_TOOLS = {"list_rooms", "read_history", "wait_for_message", "read_message", "read_attachment"}
 MAX_BYTES = 20_000

@@ -15,7 +15,7 @@ from tests.support.ui import account_of, call, run_node, session_for, wait_phase
 from unibus.admin import new_recovery_code
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.server import serve_ui
-from unibus.profiles import new_identity
+from unibus.client._config.identity_file import new_identity
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 CODE, OTHER_CODE = new_recovery_code(), new_recovery_code()

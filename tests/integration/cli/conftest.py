@@ -10,8 +10,9 @@ import pytest
 from tests.support.builders import identity
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.users import add_moved_user, create_test_bus
-from unibus import Identity, connect
+from unibus import connect
 from unibus.client._config.identity_file import load_identity, new_identity, save_identity, state_path
+from unibus.crypto.identity import IdentityKeys
 
 UserFactory = Callable[[str], CliUser]
 ROOM_COUNT = 70
@@ -48,7 +49,7 @@ def add_user(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> UserFactory:
 
     def create(handle: str) -> CliUser:
         cli_user = CliUser(tmp_path / handle, daemon.url)
-        first, second = Identity.from_secret(secrets.token_bytes(32)), new_identity(cli_user.identity)
+        first, second = IdentityKeys.from_secret(secrets.token_bytes(32)), new_identity(cli_user.identity)
 
         async def register() -> None:
             async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:

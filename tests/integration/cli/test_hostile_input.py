@@ -20,7 +20,7 @@ from unibus.client._config.identity_file import save_identity
 from unibus.client._http.nodes import endpoint_url, merge_nodes, shareable_nodes
 from unibus.client._http.proxy import proxy_for
 from unibus.client._nats.dialer import nats_addresses
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.errors import UnibusError
 from unibus.model.api.schemas import BusView
 from unibus.server.daemon.config.proxy import parse_public_url
@@ -71,7 +71,7 @@ def load_settings() -> None:
 @example("http://xn--", [])
 @example("http://a..b", [])
 async def test_invite(url: str, ca: list[bytes]) -> None:
-    token = InviteToken("A" * 43, identity("ada").signing, url.encode(errors="replace").decode(), tuple(ca))
+    token = DecodedToken("A" * 43, identity("ada").signing, url.encode(errors="replace").decode(), tuple(ca))
     if "0" not in url and ":1" not in url:  # an address needs no lookup
         with environment():
             await unibus.profiles.join_profile(token.text, "bob", timeout=0.02)

@@ -19,11 +19,10 @@ from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser
 from tests.support.pki import LocalCA
 from tests.support.world import world_with_history
 from unibus import connect
-from unibus.admin import InviteToken
 from unibus.cli.node.health import summary_rows
 from unibus.client._config.identity_file import load_identity, save_identity, state_path
 from unibus.client._http.api import WAIT_NOTICE_DELAY
-from unibus.crypto.invites import read_token
+from unibus.crypto.invites import DecodedToken, read_token
 from unibus.model.api.health import BrokerStatus, Health, StoreStatus
 from unibus.model.records import DIRECTORY
 
@@ -63,7 +62,7 @@ def run_on_terminal(cli_user: CliUser, *arguments: str) -> tuple[str, str]:
 def test_join_suggestion_resists_shell_injection(ada: CliUser, outsider: CliUser) -> None:
     (invite,) = ada.run_json("user", "invite", "--handle", "jim")
     honest = read_token(invite["token"])
-    hostile = InviteToken(honest.bus, honest.key, f"{honest.url},http://x;touch$IFS'here'")
+    hostile = DecodedToken(honest.bus, honest.key, f"{honest.url},http://x;touch$IFS'here'")
     assert outsider.run_error("join", hostile.text).startswith("invalid node URL ")
     *_, suggestion = outsider.run_ok("join", invite["token"], "--url", f"{honest.url}, {honest.url}").splitlines()
     label, program, *arguments = shlex.split(suggestion)

@@ -9,7 +9,7 @@ from tests.integration.client.fake_control_plane import FakeControlPlane
 from tests.integration.client.fake_data_plane import serve_data_plane
 from unibus import Bot, Message, Profile
 from unibus._util.tasks import cancel_tasks
-from unibus.profiles import new_identity
+from unibus.client._config.identity_file import new_identity
 
 
 async def test_bot_survives_being_added_in_the_far_future(

@@ -12,8 +12,8 @@ import pytest
 
 from unibus import Bot, Message, Request, sync
 from unibus._errors import BrokerUnavailableError
+from unibus.client._config.identity_file import new_identity
 from unibus.errors import CursorInUseError, InvalidInputError, RequestDeclinedError, UnknownUserError
-from unibus.profiles import new_identity
 from unibus.testing import TemporaryBus
 
 TIMEOUT = 60

@@ -15,12 +15,12 @@ import pytest
 
 from unibus import Bot, Message, Request, Room, connect, sync
 from unibus._util.tasks import cancel_tasks
+from unibus.client._config.identity_file import new_identity
 from unibus.client._queues import backlog
 from unibus.client._queues.events import Failure, QueueEvent, Retry, Snapshot, Update
 from unibus.client._queues.log import QueueLog
 from unibus.client.messages import iter_frame_messages
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
-from unibus.profiles import new_identity
 from unibus.queues import Job, Queue
 from unibus.testing import TemporaryBus
 

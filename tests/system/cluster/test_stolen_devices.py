@@ -8,7 +8,7 @@ from tests.support.captured_requests import CapturedRequest, tls_session
 from tests.support.clients import tail
 from tests.support.cluster import Cluster
 from tests.support.devices import race_recovery, stage_theft
-from tests.support.internals import directory_of
+from tests.support.internals import context_of, directory_of
 from unibus import Client, connect
 from unibus._errors import http_status
 from unibus.admin import new_recovery_code
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 async def can_log_in(cluster: Cluster, port: int, device: Client) -> bool:
-    client, login = NatsClient(), device.identity.nats_login(cluster.bus_id, device.user_id)
+    client, login = NatsClient(), context_of(device).identity.nats_login(cluster.bus_id, device.user_id)
     try:
         await client.connect(
             f"tls://127.0.0.1:{port}",
@@ -55,7 +55,10 @@ async def test_revocation_is_effective_on_every_node(shared_cluster: Cluster, fi
 
         for node in cluster.nodes:
             for device, status in ((theft.thief, http_status(UnknownUserError)), (theft.owner, 200)):
-                assert await CapturedRequest.create(device.identity, cluster.bus_id).send(session, node.url) == status
+                assert (
+                    await CapturedRequest.create(context_of(device).identity, cluster.bus_id).send(session, node.url)
+                    == status
+                )
                 assert await can_log_in(cluster, node.spec.nats_port, device) == (status == 200)
         await theft.admin_room.send("after")
         assert isinstance(await stolen.wait_error(), UnknownUserError)
@@ -74,6 +77,6 @@ async def test_thief_cannot_starve_a_recovery_through_other_nodes(
     ):
         await theft.owner.devices.set_recovery_code(code)
         async with connect(urls[0], recovery_identity(code, cluster.bus_id), ca=cluster.ca) as recovery:
-            winners = await race_recovery(recovery, theft.thief.identity, urls, monkeypatch, cluster.ca)
+            winners = await race_recovery(recovery, context_of(theft.thief).identity, urls, monkeypatch, cluster.ca)
             assert len(set(winners)) > 1
             assert [device.name for device in directory_of(recovery).active_devices(recovery.user_id)] == ["recovered"]

@@ -18,7 +18,7 @@ from tests.support.users import add_users
 from tests.system.disk.test_disk_full import mount_prefix, on_small_disk
 from unibus import Client, Room
 from unibus._errors import StorageUnavailableError
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import QuotaExceededError, UnknownUserError
 from unibus.server.services.reserve import CLEANUP, DISK_LOW, REPAIR, reserve_size
 
@@ -67,7 +67,7 @@ async def fill(room: Room, disks: list[Path]) -> None:
 
 async def check_revocations(connect: Connect, disks: list[Path]) -> None:
     async with connect("bob") as bob:
-        await bob.devices.add("stolen", Identity.from_secret(bytes(32)))
+        await bob.devices.add("stolen", IdentityKeys.from_secret(bytes(32)))
     async with connect("ada") as ada, connect("mallory") as mallory:
         ops = await ada.create_room("ops")
         for handle in ("mallory", "eve", "bob"):

@@ -27,6 +27,7 @@ from unibus import connect
 from unibus.admin import new_recovery_code
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, unb64u
+from unibus.crypto.invites import read_token
 from unibus.server.daemon.node import open_node
 
 
@@ -122,7 +123,7 @@ async def test_computes_the_same_state_from_all_record_types(
         await bob.accept("orphan")
         assert await client.call("accept", file=str(jay), id=orphan.id) == {"name": "orphan"}
         withdrawn = await ada.admin.invite_user("admin", handle="eve")
-        await ada.admin.withdraw_invite(withdrawn.key.public)
+        await ada.admin.withdraw_invite(withdrawn.id)
         await ada.admin.set_role("bob", "admin")
         await ada.admin.revoke_user("dan")
         await bob.users()
@@ -292,7 +293,7 @@ async def test_invite_is_single_use_and_bound_to_its_bus(client: JsClient, endpo
     await endpoint.bootstrap()
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         invite = await ada.admin.invite_user()
-        foreign_token = f"unibus1.{b64u(bytes(32) + invite.key.seed)}.{invite.text.rpartition('.')[2]}"
+        foreign_token = f"unibus1.{b64u(bytes(32) + read_token(invite.text).key.seed)}.{invite.text.rpartition('.')[2]}"
         for token, rejection in ((foreign_token, "wrong-bus"), (invite.text, None), (invite.text, "invite-used")):
             result = await client.call("join", file=str(jay), token=token, handle="jay")
             assert result.get("rejected") == rejection

@@ -14,7 +14,8 @@ from tests.system.ui.pages import OpenPage, bodies, check_variants, press, say, 
 from unibus import connect
 from unibus.admin import new_recovery_code
 from unibus.apps.ui.account import Account
-from unibus.profiles import init_profile, join_profile, new_identity
+from unibus.client._config.identity_file import new_identity
+from unibus.profiles import init_profile, join_profile
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(400)]
 

@@ -4,7 +4,14 @@ import pytest
 
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
 from unibus._errors import BlobInvalidError, FrameInvalidError, LogForkedError, LogRolledBackError, OldEpochError
-from unibus.client._blobs.manifests import Blob, manifest_envelope, open_manifest, seal_manifest, validate_manifest
+from unibus.client._blobs.manifests import (
+    Blob,
+    key_of,
+    manifest_envelope,
+    open_manifest,
+    seal_manifest,
+    validate_manifest,
+)
 from unibus.client._reading.validator import FrameValidator
 from unibus.crypto.blobs import COMMITMENT_BYTES, sealed_size
 from unibus.crypto.encoding import b64u
@@ -63,13 +70,13 @@ def verify(listing: BlobView, room: RoomBuilder) -> Blob:
 
 def test_valid_manifest_is_accepted(room: RoomBuilder) -> None:
     blob = verify(blob_view(build_manifest(room)), room)
-    assert (blob.id, blob.handle, blob.name, blob.size, blob.key) == (ID, "bob", "report", 10, bytes([9]) * 32)
-    assert b64u(blob.key) not in repr(blob) + repr(blob.manifest)
+    assert (blob.id, blob.handle, blob.name, blob.size, key_of(blob)) == (ID, "bob", "report", 10, bytes([9]) * 32)
+    assert b64u(key_of(blob)) not in repr(blob) + repr(MANIFEST)
 
 
 def test_unknown_members_are_ignored(room: RoomBuilder) -> None:
     text = MANIFEST.model_dump_json().replace("{", '{"thumbnail":{"width":8},').encode()
-    assert verify(blob_view(forge_manifest(room, text)), room).manifest == MANIFEST
+    assert verify(blob_view(forge_manifest(room, text)), room) == verify(blob_view(build_manifest(room)), room)
 
 
 def test_manifest_stays_valid_after_removal(room: RoomBuilder) -> None:

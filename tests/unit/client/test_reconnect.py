@@ -11,10 +11,10 @@ from tests.support.builders import user
 from unibus._errors import BrokerUnavailableError, UnreachableError
 from unibus.client._nats.dialer import NatsAddress, is_overload_error
 from unibus.client._nats.manager import ConnectionManager
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import UnknownUserError
 
-ADA = Identity.from_secret(bytes(32))
+ADA = IdentityKeys.from_secret(bytes(32))
 
 
 @asynccontextmanager

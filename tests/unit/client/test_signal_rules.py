@@ -26,12 +26,12 @@ from unibus.client._signals.rules import (
 )
 from unibus.crypto.frames import FrameContent, seal_frame, signal_purpose
 from unibus.crypto.heads import EMPTY_HEAD
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import LimitReachedError, TooLargeError
 from unibus.model.subjects import ALL, room_signals
 
-ADA = Identity.from_secret(bytes(32))
+ADA = IdentityKeys.from_secret(bytes(32))
 NOW = 1_800_000_000.0
 REQUEST_ID = bytes(ID_BYTES)
 

@@ -24,11 +24,11 @@ from unibus.crypto.devices import (
     seal_seed,
 )
 from unibus.crypto.encoding import dump_json
-from unibus.crypto.identity import Identity, read_card
+from unibus.crypto.identity import IdentityKeys, read_card
 from unibus.crypto.recovery import new_recovery_code, read_recovery_code, recovery_identity
 from unibus.errors import InvalidInputError
 
-PHONE, LAPTOP = (Identity.from_secret(sha256(name).digest()) for name in (b"phone", b"laptop"))
+PHONE, LAPTOP = (IdentityKeys.from_secret(sha256(name).digest()) for name in (b"phone", b"laptop"))
 CARD = create_device_card(PHONE, "a bus", "a user")
 SEED, REF = bytes(range(32)), UserKeyRef("a bus", "a user", 3)
 OTHER_REFS = [REF._replace(bus="another"), REF._replace(user="another"), REF._replace(generation=4)]

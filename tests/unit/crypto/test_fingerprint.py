@@ -6,14 +6,14 @@ import pytest
 
 from tests.support.paths import ROOT
 from unibus.crypto.fingerprint import fingerprint
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 
 VECTORS = json.loads((ROOT / "tests" / "vectors" / "fingerprints.json").read_text("utf-8"))["fingerprints"]
 
 
 @pytest.mark.parametrize("case", VECTORS, ids=[case["comment"] for case in VECTORS])
 def test_vectors(case: dict[str, str]) -> None:
-    identity = Identity.from_seed(case["seed"])
+    identity = IdentityKeys.from_seed(case["seed"])
     assert " ".join(fingerprint(identity.device.nkey, identity.sealing.public)) == case["fingerprint"]
 
 
@@ -25,7 +25,7 @@ def test_every_group_has_five_digits() -> None:
 
 
 def test_depends_on_both_keys() -> None:
-    first, second = (Identity.from_secret(bytes([number]) * 32) for number in (1, 2))
+    first, second = (IdentityKeys.from_secret(bytes([number]) * 32) for number in (1, 2))
     key = first.sealing.public
     altered = bytes([key[0] ^ 1]) + key[1:]
     fingerprints = {

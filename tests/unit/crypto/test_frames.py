@@ -24,7 +24,7 @@ from unibus.crypto.frames import (
     seal_frame,
 )
 from unibus.crypto.heads import Head
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import TooLargeError
 
@@ -35,7 +35,12 @@ CONTENT = FrameContent(1_800_000_000_123, Head(5, b"\5" * 32), Head(9, b"\x09" *
 
 
 def seal(
-    content: FrameContent = CONTENT, *, by: Identity = ADA, key: bytes = KEY, epoch: EpochRef = EPOCH, counter: int = 0
+    content: FrameContent = CONTENT,
+    *,
+    by: IdentityKeys = ADA,
+    key: bytes = KEY,
+    epoch: EpochRef = EPOCH,
+    counter: int = 0,
 ) -> bytes:
     return seal_frame(by.signing, key, epoch, SESSION, counter, content).data
 

@@ -9,7 +9,7 @@ from tests.support.builders import first_identity
 from tests.support.forging import card, sealing_field
 from unibus.crypto import jws, sealing
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.crypto.identity import CARD_TYP, Identity, read_card
+from unibus.crypto.identity import CARD_TYP, IdentityKeys, read_card
 from unibus.errors import InvalidInputError
 
 ADA, BOB = first_identity("ada"), first_identity("bob")
@@ -24,7 +24,7 @@ SMALL_ORDER = [
 
 
 def test_derivation_is_deterministic() -> None:
-    restored = Identity.from_seed(ADA.seed)
+    restored = IdentityKeys.from_seed(ADA.seed)
     assert (restored.device.nkey, restored.sealing.public, restored.card()) == (
         ADA.device.nkey,
         ADA.sealing.public,

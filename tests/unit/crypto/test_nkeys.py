@@ -10,7 +10,7 @@ from tests.support.builders import identity
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY_HEAD
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import UserRevoke
 from unibus.model.records import DIRECTORY, write_record
@@ -135,7 +135,7 @@ def test_errors_and_reprs_never_show_a_secret() -> None:
     ada = identity("ada")
     for parse, seed in (
         (nkeys.decode_seed, ada.nats_login("bus", ada.device.nkey).seed),
-        (Identity.from_seed, ada.seed),
+        (IdentityKeys.from_seed, ada.seed),
     ):
         with pytest.raises(InvalidInputError) as caught:
             parse(seed[:-1] + ("A" if seed[-1] != "A" else "B"))

@@ -22,7 +22,7 @@ from unibus.client._logs.topic import build_topic
 from unibus.crypto import jws
 from unibus.crypto.devices import create_device_card
 from unibus.crypto.encoding import b64u, dump_json, unb64u
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken, read_token
 from unibus.errors import ConstraintError, ForbiddenError, UnibusError, UnknownUserError
 from unibus.model.bodies import (
     MAX_DEVICES,
@@ -63,12 +63,12 @@ class Scene:
         body = self.laptop.keys.add_device(self.directory, self.stranger.card_for(self.user), name)
         return body.model_copy(update={"card": card or body.card})
 
-    def invite(self, by: Machine, role: InviteRole = "device") -> InviteToken:
-        token = InviteToken(self.world.bus, random_identity().signing, "")
+    def invite(self, by: Machine, role: InviteRole = "device") -> DecodedToken:
+        token = DecodedToken(self.world.bus, random_identity().signing, "")
         by.append(invitation(role, token.key.public))
         return token
 
-    def request(self, token: InviteToken, by: Machine, card: Machine | None = None, user: str | None = None) -> None:
+    def request(self, token: DecodedToken, by: Machine, card: Machine | None = None, user: str | None = None) -> None:
         raw = by.signer.request_link(token, self.directory.head, (card or by).card_for(user or self.user))
         self.world.append(SignedChange(DIRECTORY, raw, {}))
 
@@ -176,8 +176,8 @@ def test_request_uses_up_the_token_and_grants_nothing(scene: Scene) -> None:
 
 def test_member_withdraws_only_their_own_device_invite(scene: Scene) -> None:
     with pytest.raises(ForbiddenError):
-        scene.member.append(InviteWithdraw(invite=scene.invite(scene.laptop).key.public))
-    withdrawal = InviteWithdraw(invite=scene.invite(scene.member).key.public)
+        scene.member.append(InviteWithdraw(invite=read_token(scene.invite(scene.laptop).text).key.public))
+    withdrawal = InviteWithdraw(invite=read_token(scene.invite(scene.member).text).key.public)
     scene.member_phone.append(withdrawal)
     with pytest.raises(ForbiddenError):  # or a member could append without limit
         scene.member.append(withdrawal)
@@ -206,9 +206,9 @@ def test_admin_invite_does_not_outlive_a_device_that_may_hold_its_token(scene: S
     else:
         getattr(scene, by).revoke(scene.laptop)
     with pytest.raises(InviteRevokedError):
-        get_usable_invite(scene.directory, token.key.public, SIGNED_AT)
+        get_usable_invite(scene.directory, token.id, SIGNED_AT)
     for usable in (other_admins, scene.invite(scene.recovery, "admin")):
-        get_usable_invite(scene.directory, usable.key.public, SIGNED_AT)
+        get_usable_invite(scene.directory, usable.id, SIGNED_AT)
 
 
 def test_revoking_a_user_ends_all_their_keys(scene: Scene) -> None:

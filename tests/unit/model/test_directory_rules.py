@@ -8,7 +8,7 @@ from tests.vectors.device_builder import DeviceBus
 from unibus._errors import InviteUnknownError, MalformedRecordError, WrongBusError
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.fingerprint import fingerprint
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import ConstraintError, ForbiddenError, UpgradeRequiredError
 from unibus.model.bodies import (
@@ -50,7 +50,7 @@ def bus() -> DeviceBus:
 
 def invite(users: DirectoryBuilder, role: Role = "member") -> UserJoin:
     """Let ada invite cyd, and return the body with which cyd joins."""
-    token, cyd = InviteToken(users.bus, first_identity("an invite").signing, ""), first_identity("cyd")
+    token, cyd = DecodedToken(users.bus, first_identity("an invite").signing, ""), first_identity("cyd")
     users.apply(users.sign("ada", InviteCreate(invite=token.key.public, role=role, expires=EXPIRES, handle="cyd")))
     return UserJoin(invite=token.key.public, handle="cyd", card=cyd.card(), proof=token.prove(cyd.device))
 
@@ -70,7 +70,7 @@ def test_invitee_cannot_join_with_another_card(users: DirectoryBuilder, victim: 
 def test_proof_is_bound_to_bus_invite_and_device(
     users: DirectoryBuilder, bus_id: str | None, key: str, device: str
 ) -> None:
-    proof = InviteToken(bus_id or users.bus, first_identity(key).signing, "").prove(first_identity(device).device)
+    proof = DecodedToken(bus_id or users.bus, first_identity(key).signing, "").prove(first_identity(device).device)
     join = invite(users).model_copy(update={"proof": proof})
     with pytest.raises(ForbiddenError, match="proof is not valid"):
         users.apply(users.sign("cyd", join))

@@ -19,7 +19,7 @@ from tests.support.builders import (
     user,
 )
 from unibus.crypto.heads import Head
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.errors import UnibusError
 from unibus.model.bodies import History, InviteCreate, RoomLeave, RoomSetRole, UserJoin, UserRole
 from unibus.model.directory import Directory, reduce_directory
@@ -111,7 +111,7 @@ class MembershipMachine(RuleBasedStateMachine):
 
     @rule(key=INVITES, name=NAMES, proof_for=NAMES)
     def join(self, key: str, name: str, proof_for: str) -> None:
-        proof = InviteToken(self.dir_builder.bus, identity(key).signing, "").prove(device(proof_for))
+        proof = DecodedToken(self.dir_builder.bus, identity(key).signing, "").prove(device(proof_for))
         body = UserJoin(invite=user(key), handle=name, card=identity(name).card(), proof=proof)
         if self._try(self.dir_builder.directory, lambda: self.dir_builder.apply(self.dir_builder.sign(name, body))):
             _, role = self.invites.pop(key)

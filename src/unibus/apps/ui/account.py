@@ -5,8 +5,9 @@ from pathlib import Path
 from typing import Any, Self
 
 from unibus import Profile
+from unibus._facade import DecodedToken
 from unibus._util.tasks import cancel_tasks
-from unibus.admin import InviteToken, Revocation
+from unibus.admin import Revocation
 from unibus.apps.ui.views.state import LinkingView
 from unibus.errors import ConstraintError, NotFoundError, UnibusError
 from unibus.profiles import init_profile, join_profile, link_profile, recover_profile, resolve_profile
@@ -54,14 +55,14 @@ class Account:
         await self.cancel_linking()
         self._use((await join_profile(invite, handle or None, **options)).profile)
 
-    async def start_linking(self, token: InviteToken) -> None:
+    async def start_linking(self, token: DecodedToken) -> None:
         """Start linking this machine to the token's user, which outlasts a reload of the page."""
         options = self._setup_options(None)
         await self.cancel_linking()
         self.linking = LinkingView()
         self._link_tasks.append(asyncio.create_task(self._link(token, options), name="link device"))
 
-    async def _link(self, token: InviteToken, options: dict[str, Any]) -> None:
+    async def _link(self, token: DecodedToken, options: dict[str, Any]) -> None:
         def show_digits(digits: str) -> None:
             self.linking = LinkingView(digits=digits)
 

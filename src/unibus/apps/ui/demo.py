@@ -9,10 +9,9 @@ from pathlib import Path
 import segno
 
 from unibus import Profile, Room, connect
-from unibus._facade import create_bus, state_of
+from unibus._facade import create_bus, new_identity, state_of
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.notification import MARKDOWN
-from unibus.profiles import new_identity
 
 BOT = "opsbot"
 _OTHERS = ("bob", "carol", BOT)

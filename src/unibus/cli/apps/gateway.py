@@ -149,7 +149,7 @@ async def _enroll(
     profile = replace(own, name=name, identity=own.identity.with_name(f"{name}.nk"), state=None, bus=client.id)
     with suppress(NotFoundError):
         profile = unibus.profiles.load_profile(name)
-    identity = unibus.profiles.load_identity(profile.identity) if profile.identity.exists() else None
+    identity = _facade.load_identity(profile.identity) if profile.identity.exists() else None
     users = {user.handle: user for user in await client.users()}
     expected = users[name].id if name in users else None
     device = directory_of(client).devices.get(identity.device) if identity else None
@@ -176,7 +176,7 @@ async def _enroll(
         if name not in target.members and target.members[directory_of(client).handle_of(client.user_id)] != "owner":
             raise ForbiddenError(f"only an owner of {room} can add the gateway to it: ask one, or choose another room")
     opened = {room: target or await client.create_room(room) for room, target in found.items()}
-    identity = identity or unibus.profiles.new_identity(profile.identity)
+    identity = identity or _facade.new_identity(profile.identity)
     unibus.profiles.save_profile(profile, select=False)
     if expected is None:
         await client.admin.add_user(name, identity.card())

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from unibus.cli.cluster.local_nodes import LocalNodes
     from unibus.client.client import Client
     from unibus.client.room import Room
-    from unibus.crypto.identity import Identity
+    from unibus.crypto.identity import IdentityKeys
     from unibus.deploy.local import LocalNode
 
 DEMO_TIMEOUT = 58.0
@@ -118,7 +118,7 @@ async def _fail_over(
 
 
 async def _check_caught_up(
-    reporter: StepReporter, cluster: "LocalNodes", node: "LocalNode", bob: "Identity", bus_id: str
+    reporter: StepReporter, cluster: "LocalNodes", node: "LocalNode", bob: "IdentityKeys", bus_id: str
 ) -> None:
     from unibus.client.client import connect
 

@@ -184,7 +184,7 @@ def _to_json(blob: "Blob") -> dict[str, object]:
         "blob": blob.id,
         "name": blob.name,
         "bytes": blob.size,
-        "type": blob.manifest.media_type,
+        "type": blob.media_type,
         "handle": blob.handle,
         "sender": blob.sender_id,
         "stored_at": blob.stored_at.isoformat(),

@@ -78,7 +78,7 @@ def add(cli: CliContext, name: str, path: Path | None, url: str | None, no_ca: b
     token = cli.run_with_client(lambda client: client.devices.invite(name, url=url, include_ca=not no_ca))
     try:
         if cli.json:
-            print_json({"token": token.text, "invite": token.key.public})
+            print_json({"token": token.text, "invite": token.id})
         else:
             print_invite(token, qr=sys.stdout.isatty() if qr is None else qr)
             close_stdout()

@@ -18,7 +18,7 @@ def new(cli: CliContext) -> None:
 
     Only you can read the file. An existing identity is never overwritten.
     """
-    from unibus.profiles import new_identity
+    from unibus._facade import new_identity
 
     identity = new_identity(cli.identity_path)
     cli.print_result(

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus._facade import state_of
+from unibus._facade import read_token, state_of
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_json, print_line, print_note, print_qr, sanitize
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
@@ -115,7 +115,7 @@ def invite(
             role, ttl=seconds, handle=handle, url=url, include_ca=not no_ca, recovery_code=code
         )
         if cli.json:
-            print_json({"token": token.text, "invite": token.key.public, "role": role, "seconds": seconds})
+            print_json({"token": token.text, "invite": token.id, "role": role, "seconds": seconds})
         else:
             print_invite(token, qr=qr)
         return not targets or await _add_after_join(client, token, list(targets.values()))
@@ -126,7 +126,7 @@ def invite(
 
 async def _open_own_room(client: "Client", name: str) -> "Room":
     room = await client.room(name)
-    if state_of(room).roles[client.user_id] != "owner" or room.archived or room.state.is_direct:
+    if state_of(room).roles[client.user_id] != "owner" or room.archived or room.is_direct:
         raise ForbiddenError(f"cannot add members to {name!r}: choose a room that you own, not archived or direct")
     return room
 
@@ -157,15 +157,16 @@ def print_invite(token: "InviteToken", *, qr: bool) -> None:
     """Print the command that redeems `token`."""
     from unibus._facade import is_local, parse_urls
 
-    print_line(f"unibus {'device link' if token.user else 'join'} {token.text}")
+    decoded = read_token(token.text)
+    print_line(f"unibus {'device link' if decoded.user else 'join'} {token.text}")
     if qr and len(token.text) > _MAX_QR_BYTES:
         print_note("the token is too long for a QR code: send it as text")
     elif qr:
         print_qr(token.text)
-    if all(map(is_local, parse_urls(token.url))):
-        scheme = token.url.partition(":")[0]
+    if all(map(is_local, parse_urls(decoded.url))):
+        scheme = decoded.url.partition(":")[0]
         print_note(
-            f"the invite points to {token.url}, which works only on this machine: use --public-url {scheme}://HOST:PORT"
+            f"the invite points to {decoded.url}, which works only on this machine: use --public-url {scheme}://HOST:PORT"
         )
 
 

@@ -14,7 +14,7 @@ from unibus.cli.users.profile import print_enrollment
 from unibus.errors import InvalidInputError
 
 
-def _read_token(text: str) -> "unibus.admin.InviteToken":
+def _read_token(text: str) -> "_facade.DecodedToken":
     """For `-`, read the first line with text. The input may stay open: `sudo` or `ssh` around an inviter holds it."""
     if text == "-":
         while (line := sys.stdin.buffer.readline(65536)).isspace():
@@ -23,7 +23,7 @@ def _read_token(text: str) -> "unibus.admin.InviteToken":
     return _facade.read_token(text)
 
 
-def _build_options(cli: CliContext, token: "unibus.admin.InviteToken") -> dict[str, Any]:
+def _build_options(cli: CliContext, token: "_facade.DecodedToken") -> dict[str, Any]:
     # UNIBUS_URL may belong to another bus, so only the option overrides the token.
     source = click.get_current_context().find_root().get_parameter_source("url")
     url = cli.overrides["url"] if source is ParameterSource.COMMANDLINE else None

@@ -187,7 +187,7 @@ class Admin:
             InviteUsedError: It has been used.
             InviteRevokedError: It has already been withdrawn.
         """
-        key = invite.key.public if isinstance(invite, InviteToken) else invite
+        key = invite.id if isinstance(invite, InviteToken) else invite
 
         def withdraw() -> InviteWithdraw:
             if key not in self._context.directory.invites:  # keep `key` out of the error: it may be a secret token

@@ -20,7 +20,7 @@ from unibus._util.file_streaming import DoubleBuffer
 from unibus._util.partial_files import close_on_windows, open_partial
 from unibus._util.platforms import WINDOWS
 from unibus.client._backoff import backoff_delays
-from unibus.client._blobs.manifests import Blob
+from unibus.client._blobs.manifests import Blob, key_of
 from unibus.client._blobs.upload import STALL_TIMEOUT, TransferProgress, blob_path
 from unibus.client._http.api import ControlApi
 from unibus.crypto.blobs import (
@@ -48,7 +48,7 @@ class BlobDownload:
         self.size = sealed_size(blob.size)
         self.position = 0
         self._written = 0
-        self._decryptor = BlobDecryptor(blob.key)
+        self._decryptor = BlobDecryptor(key_of(blob))
         self._plaintext = memoryview(bytearray(_DECRYPT_BYTES + CHUNK_BYTES))
 
     def resume(self) -> None:
@@ -57,7 +57,7 @@ class BlobDownload:
         complete_chunks = min(file_size, max(0, self._blob.size - 1)) // CHUNK_BYTES
         self._file.truncate(complete_chunks * CHUNK_BYTES)
         encryptor, ciphertext = (
-            BlobEncryptor(self._blob.key),
+            BlobEncryptor(key_of(self._blob)),
             memoryview(bytearray(COMMITMENT_BYTES + SEALED_CHUNK_BYTES)),
         )
         for number in range(complete_chunks):
@@ -66,7 +66,7 @@ class BlobDownload:
             self._hasher.update(ciphertext[:size])
             self.position += size
         self._written = complete_chunks * CHUNK_BYTES
-        self._decryptor = BlobDecryptor(self._blob.key, complete_chunks)
+        self._decryptor = BlobDecryptor(key_of(self._blob), complete_chunks)
 
     async def add(self, pieces: Sequence[bytes]) -> None:
         """Hash, decrypt and write the next ciphertext.

@@ -31,32 +31,36 @@ class Blob:
         sender_id: The uploader's user id.
         handle: The uploader's handle.
         stored_at: Upload time, by the uploader's clock.
-        manifest: The decrypted manifest, which includes the media type.
     """
 
     id: str
     sender_id: str
     handle: str
     stored_at: datetime
-    manifest: BlobManifest
+    _manifest: BlobManifest
 
     @property
     def name(self) -> str:
         """The file name that the uploader chose."""
-        return self.manifest.name
+        return self._manifest.name
 
     @property
     def size(self) -> int:
         """The plaintext size in bytes."""
-        return self.manifest.size
+        return self._manifest.size
 
     @property
-    def key(self) -> bytes:
-        """The blob's encryption key."""
-        return unb64u(self.manifest.key, size=32)
+    def media_type(self) -> str | None:
+        """The media type that the uploader gave, such as "image/png"."""
+        return self._manifest.media_type
 
     def __repr__(self) -> str:
         return f"Blob({self.id}, {self.name!r}, {self.size} bytes, from {self.handle})"
+
+
+def key_of(blob: Blob) -> bytes:
+    """Return the blob's encryption key."""
+    return unb64u(blob._manifest.key, size=32)  # noqa: SLF001 - hidden from applications
 
 
 def seal_manifest(

@@ -14,23 +14,12 @@ from unibus._errors import describe_os_error
 from unibus._util.files import write_new
 from unibus._util.permissions import is_read_only_mount, read_secret
 from unibus._util.versions import check_prefix
-from unibus.crypto.identity import SEED_FAMILY, Identity
+from unibus.crypto.identity import SEED_FAMILY, IdentityKeys
 from unibus.errors import InvalidInputError, KeyStoreError
 
 
-def load_identity(path: Path | str) -> Identity:
-    """Load an identity from a file.
-
-    Args:
-        path: The identity file, or a pipe from a secret manager.
-
-    Returns:
-        The identity.
-
-    Raises:
-        KeyStoreError: The file is missing, invalid, or has an unsafe owner or mode.
-        UpgradeRequiredError: A newer unibus wrote it.
-    """
+def load_identity(path: Path | str) -> IdentityKeys:
+    """Read an identity file that only its owner can read, or raise `KeyStoreError`."""
     try:
         text = read_secret(Path(path), "the identity")[:256].decode("ascii", errors="replace").strip()
     except FileNotFoundError as error:
@@ -39,29 +28,19 @@ def load_identity(path: Path | str) -> Identity:
         raise KeyStoreError(f"cannot read the identity {path}: {describe_os_error(error)}") from error
     check_prefix(f"the identity {path}", text, SEED_FAMILY)
     try:
-        return Identity.from_seed(text)
+        return IdentityKeys.from_seed(text)
     except InvalidInputError as error:
         raise KeyStoreError(f"{path} is not a valid identity file: {error}") from error
 
 
-def new_identity(path: Path | str) -> Identity:
-    """Generate an identity and save it.
-
-    Args:
-        path: The file to create, with mode 0600. Missing directories are created.
-
-    Returns:
-        The identity.
-
-    Raises:
-        KeyStoreError: The file exists or cannot be written.
-    """
-    identity = Identity.from_secret(secrets.token_bytes(32))
+def new_identity(path: Path | str) -> IdentityKeys:
+    """Generate an identity and save it to a new file, or raise `KeyStoreError`."""
+    identity = IdentityKeys.from_secret(secrets.token_bytes(32))
     save_identity(identity, Path(path))
     return identity
 
 
-def replace_identity(path: Path) -> Identity:
+def replace_identity(path: Path) -> IdentityKeys:
     """Generate an identity at `path`, after renaming the one there to `<name>.retired-<key>`.
 
     Raises:
@@ -76,7 +55,7 @@ def replace_identity(path: Path) -> Identity:
     return new_identity(path)
 
 
-def save_identity(identity: Identity, path: Path) -> None:
+def save_identity(identity: IdentityKeys, path: Path) -> None:
     """Save `identity` to a new file with mode 0600.
 
     Raises:

@@ -16,7 +16,7 @@ from unibus.client._http.bus_id import claimed_bus_id
 from unibus.client._http.nodes import format_url, parse_urls
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.session import connection_error, describe_response, new_session, read_body
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import ForbiddenError, UnibusError, VerificationError, WrongUrlError
 from unibus.model.api.health import BriefHealth, Health, PublicHealth
 from unibus.model.api.problem import GATEWAY_STATUSES
@@ -38,7 +38,7 @@ class NodeHealth:
 
 
 async def check_node(
-    url: str, timeout: float, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity]
+    url: str, timeout: float, tls: ssl.SSLContext | None, load_identity: Callable[[], IdentityKeys]
 ) -> NodeHealth:
     """Fetch one node's health, returning any error instead of raising it."""
     try:
@@ -48,7 +48,11 @@ async def check_node(
 
 
 async def fetch_health(
-    url: str, timeout: float, tls: ssl.SSLContext | None = None, *, load_identity: Callable[[], Identity] | None = None
+    url: str,
+    timeout: float,
+    tls: ssl.SSLContext | None = None,
+    *,
+    load_identity: Callable[[], IdentityKeys] | None = None,
 ) -> Health:
     """Fetch the full health report of the first node that responds.
 
@@ -88,7 +92,7 @@ async def fetch_public_health(url: str, timeout: float, tls: ssl.SSLContext | No
     return last, await _fetch(last, timeout, tls)
 
 
-async def _fetch_signed(node: URL, identity: Identity, timeout: float, tls: ssl.SSLContext | None) -> Health:
+async def _fetch_signed(node: URL, identity: IdentityKeys, timeout: float, tls: ssl.SSLContext | None) -> Health:
     api = ControlApi(str(node), identity.signing, time.time, timeout, tls)
     await api.open()
     try:

@@ -22,8 +22,8 @@ from unibus.client._logs.replica import LogReplica
 from unibus.crypto.devices import SEED_BYTES, DeviceCard
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
-from unibus.crypto.identity import Identity
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.identity import IdentityKeys
+from unibus.crypto.invites import DecodedToken
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.recovery import recovery_identity
 from unibus.crypto.roomkey import KEY_BYTES, EpochRef, commitment, link, seal_to, sealed_digest
@@ -69,7 +69,7 @@ class SignedChange:
 class RecordSigner:
     """Builds signed records for one identity. `timestamp` is in Unix seconds."""
 
-    identity: Identity
+    identity: IdentityKeys
     timestamp: int
     random: RandomBytes
 
@@ -83,7 +83,7 @@ class RecordSigner:
         raw = write_record(self.identity.signing, directory.bus, DIRECTORY, directory.head, body, at=self.timestamp)
         return SignedChange(DIRECTORY, raw, {})
 
-    def join(self, token: InviteToken, head: Head, handle: str) -> bytes:
+    def join(self, token: DecodedToken, head: Head, handle: str) -> bytes:
         """Sign the record that redeems an invite."""
         body = UserJoin(
             invite=token.key.public,
@@ -93,7 +93,7 @@ class RecordSigner:
         )
         return write_record(self.identity.signing, token.bus, DIRECTORY, head, body, at=self.timestamp)
 
-    def request_link(self, token: InviteToken, head: Head, card: DeviceCard) -> bytes:
+    def request_link(self, token: DecodedToken, head: Head, card: DeviceCard) -> bytes:
         """Sign the record that redeems a device invite."""
         body = DeviceRequest(invite=token.key.public, card=card.text, proof=token.prove(self.identity.device))
         return write_record(self.identity.signing, token.bus, DIRECTORY, head, body, at=self.timestamp)
@@ -173,7 +173,7 @@ def _seal(key: bytes, ref: EpochRef, users: Iterable[str], directory: DirectoryS
 class LogWriter:
     """Appends records as one identity, and adds the keys of the epochs it starts to `keyring`."""
 
-    def __init__(self, api: ControlApi, identity: Identity, replica: LogReplica, keyring: Keyring) -> None:
+    def __init__(self, api: ControlApi, identity: IdentityKeys, replica: LogReplica, keyring: Keyring) -> None:
         self._identity = identity
         self._api = api
         self._replica = replica
@@ -215,7 +215,7 @@ class LogWriter:
 
         await self.append_directory(body)
 
-    def recovery_identity(self, code: str) -> Identity:
+    def recovery_identity(self, code: str) -> IdentityKeys:
         """Return the device of a recovery code, or raise `InvalidInputError` unless it is this user's current one."""
         identity, current = (
             recovery_identity(code, self._replica.bus),

@@ -13,7 +13,7 @@ from unibus.client._logs.replica import LogReplica
 from unibus.client._logs.user_keys import UserKeys
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.roomkey import derive_pairwise_key, follow_link, open_sealed
 from unibus.errors import InvalidInputError, NotFoundError, UnibusError
 from unibus.model.api.schemas import KeysPage
@@ -24,7 +24,7 @@ from unibus.model.room.state import EpochState, RoomState
 class Keyring:
     """Keys by room and epoch, fetched when they are first needed."""
 
-    def __init__(self, api: ControlApi, identity: Identity, replica: LogReplica) -> None:
+    def __init__(self, api: ControlApi, identity: IdentityKeys, replica: LogReplica) -> None:
         self._api = api
         self._replica = replica
         self.user_keys = UserKeys(identity)

@@ -21,7 +21,7 @@ from unibus.crypto.devices import (
     seal_seed,
 )
 from unibus.crypto.encoding import b64u
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.sealing import SealingKey
 from unibus.model.bodies import DeviceAdd, DeviceRevoke, RecoveryReplace, UserRekey
@@ -37,7 +37,7 @@ class _NewKey(TypedDict):
 class UserKeys:
     """The user keys that one device can open. It does no I/O, and each method needs the device to be in `directory`."""
 
-    def __init__(self, identity: Identity) -> None:
+    def __init__(self, identity: IdentityKeys) -> None:
         self._identity = identity
         # By public key, because a rollback gives the lost generations' numbers to new keys.
         self._seeds = {identity.sealing.public: identity.card_seed}

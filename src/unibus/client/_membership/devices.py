@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
+from typing import cast
 
 from unibus._errors import RecoveryCodeRequiredError
-from unibus._util.names import Names, to_names
 from unibus.client._context import ClientContext
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.unknown_devices import find_unknown_devices
@@ -18,7 +18,7 @@ from unibus.client._membership.invites import new_token, wait_until_used
 from unibus.client._membership.revocation import Revocation, review, update_rooms
 from unibus.client.values import Device, to_device
 from unibus.crypto.devices import SEED_BYTES, DeviceCard, create_device_card
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import Identity, IdentityKeys
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.recovery import recovery_identity
 from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError
@@ -104,7 +104,8 @@ class Devices:
             LimitReachedError: The user's daily quota is spent.
         """
         return await self._add(
-            create_device_card(identity, self._context.bus_id, self._context.user), check_device_name(name)
+            create_device_card(cast("IdentityKeys", identity), self._context.bus_id, self._context.user),
+            check_device_name(name),
         )
 
     async def invite(self, name: str, *, url: str | None = None, include_ca: bool = True) -> InviteToken:
@@ -185,11 +186,9 @@ class Devices:
         await context.writer.append_directory(add)
         return to_device(context.directory, context.directory.devices[card.device])
 
-    def plan_revocation(self, *names: str, keep: Names = ()) -> Sequence[Device]:
+    def plan_revocation(self, *names: str, keep: Sequence[str] = ()) -> Sequence[Device]:
         """Return the active devices that `revoke` would revoke, as of the last sync. Raises as `revoke`."""
-        return self._describe(
-            item for item in self._find_suspects(names, to_names("keep", keep)) if item.revoked is None
-        )
+        return self._describe(item for item in self._find_suspects(names, _as_names(keep)) if item.revoked is None)
 
     def _find_suspects(self, names: Iterable[str], keep: Iterable[str]) -> Sequence[DeviceEntry]:
         """Return the named devices and those that they added, even revoked ones: a thief may have used those too."""
@@ -209,7 +208,7 @@ class Devices:
                 suspect.add(device.id)
         return [device for device in directory.devices_of(user) if device.id in suspect or device in named]
 
-    async def revoke(self, *names: str, keep: Names = ()) -> Revocation:
+    async def revoke(self, *names: str, keep: Sequence[str] = ()) -> Revocation:
         """Revoke devices permanently and replace the user key, in one step. Then rotate the keys of the user's rooms.
 
         The devices that they added are revoked too, as is any that appears during the call, because a thief could have
@@ -227,7 +226,7 @@ class Devices:
             ConstraintError: One of `names` is this device.
             InvalidInputError: A device is in both lists.
         """
-        context, keep = self._context, to_names("keep", keep)
+        context, keep = self._context, _as_names(keep)
         directory = await context.replica.sync_directory()
         suspects, start = {device.id for device in self._find_suspects(names, keep)}, directory.head.sequence
         await context.writer.replace_user_key({item.id for item in directory.active_devices(context.user)} - suspects)
@@ -311,7 +310,9 @@ class Devices:
         await self.confirm(card.device.nkey)
         await context.writer.append_directory(body, current)
 
-    async def lock(self, handle: str, *, keep: Names = (), recovery_code: str | None = None) -> Sequence[Device]:
+    async def lock(
+        self, handle: str, *, keep: Sequence[str] = (), recovery_code: str | None = None
+    ) -> Sequence[Device]:
         """Revoke another user's devices permanently. Requires the admin role.
 
         The user returns with their recovery code or a kept device. Until then only the server keeps a thief out,
@@ -330,7 +331,7 @@ class Devices:
             ForbiddenError: This identity is not an admin.
             ConstraintError: The user is this client's, or has no recovery code and is an admin or would keep no device.
         """
-        context, keep = self._context, to_names("keep", keep)
+        context, keep = self._context, _as_names(keep)
         locked: list[DeviceEntry] = []
 
         def body() -> UserLock | None:
@@ -343,7 +344,7 @@ class Devices:
         return self._describe(context.directory.devices[device.id] for device in locked)
 
 
-async def recover(context: ClientContext, name: str, identity: Identity) -> Revocation:
+async def recover(context: ClientContext, name: str, identity: IdentityKeys) -> Revocation:
     """As the recovery key, revoke all devices and then add one.
 
     In this order, a thief can neither revoke the new device nor use up the user's limit of devices.
@@ -357,6 +358,10 @@ async def recover(context: ClientContext, name: str, identity: Identity) -> Revo
     await devices.add(name, identity)
     revoked = [item for item in context.directory.devices_of(context.user) if item.revoked and not item.is_recovery]
     return await update_rooms(context, context.directory.users[context.user], revoked)
+
+
+def _as_names(names: Sequence[str]) -> tuple[str, ...]:
+    return (names,) if isinstance(names, str) else tuple(names)
 
 
 def _find_devices(directory: DirectoryState, user: str, names: Iterable[str]) -> Sequence[DeviceEntry]:

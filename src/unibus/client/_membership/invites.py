@@ -9,7 +9,7 @@ from pathlib import Path
 from unibus.client._context import ClientContext
 from unibus.client._http.nodes import format_url, parse_urls, shareable_nodes
 from unibus.client._http.tls import read_certificates
-from unibus.crypto.invites import MAX_INVITE_CAS, InviteToken
+from unibus.crypto.invites import MAX_INVITE_CAS, DecodedToken, InviteToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.model.directory import InviteEntry
 from unibus.model.directory.rules import get_usable_invite
@@ -19,7 +19,7 @@ POLL_INTERVAL = 0.5  # seconds
 log = logging.getLogger("unibus.client")
 
 
-def new_token(context: ClientContext, url: str | None, ca_file: Path | str | None) -> InviteToken:
+def new_token(context: ClientContext, url: str | None, ca_file: Path | str | None) -> DecodedToken:
     """Generate a token for the given or the known nodes, with the certificates in `ca_file` if they use https."""
     api = context.api
     nodes = shareable_nodes(api.nodes.configured, api.public_url) if url is None else parse_urls(url)
@@ -34,7 +34,7 @@ def new_token(context: ClientContext, url: str | None, ca_file: Path | str | Non
         ca = ()
     key = SigningKey.from_seed(secrets.token_bytes(32))
     fallback = api.nodes.fallback if url is None and nodes == api.nodes.configured else ()
-    return InviteToken(context.bus_id, key, ",".join(map(format_url, nodes)), ca, fallback)
+    return DecodedToken(context.bus_id, key, ",".join(map(format_url, nodes)), ca, fallback)
 
 
 async def wait_until_used(context: ClientContext, token: InviteToken) -> InviteEntry:
@@ -42,8 +42,8 @@ async def wait_until_used(context: ClientContext, token: InviteToken) -> InviteE
     while True:
         now = int(time.time())
         directory = await context.replica.sync_directory()
-        entry = directory.invites.get(token.key.public)
+        entry = directory.invites.get(token.id)
         if entry is not None and entry.used_by is not None:
             return entry
-        get_usable_invite(directory, token.key.public, now)
+        get_usable_invite(directory, token.id, now)
         await asyncio.sleep(POLL_INTERVAL)

@@ -12,13 +12,13 @@ from unibus.client._http.bus_id import bus_id_from_genesis
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._state.trust_store import TrustStore
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import UnibusError
 
 
 async def create_bus(
     url: str,
-    identity: Identity,
+    identity: IdentityKeys,
     token: str,
     handle: str,
     *,

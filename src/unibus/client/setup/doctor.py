@@ -26,7 +26,7 @@ from unibus.client._nats.connection import BrokerConnection, open_connection
 from unibus.client._nats.dialer import Dialer, NatsAddress, nats_addresses
 from unibus.client._state.trust_store import TrustStore, check_writable
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import CertificateRejectedError, NotFoundError, UnibusError, UnknownUserError, VerificationError
@@ -52,7 +52,7 @@ class Check(NamedTuple):
 
 
 async def diagnose(
-    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity], state: Path, bus: str | None
+    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], IdentityKeys], state: Path, bus: str | None
 ) -> list[Check]:
     """Return the outcome of every check. Those that depend on a failed one are skipped. `bus` is the expected id."""
     results = {check.name: check async for check in _run_checks(node, tls, load_identity, state, bus)}
@@ -60,7 +60,7 @@ async def diagnose(
 
 
 async def _run_checks(
-    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity], state: Path, bus: str | None
+    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], IdentityKeys], state: Path, bus: str | None
 ) -> AsyncIterator[Check]:
     yield Check("client", "ok", f"unibus {full_version()}")
     yield (dns := await _check_dns(node))

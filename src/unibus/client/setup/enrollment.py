@@ -33,7 +33,7 @@ from unibus.client._membership.revocation import Revocation
 from unibus.client.client import connect
 from unibus.client.setup.bootstrap import create_bus
 from unibus.client.setup.join import redeem_token
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.invites import InviteToken, read_token
 from unibus.crypto.nkeys import SigningKey
 from unibus.crypto.recovery import read_recovery_code, recovery_identity
@@ -164,7 +164,7 @@ async def _redeem(
     timeout: float,
     settings: dict[str, Path | str | None],
 ) -> Enrollment:
-    token = read_token(invite) if isinstance(invite, str) else invite
+    token = read_token(invite if isinstance(invite, str) else invite.text)
     token.check_kind(link=on_digits is not None)  # before an identity is created
     profile = draft_profile(name, **settings | {"url": settings.get("url") or token.url})
     invite_ca = () if profile.ca else token.ca
@@ -280,7 +280,7 @@ def _free_device_name(directory: DirectoryState, user: str) -> str:
     return next(name for name in names if name not in used)
 
 
-def _ensure_identity(profile: Profile, bus_id: str | None) -> Identity:
+def _ensure_identity(profile: Profile, bus_id: str | None) -> IdentityKeys:
     identity = load_identity(profile.identity) if profile.identity.exists() else new_identity(profile.identity)
     if (pinned := profile.pinned_bus()) and pinned != bus_id:
         raise WrongBusError(

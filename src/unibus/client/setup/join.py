@@ -23,8 +23,8 @@ from unibus.client.client import connect
 from unibus.crypto.devices import DeviceCard, create_device_card
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
-from unibus.crypto.identity import Identity
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.identity import IdentityKeys
+from unibus.crypto.invites import DecodedToken, InviteToken, read_token
 from unibus.errors import ConstraintError, InvalidInputError, UnibusError, UnknownUserError, VerificationError
 from unibus.model.api.schemas import JoinView
 from unibus.model.directory.rules import DEVICE_INVITE_TTL
@@ -33,7 +33,7 @@ from unibus.model.directory.state import DirectoryState
 
 async def join_bus(
     token: InviteToken,
-    identity: Identity,
+    identity: IdentityKeys,
     handle: str | None,
     *,
     url: str | None = None,
@@ -45,7 +45,7 @@ async def join_bus(
     """Join a bus with an invite. Repeating the call with the same identity is safe.
 
     Args:
-        token: The invite, from `read_token`.
+        token: The invite.
         identity: The identity of the new user or device.
         handle: The requested handle. It can be None if the invite specifies one.
         url: Overrides the node URLs in the token.
@@ -74,7 +74,7 @@ async def join_bus(
 
 async def redeem_token(
     token: InviteToken,
-    identity: Identity,
+    identity: IdentityKeys,
     handle: str | None,
     *,
     url: str | None = None,
@@ -84,6 +84,7 @@ async def redeem_token(
     on_digits: Callable[[str], None] | None = None,
 ) -> DirectoryState:
     """Join with an invite, or if `on_digits` is given, link with a link token. Return the verified directory."""
+    token = read_token(token.text)
     token.check_kind(link=on_digits is not None)
     tls_context = tls or (create_tls_context(b"".join(token.ca)) if token.ca else None)
     trust_store = TrustStore(state)
@@ -142,7 +143,7 @@ def _check_handle(actual: str, requested: str | None, reserved: str | None, atte
         raise InvalidInputError(f"you have already joined as {actual}, not {requested}: omit --handle")
 
 
-def _explain(error: UnibusError, token: InviteToken) -> UnibusError:
+def _explain(error: UnibusError, token: DecodedToken) -> UnibusError:
     if token.user is None:
         advice = "someone else has used this invite; tell the person who invited you and ask for a new one"
         return InviteUsedError(advice) if isinstance(error, InviteUsedError) else error
@@ -155,7 +156,7 @@ def _explain(error: UnibusError, token: InviteToken) -> UnibusError:
 
 
 async def _link(
-    api: ControlApi, token: InviteToken, identity: Identity, card: DeviceCard, on_digits: Callable[[str], None]
+    api: ControlApi, token: DecodedToken, identity: IdentityKeys, card: DeviceCard, on_digits: Callable[[str], None]
 ) -> None:
     """Publish the card, and wait until the server says that it was added."""
 
@@ -186,7 +187,7 @@ def _head(view: JoinView) -> Head:
 
 
 async def _join(
-    api: ControlApi, token: InviteToken, identity: Identity, handle: str | None, attempted_handles: list[str]
+    api: ControlApi, token: DecodedToken, identity: IdentityKeys, handle: str | None, attempted_handles: list[str]
 ) -> None:
     view = await api.get_invite()
     join_handle = view.handle or handle

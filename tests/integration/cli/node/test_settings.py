@@ -13,6 +13,7 @@ from tests.support.cli import UNIBUS, CliDaemon, CliUser
 from tests.support.daemon import Daemon, fork, run_until_exit
 from tests.support.pki import LocalCA
 from unibus._util.variables import DAEMON_NAMES, find_unknown
+from unibus.crypto.invites import read_token
 from unibus.deploy.service_settings import find_problems
 from unibus.server.daemon.config.flags import Flags, check_environment, click_options
 from unibus.server.daemon.config.options import resolve
@@ -124,7 +125,7 @@ async def test_converted_node_starts_as_before_and_invites_to_its_public_url(tmp
     try:
         await daemon.wait_ready()
         async with unibus.connect(daemon.url, unibus.profiles.load_identity(ada.identity), timeout=30) as client:
-            assert (await client.admin.invite_user()).url == "https://bus.example"
+            assert read_token((await client.admin.invite_user()).text).url == "https://bus.example"
     finally:
         await daemon.stop()
 

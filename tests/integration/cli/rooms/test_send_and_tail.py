@@ -12,10 +12,9 @@ import pytest
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser, interrupt
 from tests.support.internals import context_of, directory_of, state_of
 from unibus import connect
-from unibus.client._config.identity_file import state_path
+from unibus.client._config.identity_file import load_identity, state_path
 from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.model.subjects import room_messages
-from unibus.profiles import load_identity
 
 
 def test_round_trip(ada: CliUser, room: str) -> None:
@@ -164,7 +163,9 @@ def test_date_line_when_day_changes(ada: CliUser, daemon: CliDaemon, room: str) 
             connection = await context_of(client).connections.acquire(target.id, write=True)
             for number, sent_at in enumerate(times):
                 content = FrameContent(int(sent_at.timestamp() * 1000), *heads, (b"a message",))
-                frame = seal_frame(client.identity.signing, key, epoch, b"a session of its"[:16], number, content).data
+                frame = seal_frame(
+                    context_of(client).identity.signing, key, epoch, b"a session of its"[:16], number, content
+                ).data
                 await connection.request(room_messages(target.id, client.user_id), frame, COMMAND_TIMEOUT)
 
     noon = datetime(2026, 3, 1, 12, tzinfo=UTC)

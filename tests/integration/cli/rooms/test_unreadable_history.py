@@ -8,7 +8,7 @@ from tests.support.cli import CliDaemon, CliUser
 from tests.support.internals import context_of, directory_of, state_of
 from unibus import RejectedFrame, connect
 from unibus._errors import HistoryUnreadableError
-from unibus.profiles import load_identity
+from unibus.client._config.identity_file import load_identity
 
 
 async def break_history(url: str, owner: CliUser, attacker: CliUser, name: str) -> None:

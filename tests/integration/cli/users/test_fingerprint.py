@@ -3,7 +3,7 @@
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser
 from unibus.crypto.fingerprint import fingerprint
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 
 
 def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -> None:
@@ -21,7 +21,7 @@ def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -
 
 def test_first_device_has_the_fingerprint_of_its_card(ada: CliUser, outsider: CliUser) -> None:
     outsider.run_ok("join", ada.run_json("user", "invite", "--handle", "ida-f")[0]["token"])
-    identity = Identity.from_seed(outsider.identity.read_text().strip())
+    identity = IdentityKeys.from_seed(outsider.identity.read_text().strip())
     groups = fingerprint(identity.device.nkey, identity.sealing.public)
     (shown,) = outsider.run_json("identity", "fingerprint")
     assert shown == {"user": identity.device.nkey, "fingerprint": " ".join(groups), "devices": ["first"]}

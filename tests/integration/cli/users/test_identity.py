@@ -10,7 +10,7 @@ import nats
 import pytest
 
 from tests.support.cli import CliDaemon, CliUser
-from unibus.crypto.identity import Identity, read_card
+from unibus.crypto.identity import IdentityKeys, read_card
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def cli_user(tmp_path: Path) -> CliUser:
 
 def test_new_creates_private_file(cli_user: CliUser) -> None:
     output = cli_user.run_ok("identity", "new").splitlines()
-    user = Identity.from_seed(cli_user.identity.read_text().strip()).device.nkey
+    user = IdentityKeys.from_seed(cli_user.identity.read_text().strip()).device.nkey
     assert output == [f"created {user}", f"  in {cli_user.identity}"]
     assert cli_user.identity.stat().st_mode & 0o777 == 0o600
     assert cli_user.identity.parent.stat().st_mode & 0o777 == 0o700
@@ -29,7 +29,7 @@ def test_new_creates_private_file(cli_user: CliUser) -> None:
 def test_show_variants(cli_user: CliUser) -> None:
     cli_user.run_ok("identity", "new")
     seed = cli_user.identity.read_text().strip()
-    user = Identity.from_seed(seed).device.nkey
+    user = IdentityKeys.from_seed(seed).device.nkey
     assert cli_user.run_ok("identity", "show").splitlines() == [
         f"key   {user}",
         f"file  {cli_user.identity}",

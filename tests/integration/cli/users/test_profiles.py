@@ -13,7 +13,7 @@ import unibus
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.pki import LocalCA
 from unibus._errors import WrongBusError
-from unibus.crypto.invites import read_token
+from unibus.crypto.invites import DecodedToken, read_token
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def admin(authority: LocalCA, tmp_path_factory: pytest.TempPathFactory) -> Itera
         daemon.stop()
 
 
-def invite(admin: CliUser, handle: str, *options: str) -> unibus.admin.InviteToken:
+def invite(admin: CliUser, handle: str, *options: str) -> DecodedToken:
     return read_token(admin.run_json("user", "invite", "--handle", handle, *options)[0]["token"])
 
 

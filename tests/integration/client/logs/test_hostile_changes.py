@@ -15,7 +15,7 @@ from unibus.client._logs.changes import SignedChange
 from unibus.client.room import Room
 from unibus.client.setup.join import join_bus
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.crypto.roomkey import seal_to
 from unibus.errors import InvalidInputError, NotFoundError, VerificationError
@@ -128,7 +128,7 @@ async def test_known_room_omitted_from_listing_is_fetched(server: FakeControlPla
 
 async def test_server_cannot_impose_handle(server: FakeControlPlane) -> None:
     world = server.world
-    token = InviteToken(world.bus, SigningKey.from_seed(bytes(32)), server.url)
+    token = DecodedToken(world.bus, SigningKey.from_seed(bytes(32)), server.url)
     invite = InviteCreate(invite=token.key.public, role="member", expires=SIGNED_AT + 3600, handle=None)
     world.append(world.signer("ada").sign_directory_record(world.directory, invite))
 

@@ -13,11 +13,12 @@ from tests.support.devices import Machine, random_identity
 from tests.support.world import World
 from unibus import connect
 from unibus._errors import LogInvalidError, LogRolledBackError
-from unibus.admin import InviteToken, new_recovery_code
+from unibus.admin import new_recovery_code
 from unibus.client._logs.changes import SignedChange
 from unibus.client._state.trust_store import REVOCATION_GRACE_PERIOD
 from unibus.client.setup.join import redeem_token
 from unibus.crypto.encoding import dump_json
+from unibus.crypto.invites import DecodedToken
 from unibus.crypto.recovery import recovery_identity
 from unibus.errors import UnknownUserError, VerificationError
 from unibus.model.bodies import InviteCreate
@@ -85,7 +86,7 @@ async def test_new_device_rejects_being_linked_to_another_user() -> None:
     world = World()
     owner, accomplice, new = Machine.new_user(world, "owner"), Machine.new_user(world, "accomplice"), Machine(world)
     async with serve_control_plane(world) as server:
-        token = InviteToken(world.bus, random_identity().signing, server.url, user=owner.user)
+        token = DecodedToken(world.bus, random_identity().signing, server.url, user=owner.user)
         accomplice.append(InviteCreate(invite=token.key.public, role="device", expires=SIGNED_AT + 60))
         request = new.signer.request_link(token, world.directory.head, new.card_for(accomplice.user))
         world.append(SignedChange(DIRECTORY, request, {}))

@@ -12,10 +12,10 @@ from tests.support.builders import user
 from unibus._errors import TlsDowngradedError
 from unibus.client._nats.dialer import NatsAddress
 from unibus.client._nats.manager import MAX_ROOMS_PER_CONNECTION, ConnectionManager
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import CertificateRejectedError
 
-ADA = Identity.from_secret(bytes(32))
+ADA = IdentityKeys.from_secret(bytes(32))
 
 
 class FakeNatsServer:

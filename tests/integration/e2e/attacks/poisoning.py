@@ -15,7 +15,7 @@ from unibus.model.records import read_record, room_log, write_record
 async def poison_key(client: Client, room: Room) -> None:
     """Start an epoch whose sealed keys contain the wrong key, so that only `client` has the right one."""
     state, directory = state_of(room), directory_of(client)
-    signer = RecordSigner(client.identity, int(time.time()), secrets.token_bytes)
+    signer = RecordSigner(context_of(client).identity, int(time.time()), secrets.token_bytes)
     honest = signer.rotate(state, directory, await context_of(client).keyring.get_key(state, state.epoch.number))
     body = read_record(honest.record).body
     assert isinstance(body, RoomRotate)
@@ -27,7 +27,7 @@ async def poison_key(client: Client, room: Room) -> None:
     body = body.model_copy(update={"sealed": b64u(sealed_digest(sealed))})
     log, head = room_log(state.id), state.head
     raw = write_record(
-        client.identity.signing, client.id, log, head, body, at=signer.timestamp, directory=directory.head
+        context_of(client).identity.signing, client.id, log, head, body, at=signer.timestamp, directory=directory.head
     )
     await context_of(client).api.append(log, raw, sealed)
     assert honest.epoch is not None

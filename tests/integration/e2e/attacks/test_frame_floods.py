@@ -39,7 +39,7 @@ async def flood(mallory: Client, room: Room, kind: str) -> None:
     connection = await context_of(mallory).connections.acquire(room.id)
 
     async def store(number: int) -> None:
-        frame = seal_frame(mallory.identity.signing, key, ref, session, step * number, content).data
+        frame = seal_frame(context_of(mallory).identity.signing, key, ref, session, step * number, content).data
         if kind == "epoch":
             frame = frame[:1] + (1000 + number).to_bytes(4, "big") + frame[5:]
         subject = room_messages(room.id, mallory.user_id)

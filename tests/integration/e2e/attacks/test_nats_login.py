@@ -14,12 +14,12 @@ from tests.support.broker.harness import BUS, Member, login_of, try_login
 from tests.support.builders import DirectoryBuilder, identity, user
 from tests.support.clients import BusEndpoint
 from unibus._errors import MalformedRecordError
+from unibus.client._config.identity_file import new_identity
 from unibus.crypto.encoding import b64u, dump_json, unb64u
 from unibus.crypto.nkeys import encode_seed
 from unibus.errors import UnknownUserError
 from unibus.model.directory import Directory
 from unibus.model.records import read_record
-from unibus.profiles import new_identity
 from unibus.server.daemon.node import Node
 
 ADA = identity("ada")

@@ -39,6 +39,7 @@ from unibus.client.setup.bootstrap import create_bus
 from unibus.client.setup.join import join_bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
+from unibus.crypto.invites import DecodedToken, read_token
 from unibus.errors import ForbiddenError, InvalidInputError, LimitReachedError
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.store.sqlite.snapshot import read_snapshot
@@ -362,7 +363,11 @@ async def test_a_used_invite_stays_used(endpoint: BusEndpoint, tmp_path: Path) -
     await restore_backdated(tmp_path / "backup", tmp_path / "again")
     async with run_restored_node(tmp_path / "again") as new_endpoint:
         with pytest.raises(InviteUsedError):
-            await join_bus(type(invite)(invite.bus, invite.key, new_endpoint.url), identity("eve"), "eve")
+            await join_bus(
+                DecodedToken(read_token(invite.text).bus, read_token(invite.text).key, new_endpoint.url),
+                identity("eve"),
+                "eve",
+            )
 
 
 @pytest.mark.system
@@ -375,8 +380,19 @@ async def test_restore_revokes_open_invites(endpoint: BusEndpoint, tmp_path: Pat
     await restore_backdated(tmp_path / "backup", tmp_path / "again")
     async with run_restored_node(tmp_path / "again") as new_endpoint:
         with pytest.raises(InviteRevokedError, match="restored"):
-            await join_bus(type(invite)(invite.bus, invite.key, new_endpoint.url), identity("eve"), "eve")
+            await join_bus(
+                DecodedToken(read_token(invite.text).bus, read_token(invite.text).key, new_endpoint.url),
+                identity("eve"),
+                "eve",
+            )
         async with new_endpoint.connect_as("ada") as ada:
             await asyncio.sleep(1.1)  # invite timestamps have one-second resolution
             fresh = await ada.admin.invite_user()
-        assert await join_bus(type(fresh)(fresh.bus, fresh.key, new_endpoint.url), identity("eve"), "eve") == "eve"
+        assert (
+            await join_bus(
+                type(fresh)(read_token(fresh.text).bus, read_token(fresh.text).key, new_endpoint.url),
+                identity("eve"),
+                "eve",
+            )
+            == "eve"
+        )

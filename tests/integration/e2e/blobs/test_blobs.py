@@ -46,7 +46,7 @@ async def test_round_trip(scenario: BlobScenario, tmp_path: Path, size: int, for
     blob = (await scenario.rooms["ada"].put_blob(source, "report.pdf", media_type="application/pdf")).id
     (info,) = await scenario.rooms["bob"].blobs()
     assert (info.id, info.name, info.size, info.handle) == (blob, "report.pdf", size, "ada")
-    assert info.manifest.media_type == "application/pdf"
+    assert info.media_type == "application/pdf"
     assert await scenario.rooms["bob"].get_blob(blob, tmp_path / "target") == info
     assert (tmp_path / "target").read_bytes() == data
     assert list_names(tmp_path) == ["data", "source", "target"]

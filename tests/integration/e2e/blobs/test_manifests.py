@@ -45,7 +45,7 @@ async def store(scenario: BlobScenario, sealed: bytes, *messages: str, **changes
     } | changes
     content = FrameContent(messages=tuple(text.encode("utf-8", "surrogatepass") for text in messages), **fields)  # type: ignore[arg-type]
     key, epoch = await context_of(client).keyring.get_current_key(room), room.epoch_ref(room.epoch.number)
-    signing = client.identity.signing
+    signing = context_of(client).identity.signing
     frame = seal_frame(signing, key, epoch, secrets.token_bytes(16), 0, content, manifest_purpose(blob)).data
     await scenario.request("bob", "PUT", f"/{blob}/upload", json.dumps({"size": len(sealed)}).encode())
     await scenario.request("bob", "PATCH", f"/{blob}/upload?offset=0", sealed)

@@ -13,6 +13,7 @@ from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, li
 from tests.support.builders import seal_chunks, user
 from tests.support.node_options import StartNode
 from unibus._errors import BlobInvalidError
+from unibus.client._blobs.manifests import key_of
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import CHUNK_BYTES, COMMITMENT_BYTES, SEALED_CHUNK_BYTES
 from unibus.errors import InvalidInputError, NotFoundError
@@ -107,7 +108,7 @@ async def test_server_tampering_is_detected_and_leaves_no_file(
 async def test_reencrypted_content_is_detected(scenario: BlobScenario, tmp_path: Path) -> None:
     # A member with the key can encrypt other content, which a colluding server could serve under the same ID.
     blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"pay bob"), "order")).id
-    key = (await scenario.rooms["ada"].blob(blob)).key
+    key = key_of(await scenario.rooms["ada"].blob(blob))
     scenario.blob_dir(blob).joinpath("data").write_bytes(seal_chunks(key, b"pay eve", 0, final=True))
     with pytest.raises(BlobInvalidError, match="does not match the blob id"):
         await scenario.rooms["bob"].get_blob(blob, tmp_path / "target")

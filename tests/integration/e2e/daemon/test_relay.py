@@ -28,6 +28,7 @@ from unibus import connect
 from unibus.client._http.tls import create_tls_context
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.encoding import b64u
+from unibus.crypto.invites import read_token
 from unibus.deploy.ports import free_ports
 from unibus.errors import UnknownUserError
 from unibus.model.api.schemas import AuditEntry
@@ -179,7 +180,7 @@ async def test_foreign_server_on_the_nats_port(bus: BusEndpoint, closed_port: in
 
 async def test_invite_from_localhost_has_the_public_url(bus: BusEndpoint) -> None:
     async with bus.connect_as("ada") as ada:
-        assert (await ada.admin.invite_user()).url == "https://example.org/bus"
+        assert read_token((await ada.admin.invite_user()).text).url == "https://example.org/bus"
 
 
 async def test_revocation_closes_the_websocket(bus: BusEndpoint) -> None:

@@ -20,7 +20,8 @@ from unibus.client._membership.devices import recover
 from unibus.client.setup.join import join_bus, redeem_token
 from unibus.crypto.devices import create_device_card
 from unibus.crypto.encoding import b64u
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
+from unibus.crypto.invites import read_token
 from unibus.crypto.recovery import recovery_identity
 from unibus.crypto.sealing import SEALED_BYTES
 from unibus.errors import (
@@ -43,13 +44,13 @@ def device_names(client: Client) -> list[str]:
     return [device.name for device in directory_of(client).active_devices(client.user_id)]
 
 
-async def create_recovery_key(client: Client) -> Identity:
+async def create_recovery_key(client: Client) -> IdentityKeys:
     code = new_recovery_code()
     await client.devices.set_recovery_code(code)
     return recovery_identity(code, client.id)
 
 
-async def request_link(token: InviteToken, identity: Identity) -> tuple[str, asyncio.Task[object]]:
+async def request_link(token: InviteToken, identity: IdentityKeys) -> tuple[str, asyncio.Task[object]]:
     """Use a token, and return the digits and the task that waits for approval."""
     digits: asyncio.Queue[str] = asyncio.Queue()
     task = asyncio.create_task(redeem_token(token, identity, None, on_digits=digits.put_nowait))
@@ -82,14 +83,16 @@ async def test_token_cannot_be_used_as_the_other_kind(bus: SharedBus, theft: The
         await redeem_token(invite, new, None, on_digits=pytest.fail)
     # Encoded again as the other kind, they are well-formed, and the log refuses them.
     with pytest.raises(ForbiddenError):
-        await join_bus(replace(token, user=None), new, "carol")
+        await join_bus(replace(read_token(token.text), user=None), new, "carol")
     with pytest.raises(ForbiddenError):
-        await redeem_token(replace(invite, user=bus.admin.user_id, handle="ada"), new, None, on_digits=pytest.fail)
+        await redeem_token(
+            replace(read_token(invite.text), user=bus.admin.user_id, handle="ada"), new, None, on_digits=pytest.fail
+        )
 
 
 async def test_token_that_claims_another_handle_is_detected(theft: Theft) -> None:
     token = await theft.owner.devices.invite("phone")
-    digits, joining = await request_link(replace(token, handle="carol"), random_identity())
+    digits, joining = await request_link(replace(read_token(token.text), handle="carol"), random_identity())
     await theft.owner.devices.approve(token, "phone", digits)
     with pytest.raises(VerificationError, match=f"claims to be from carol, but is from {theft.handle}"):
         await joining
@@ -103,7 +106,7 @@ async def test_used_token_gives_nothing(bus: SharedBus, theft: Theft) -> None:
     with pytest.raises(InviteUsedError):
         await redeem_token(token, random_identity(), None, on_digits=pytest.fail)
     with pytest.raises(UnknownUserError):
-        async with connect(bus.url, Identity.from_secret(token.key.seed)):
+        async with connect(bus.url, IdentityKeys.from_secret(read_token(token.text).key.seed)):
             pass
 
 
@@ -154,7 +157,7 @@ async def test_thief_who_keeps_appending_cannot_starve_a_recovery(
     bus: SharedBus, theft: Theft, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with connect(bus.url, await create_recovery_key(theft.owner)) as recovery:
-        assert await race_recovery(recovery, theft.thief.identity, [bus.url], monkeypatch) == [bus.url]
+        assert await race_recovery(recovery, context_of(theft.thief).identity, [bus.url], monkeypatch) == [bus.url]
         assert device_names(recovery) == ["recovered"]
 
 

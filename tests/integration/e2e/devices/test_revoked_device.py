@@ -32,7 +32,7 @@ from unibus.client._blobs.manifests import seal_manifest
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import MESSAGE_PURPOSE, FrameContent, Purpose, seal_frame, signal_purpose
-from unibus.crypto.identity import Identity
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import ForbiddenError, UnknownUserError
 from unibus.model.subjects import ALL, room_signals
 from unibus.server.backup.restore import restore
@@ -42,7 +42,7 @@ first_or_later = pytest.mark.parametrize("theft", ["first", "later"], indirect=T
 
 
 async def seal(
-    signer: Identity,
+    signer: IdentityKeys,
     client: Client,
     room: Room,
     text: str,
@@ -67,7 +67,9 @@ async def read(room: Room) -> tuple[list[str], list[Exception]]:
 @first_or_later
 async def test_requests_logins_and_deliveries_end(bus: SharedBus, theft: Theft) -> None:
     async def log_in(client: Client) -> str:
-        return await try_login(bus.node.broker.client_port, login_of(Member(client.identity.signing, client.id)))
+        return await try_login(
+            bus.node.broker.client_port, login_of(Member(context_of(client).identity.signing, client.id))
+        )
 
     async with tail(theft.thief_room) as stolen, tail(theft.owner_room) as kept:
         await theft.admin_room.send("before")
@@ -99,7 +101,7 @@ async def test_body_that_was_held_back_is_rejected(bus: SharedBus, theft: Theft,
                 await theft.revoke()
             yield body[1:]
 
-        key, nonce = theft.thief.identity.signing, b64u(secrets.token_bytes(16))
+        key, nonce = context_of(theft.thief).identity.signing, b64u(secrets.token_bytes(16))
         headers = dict(httpsig.sign(key, method, url, body, bus=bus.admin.id, created=int(time.time()), nonce=nonce))
         headers["Content-Length"] = str(len(body))
         headers["Content-Type"] = "application/json" if method == "PUT" else "application/octet-stream"
@@ -124,7 +126,7 @@ async def test_download_is_cut_off(theft: Theft) -> None:
 
 @first_or_later
 async def test_frames_are_rejected(bus: SharedBus, theft: Theft) -> None:
-    thief, room = theft.thief.identity, theft.owner_room
+    thief, room = context_of(theft.thief).identity, theft.owner_room
     await theft.thief_room.send("before")
     backdated = await seal(thief, theft.thief, theft.thief_room, "backdated")
     await theft.revoke()
@@ -145,7 +147,7 @@ async def test_frame_under_a_key_that_is_stale_at_its_heads_is_rejected(bus: Sha
     owner, room = theft.owner, theft.owner_room
     await context_of(owner).writer.replace_user_key(keep=())  # does not rotate
     await inject_frame(
-        bus.node, room.id, owner.user_id, await seal(owner.identity, owner, room, "readable by the thief")
+        bus.node, room.id, owner.user_id, await seal(context_of(owner).identity, owner, room, "readable by the thief")
     )
     texts, errors = await read(theft.admin_room)
     assert (texts, [type(error) for error in errors]) == ([], [OldEpochError])
@@ -157,12 +159,17 @@ async def test_frame_under_a_key_that_is_stale_at_its_heads_is_rejected(bus: Sha
 @first_or_later
 async def test_signal_is_rejected(bus: SharedBus, theft: Theft) -> None:
     room, purpose = theft.owner_room, signal_purpose(ALL)
-    backdated = await seal(theft.thief.identity, theft.thief, theft.thief_room, "backdated", purpose=purpose)
+    backdated = await seal(
+        context_of(theft.thief).identity, theft.thief, theft.thief_room, "backdated", purpose=purpose
+    )
     await theft.revoke()
     await bus.admin.users()
     connection = await context_of(theft.owner).connections.acquire(room.id)  # stands in for the server
     async with listen_for_signals(theft.admin_room) as listener:
-        for frame in (backdated, await seal(theft.owner.identity, theft.owner, room, "valid", purpose=purpose)):
+        for frame in (
+            backdated,
+            await seal(context_of(theft.owner).identity, theft.owner, room, "valid", purpose=purpose),
+        ):
             await connection.nats.publish(room_signals(room.id, theft.owner.user_id, ALL), frame)
         assert (await listener.next()).data == b"valid"
         assert "may not write" in (await listener.next_rejection()).error.message
@@ -172,7 +179,7 @@ async def test_signal_is_rejected(bus: SharedBus, theft: Theft) -> None:
 async def test_manifest_is_rejected(theft: Theft, monkeypatch: pytest.MonkeyPatch) -> None:
     earlier = (await theft.thief_room.put_blob(io.BytesIO(b"earlier"), "earlier")).id
     await theft.revoke()
-    stolen_key = theft.thief.identity.signing
+    stolen_key = context_of(theft.thief).identity.signing
     monkeypatch.setattr(blobs, "seal_manifest", lambda id_, body, _, *rest: seal_manifest(id_, body, stolen_key, *rest))
     with pytest.raises(ForbiddenError, match="same signer"):
         await theft.owner_room.put_blob(io.BytesIO(b"later"), "later")
@@ -191,7 +198,7 @@ async def test_backup_is_rejected(bus: SharedBus, tmp_path: Path, first: bool) -
         await theft.revoke()
         await theft.owner.admin.backup(tmp_path / "backup")
     forgery = Forgery(tmp_path / "backup", tmp_path)
-    forgery.signer = theft.thief.identity.signing
+    forgery.signer = context_of(theft.thief).identity.signing
     with pytest.raises(BackupInvalidError, match="not signed by an admin"):
         await restore(
             forgery.write(tmp_path / "forged"),
@@ -203,7 +210,7 @@ async def test_backup_is_rejected(bus: SharedBus, tmp_path: Path, first: bool) -
 
 
 async def test_fork_evidence_ends_with_the_device(bus: SharedBus, theft: Theft) -> None:
-    frame = await seal(theft.thief.identity, theft.thief, theft.thief_room, "", epoch=1000)
+    frame = await seal(context_of(theft.thief).identity, theft.thief, theft.thief_room, "", epoch=1000)
     await inject_frame(bus.node, theft.admin_room.id, theft.thief.user_id, frame)
     await read(theft.admin_room)
     with pytest.raises(EpochHiddenError):
@@ -216,7 +223,7 @@ async def test_fork_evidence_ends_with_the_device(bus: SharedBus, theft: Theft) 
 async def test_copied_session_id_does_not_displace_a_frame(bus: SharedBus, theft: Theft) -> None:
     room, session = theft.owner_room, secrets.token_bytes(16)
     for client, text in ((theft.thief, "copy"), (theft.owner, "original")):
-        frame = await seal(client.identity, theft.owner, room, text, session=session)
+        frame = await seal(context_of(client).identity, theft.owner, room, text, session=session)
         await inject_frame(bus.node, room.id, client.user_id, frame)
     assert await read(theft.admin_room) == (["copy", "original"], [])
 

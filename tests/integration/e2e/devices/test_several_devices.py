@@ -9,7 +9,7 @@ import pytest
 from tests.integration.e2e.signals.listeners import listen_for_signals, serve_requests
 from tests.support.clients import TIMEOUT, tail
 from tests.support.devices import SharedBus, Theft, before_each_append, random_identity
-from tests.support.internals import directory_of, state_of
+from tests.support.internals import context_of, directory_of, state_of
 from unibus import connect
 from unibus.admin import new_recovery_code
 from unibus.client._state.trust_store import TrustStore
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 async def test_new_devices_are_reported_until_confirmed_or_revoked(
     bus: SharedBus, theft: Theft, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    identity, state = theft.owner.identity, tmp_path / "state"
+    identity, state = context_of(theft.owner).identity, tmp_path / "state"
     async with connect(bus.url, identity, state=state) as owner:
         await owner.devices.add("own", random_identity())
     await theft.thief.devices.add("spare", random_identity())
@@ -52,7 +52,7 @@ async def test_device_is_known_to_other_processes_before_it_is_added(
     async def read_state_file() -> None:
         known.append(new.device.nkey in TrustStore(state).known_devices)
 
-    async with connect(bus.url, theft.owner.identity, state=state) as owner:
+    async with connect(bus.url, context_of(theft.owner).identity, state=state) as owner:
         before_each_append(owner, read_state_file, monkeypatch)
         await owner.devices.add("own", new)
     assert known == [True]

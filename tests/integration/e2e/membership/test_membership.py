@@ -18,7 +18,7 @@ from unibus import connect
 from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUnknownError, InviteUsedError, WrongBusError
 from unibus.client.setup.join import join_bus
 from unibus.crypto.encoding import b64u
-from unibus.crypto.invites import InviteToken, read_token
+from unibus.crypto.invites import DecodedToken, InviteToken, read_token
 from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError, UnibusError
 from unibus.server.daemon.node import Node
 
@@ -51,14 +51,16 @@ async def test_unusable_invites_raise_distinct_errors(endpoint: BusEndpoint) -> 
                 await join_bus(token, first_identity("zoe"), handle)
 
         withdrawn = await ada.admin.invite_user()
-        await ada.admin.withdraw_invite(withdrawn.key.public)
+        await ada.admin.withdraw_invite(withdrawn.id)
         await assert_rejected(withdrawn, InviteRevokedError)
         expired = await ada.admin.invite_user(ttl=1)
         await asyncio.sleep(2.1)
         await assert_rejected(expired, InviteExpiredError)
-        await assert_rejected(InviteToken(ada.id, identity("eve").signing, endpoint.url), InviteUnknownError)
+        await assert_rejected(DecodedToken(ada.id, identity("eve").signing, endpoint.url), InviteUnknownError)
         valid_invite = await ada.admin.invite_user()
-        await assert_rejected(InviteToken(b64u(bytes(32)), valid_invite.key, endpoint.url), WrongBusError)
+        await assert_rejected(
+            DecodedToken(b64u(bytes(32)), read_token(valid_invite.text).key, endpoint.url), WrongBusError
+        )
         await assert_rejected(valid_invite, ConstraintError, "bob")
         await assert_rejected(valid_invite, InvalidInputError, None)
         named_invite = await ada.admin.invite_user(handle="zoe", role="admin")
@@ -257,7 +259,13 @@ async def test_logs_contain_no_secrets_or_messages(start_daemon: StartDaemon, da
     await daemon.stop()
     log_text = audit_log + "\n".join(map(str, daemon.log))
     assert room.id in log_text  # control: the search finds non-secret values
-    secrets = [bootstrap_token, invite.text, b64u(invite.key.seed), "quick brown", *(b64u(key) for key in keys)]
+    secrets = [
+        bootstrap_token,
+        invite.text,
+        b64u(read_token(invite.text).key.seed),
+        "quick brown",
+        *(b64u(key) for key in keys),
+    ]
     secrets += [identity(name).seed for name in ("ada", "bob", "zoe")]
     assert [secret for secret in secrets if secret in log_text] == []
 

@@ -15,7 +15,7 @@ from unibus._errors import (
     MalformedRecordError,
     WrongBusError,
 )
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, UnibusError, UnknownUserError
 from unibus.model.bodies import InviteCreate, StrictModel, UserJoin, UserRevoke
 from unibus.model.records import DIRECTORY, write_record
@@ -258,7 +258,7 @@ async def test_invite_expiry_uses_node_clock(node: ServiceHarness, dir_builder: 
     )
     await node.membership.append_directory(user("ada"), expired_invite)
     dir_builder.apply(expired_invite)
-    proof = InviteToken(dir_builder.bus, invite.signing, "").prove(device("zoe"))
+    proof = DecodedToken(dir_builder.bus, invite.signing, "").prove(device("zoe"))
     body = UserJoin(invite=invite.signing.public, handle="zoe", card=identity("zoe").card(), proof=proof)
     with pytest.raises(InviteExpiredError):
         await node.membership.join(invite.signing.public, sign("zoe", body, SIGNED_AT - 150))

@@ -7,7 +7,7 @@ import pytest
 from tests.integration.server.services.harness import TOKEN, open_services
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, first_identity, user
 from unibus._errors import InviteExpiredError
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.model.bodies import InviteCreate, UserJoin
 
 YEAR = 365 * 86_400
@@ -19,7 +19,7 @@ def invite(builder: DirectoryBuilder, name: str, handle: str | None = None) -> U
     builder.apply(
         builder.sign("ada", InviteCreate(invite=key.public, role="member", expires=builder.at + 3600, handle=handle))
     )
-    proof = InviteToken(builder.bus, key, "").prove(joiner.device)
+    proof = DecodedToken(builder.bus, key, "").prove(joiner.device)
     return UserJoin(invite=key.public, handle=name, card=joiner.card(), proof=proof)
 
 

@@ -10,8 +10,8 @@ from tests.support.builders import ANY_DIGEST, first_identity, salt
 from tests.vectors.device_builder import GARBAGE
 from unibus.crypto.devices import create_device_card
 from unibus.crypto.encoding import b64u
-from unibus.crypto.identity import Identity
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.identity import IdentityKeys
+from unibus.crypto.invites import DecodedToken
 from unibus.crypto.nkeys import DeviceId, SigningKey
 from unibus.model.directory import Directory
 from unibus.model.names import direct_handles
@@ -24,7 +24,7 @@ _ROOM_ROLES = ("owner", "member", "member", "reader")
 
 
 @cache
-def identities() -> dict[str, Identity]:
+def identities() -> dict[str, IdentityKeys]:
     """All devices, by nkey."""
     return {item.device.nkey: item for item in (first_identity(f"fuzz {number}") for number in range(40))}
 
@@ -120,7 +120,7 @@ class Bodies:
         unused = (item for item in recent if not item.used_by and (item.role == "device") == (kind != "user.join"))
         key, new = self.pick((item.invite for item in unused), [*directory.invites, signer]), self._new_device()
         invite = directory.invites.get(key)
-        token = InviteToken(directory.bus or "", keys.get(key) or identities()[key].signing, "")
+        token = DecodedToken(directory.bus or "", keys.get(key) or identities()[key].signing, "")
         body = {"invite": key, "proof": token.prove(DeviceId(self.pick([new], [signer])))}
         if kind == "device.request":
             body["card"] = self._device_card(new, invite.inviter if invite else new)

@@ -9,7 +9,7 @@ from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, Sig
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
 from unibus._errors import HeadConflictError
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.crypto.sealing import SEALED_BYTES
 from unibus.errors import LimitReachedError
 from unibus.model.bodies import MAX_DEVICES, MAX_ROOM_MEMBERS, InviteCreate, LogNote, RoomRetention, StrictModel
@@ -39,7 +39,7 @@ class Node:
     def link(self, machine: Machine) -> None:
         """Create a device invite and redeem it."""
         world, new = self.world, Machine(self.world)
-        token = InviteToken(world.bus, random_identity().signing, "")
+        token = DecodedToken(world.bus, random_identity().signing, "")
         self.append(machine, InviteCreate(invite=token.key.public, role="device", expires=SIGNED_AT + 1))
         request = read_record(new.signer.request_link(token, world.directory.head, new.card_for(machine.user)))
         with self.quota.spend(request, {}, world.directory, None, 0):

@@ -6,7 +6,7 @@ from tests.support.builders import SIGNED_AT
 from tests.support.devices import Machine, random_identity
 from tests.support.world import World
 from unibus._errors import RecoveryCodeRequiredError
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import DecodedToken
 from unibus.errors import RateLimitedError
 from unibus.model.bodies import InviteCreate, StrictModel, UserRevoke
 from unibus.model.records import Record, read_record
@@ -48,7 +48,7 @@ def test_lost_race_holds_back_whoever_the_thief_may_control(is_admin: bool) -> N
     world, priority = World(), RecoveryPriority()
     thief = Machine.new_user(world, "owner", "admin" if is_admin else "member")
     recovery, member, admin = thief.add(None), Machine.new_user(world, "m"), Machine.new_user(world, "a", "admin")
-    token = InviteToken(world.bus, random_identity().signing, "")
+    token = DecodedToken(world.bus, random_identity().signing, "")
     records = {
         "thief": invitation(thief),
         "recovery key": signed(recovery, recovery.revocation(thief)),

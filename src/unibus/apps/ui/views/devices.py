@@ -5,7 +5,7 @@ from contextlib import suppress
 import segno
 
 from unibus import Client, Device
-from unibus._facade import is_local, parse_urls
+from unibus._facade import is_local, parse_urls, read_token
 from unibus.admin import InviteToken, Revocation
 from unibus.apps.ui.views import View
 
@@ -64,5 +64,6 @@ def device_token_view(token: InviteToken) -> DeviceTokenView:
     qr_code = None
     with suppress(segno.DataOverflowError):
         qr_code = segno.make_qr(token.text).svg_data_uri(light="white", omitsize=True)
-    local_url = token.url if all(map(is_local, parse_urls(token.url))) else None
+    url = read_token(token.text).url
+    local_url = url if all(map(is_local, parse_urls(read_token(token.text).url))) else None
     return DeviceTokenView(token=token.text, qr_code=qr_code, local_url=local_url)

@@ -15,6 +15,7 @@ FIELDS: dict[str, object] = {
     "attachment": ATTACHMENT,
     "bot_depth": 1,
     "bot_chain": MESSAGE_ID,
+    "idempotency_key": "backup-2026-01-31",
     "headers": {"title": "wörld", "empty": ""},
 }
 
@@ -47,6 +48,7 @@ def header_vectors() -> dict[str, object]:
         "a path as blob id": _message(dump_json({"attachment": ATTACHMENT | {"id": "../x"}})),
         "a negative bot depth": _message(b'{"bot_depth":-1}'),
         "an empty bot chain": _message(b'{"bot_chain":""}'),
+        "a space in an idempotency key": _message(b'{"idempotency_key":"a b"}'),
         "an empty kind": _message(b'{"kind":""}'),
         "a kind that is not a string": _message(b'{"kind":1}'),
         "a space in a queue": _message(b'{"queue":"a b"}'),

@@ -4,9 +4,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from unibus._errors import BrokerUnavailableError
+from unibus._util.tasks import cancel_tasks
 from unibus.client._context import ClientContext
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._reading.reader import RoomReader
+from unibus.client._sending.idempotency import SentKeys
 from unibus.client._sending.outbox import Outbox
 from unibus.client._sending.sealer import FrameSealer
 from unibus.client._signals.signals import RoomSignals
@@ -24,6 +26,7 @@ class RoomSession:
         # Queue events get frames of their own, so they neither wait behind messages nor get deleted with them.
         self._queue_sealer = FrameSealer(context, self.log)
         self.queue_outbox = _open_outbox(context, room_id, self._queue_sealer, send_timeout)
+        self.sent_keys = SentKeys()
         self.signals = RoomSignals(context, self.log)
 
     @property
@@ -62,6 +65,7 @@ class RoomSession:
         """Stop permanently. Queued messages that are not yet stored fail."""
         for reader in self.readers:
             reader.fail(BrokerUnavailableError(CLOSED_MESSAGE))
+        await cancel_tasks(self.sent_keys.loader)
         await self.outbox.close()
         await self.queue_outbox.close()
         await self.signals.close()

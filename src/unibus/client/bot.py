@@ -20,7 +20,13 @@ from unibus._util.tasks import BackgroundTasks, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._backoff import backoff_delays
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
-from unibus.client._bots.policy import DEFAULT_HANDLER_TIMEOUT, AllowList, explain_command_age, explain_earlier
+from unibus.client._bots.policy import (
+    DEFAULT_HANDLER_TIMEOUT,
+    AllowList,
+    explain_command_age,
+    explain_earlier,
+    explain_refusal,
+)
 from unibus.client._config.profiles import Profile, resolve_profile
 from unibus.client._internals import directory_of, state_of
 from unibus.client._queues.queue import check_queue_name
@@ -343,10 +349,10 @@ class Bot:
         word, *rest = message.text.split(maxsplit=1) or [""]
         if message.bot and not self._include_bots:
             reason = reason or "it is from a bot, and include_bots is not set"
-        reason = reason or self._chains.explain_cutoff(message) or self._explain_revoked_device(message)
+        reason = reason or self._chains.explain_cutoff(message)
         if command := self._find_command(word):
             handler, allow = command
-            reason = reason or self._explain_refusal(room, message.sender_id, self._allow, allow)
+            reason = reason or self._explain_refusal(room, message, self._allow, allow)
             too_old = explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age)
             if too_old and not reason and self._queue is not None:  # skipping would count the job as done
                 raise JobError(too_old, retry=False)
@@ -357,7 +363,7 @@ class Bot:
         elif message.bot and not self._include_bots:  # too common for a warning
             log.debug("skipped %s: %s", label, reason)
         elif self._message_handlers:
-            if reason := reason or self._explain_refusal(room, message.sender_id, self._allow):
+            if reason := reason or self._explain_refusal(room, message, self._allow):
                 log.warning("skipped %s: %s", label, reason)
             else:
                 for handler in self._message_handlers:
@@ -370,26 +376,14 @@ class Bot:
     async def _send_help(self, message: Message, _text: str) -> None:
         room, lines = await self.client.room(message.room_id), []
         for word, (handler, allow) in sorted(self._commands.items()):
-            if self._explain_refusal(room, message.sender_id, allow) is None:
+            if self._explain_refusal(room, message, allow) is None:
                 summary = " ".join((inspect.getdoc(handler) or "").partition("\n\n")[0].split())
                 lines.append(f"{word} - {summary}" if summary else word)
         await message.reply("\n".join(lines) or "you may not run any of this bot's commands")
 
-    def _explain_revoked_device(self, message: Message) -> str | None:
-        is_revoked = message.device_revoked
-        return "it is from a device that has been revoked" if is_revoked and not self._include_removed else None
-
-    def _explain_refusal(self, room: Room, sender: str, *allow_lists: AllowList) -> str | None:
-        directory = directory_of(self.client)
-        role = state_of(room).role(sender, directory)
-        if role is None and not self._include_removed:
-            return "the sender is no longer in the room"
-        if role == "owner" and room.is_direct:  # anyone whom the bot writes to owns their direct room
-            role = "member"
-        for allow in allow_lists:
-            if not allow.permits(directory.handle_of(sender), role):
-                return f"the sender is not in allow={allow.entries}"
-        return None
+    def _explain_refusal(self, room: Room, item: Message | Request, *allow_lists: AllowList) -> str | None:
+        directory = self.client.directory
+        return explain_refusal(item, room.state, directory, *allow_lists, include_removed=self._include_removed)
 
     async def _read_requests(self, room: Room) -> None:
         source = room if self._queue is None else room.queue(self._queue, workers=self._queue_workers)
@@ -399,7 +393,7 @@ class Bot:
                     return
                 label = f"a request from {request.handle} in {room.name}"
                 with self._workers.busy():
-                    if reason := self._explain_refusal(room, request.sender_id, self._allow):
+                    if reason := self._explain_refusal(room, request, self._allow):
                         log.warning("declined %s: %s", label, reason)
                         await request.decline("you are not allowed to use this bot")
                     elif not await self._call(label, self._respond, request):

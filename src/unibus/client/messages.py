@@ -153,6 +153,7 @@ def encode_message(
     attachment: Attachable | None = None,
     headers: Mapping[str, str] | None = None,
     bot_mark: BotMark | None = None,
+    key: str | None = None,
 ) -> bytes:
     """Serialize the arguments of `Room.send`."""
     if isinstance(data, dict | list | BaseModel):
@@ -165,6 +166,7 @@ def encode_message(
         "content_type": content_type or None,
         **({} if reply_to is None else _reply_fields(reply_to)),
         "attachment": attachment and {"id": attachment.id, "name": attachment.name, "size": attachment.size},
+        "idempotency_key": key,
         "headers": dict(headers) if headers else None,
         **({} if bot_mark is None else {"bot_depth": bot_mark.depth, "bot_chain": bot_mark.chain}),
     }
@@ -186,7 +188,9 @@ def _reply_fields(target: object) -> dict[str, object]:
 class MessageRoom(Protocol):
     """What a message needs from the `Room` that it was read from."""
 
-    async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
+    async def send(
+        self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[SendOptions]
+    ) -> Receipt:
         """Send a message."""
 
     async def delete_message(self, message: "Message", *, whole_frame: bool = False) -> int:
@@ -273,6 +277,11 @@ class Message:
         return dict(self._block.headers or {}) if self._block else {}
 
     @property
+    def idempotency_key(self) -> str | None:
+        """The key that the sender passed to `Room.send`, if any."""
+        return self._block.idempotency_key if self._block else None
+
+    @property
     def device_id(self) -> str:
         """The id of the sender's device that signed this."""
         return self._frame.envelope.device.nkey
@@ -318,11 +327,14 @@ class Message:
         except InvalidInputError as error:
             raise InvalidInputError(f"message {self.position} from {self.handle} is not valid JSON") from error
 
-    async def reply(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
+    async def reply(
+        self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[SendOptions]
+    ) -> Receipt:
         """Send a message to the same room, with `reply_to` set to this message.
 
         Args:
             data: The payload.
+            idempotency_key: Stores the reply only once; see `Room.send`.
             **options: Further headers. These and the errors are the same as for `Room.send`.
 
         Returns:
@@ -331,7 +343,7 @@ class Message:
         if self._room is None:
             raise InvalidInputError("a copied message has no connection: use room.send(data, reply_to=message)")
         options.setdefault("reply_to", self)
-        return await self._room.send(data, **options)
+        return await self._room.send(data, idempotency_key=idempotency_key, **options)
 
     async def delete(self, *, whole_frame: bool = False) -> int:
         """Delete this message and its attachment for everyone. The errors are those of `Room.delete_message`.

@@ -23,6 +23,7 @@ from unibus.client._reading.history import read_page
 from unibus.client._reading.reader import RewindRange, RoomReader
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.batching import PublishFuture
+from unibus.client._sending.idempotency import IdempotentSender, check_key
 from unibus.client._signals.requests import Request
 from unibus.client._signals.rules import Signal
 from unibus.client._state.cursors import DurableCursor
@@ -107,11 +108,17 @@ class Room:
         invitations = self._log.state.open_invitations(directory).items()
         return {directory.handle_of(user): item.role for user, item in invitations if directory.is_active(user)}
 
-    async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
+    async def send(
+        self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[SendOptions]
+    ) -> Receipt:
         """Send a message and wait until it is stored. Cancelling the call withdraws the message if it is still queued.
 
         Args:
             data: The payload. Text is encoded as UTF-8; a dict, a list or a pydantic model as `application/json`.
+            idempotency_key: 1 to 64 ASCII characters without spaces. If this user stored a message with the same key
+                in this room within the last hour, its receipt is returned and nothing is sent, whatever the payload.
+                To know that after a restart, a client's first use of a key reads the last hour of the room. Clients
+                that run at the same time do not see each other's later keys. At most 50,000 keys are remembered.
             **options: Headers, which are encrypted with the payload: `content_type`, `reply_to` (a message, its
                 receipt or its id), `attachment` (a `Blob` of this room) and `headers` (your own, a mapping of strings).
 
@@ -123,9 +130,15 @@ class Room:
             InvalidInputError: The payload cannot be serialized, or a header is invalid.
             TooLargeError: The payload does not fit in a frame; use `put_blob`.
             QuotaExceededError: This identity has used up its share of storage.
-            BrokerUnavailableError: The message was not acknowledged in time. It may still have been stored.
+            BrokerUnavailableError: The message was not acknowledged in time. It may still have been stored; with
+                an `idempotency_key`, it is safe to send it again.
         """
         await self._outbox.wait_writable()
+        if idempotency_key is not None:
+            check_key(idempotency_key)
+            sender = idempotent_sender(self)
+            await sender.load()
+            return await sender.send(idempotency_key, data, **options)
         future = self.send_nowait(data, **options)
         try:
             return await future
@@ -148,14 +161,16 @@ class Room:
             TooLargeError: The payload does not fit in a frame.
             BrokerUnavailableError: The client is closed.
         """
-        if self._bot:
-            return self._outbox.enqueue(encode_message(data, **options, bot_mark=next_mark(options.get("reply_to"))))
-        if not options:  # the fast paths of bulk sending
+        if not (options or self._bot):  # the fast paths of bulk sending
             if type(data) is bytes:
                 return self._outbox.enqueue(data)
             if type(data) is str:
                 return self._outbox.enqueue(to_bytes(data))
-        return self._outbox.enqueue(encode_message(data, **options))
+        return self._enqueue(data, options)
+
+    def _enqueue(self, data: Payload, options: SendOptions, key: str | None = None) -> PublishFuture:
+        mark = next_mark(options.get("reply_to")) if self._bot else None
+        return self._outbox.enqueue(encode_message(data, **options, bot_mark=mark, key=key))
 
     async def wait_writable(self) -> None:
         """Wait until the send queue has free space.
@@ -677,3 +692,8 @@ class Room:
             ForbiddenError: This identity may not delete it.
         """
         await self._blobs.delete(blob)
+
+
+def idempotent_sender(room: Room) -> IdempotentSender:
+    """Return the steps behind `idempotency_key`, for callers that must act between them."""
+    return IdempotentSender(room, room._context.user, room._session.sent_keys, room._enqueue)  # noqa: SLF001

@@ -18,10 +18,11 @@ from unibus.model.numbering import MAX_NUMBER
 MAX_HEADER_BYTES = 16 * 1024
 MESSAGE_ID = r"^[0-9a-f]{40}-(0|[1-9][0-9]{0,5})$"
 """A frame's id and the message's offset in it."""
+HEADER_NAME = r"^[\x21-\x7e]{1,64}$"
 QUEUE_EVENT = "queue"
 """The `kind` of a queue group's events."""
 _Number = Annotated[int, Field(ge=0, le=MAX_NUMBER)]
-_Name = Annotated[str, Field(pattern=r"^[\x21-\x7e]{1,64}$")]
+_Name = Annotated[str, Field(pattern=HEADER_NAME)]
 _Value = Annotated[str, Field(max_length=MAX_HEADER_BYTES)]  # a constraint also makes pydantic reject lone surrogates
 
 
@@ -56,6 +57,7 @@ class HeaderBlock(StrictModel):
     attachment: Attachment | None = None
     bot_depth: _Number | None = None
     bot_chain: _Name | None = None
+    idempotency_key: _Name | None = None
     queue: _Name | None = None
     headers: dict[_Name, _Value] | None = None
 

@@ -119,8 +119,9 @@ async def test_retry_finds_a_stored_message_but_not_an_imitation(http: ClientSes
         async with http.post(f"/api/rooms/{room}/messages", json=draft) as response:
             assert response.status == 400
         async with bus.connect_as(name) as client:
-            await (await client.room(room)).send(f"Stored by {name}", headers={"message-id": name})
-        await asyncio.gather(*(call(http, f"rooms/{room}/messages", id=name, text="stored again") for _ in range(2)))
+            await (await client.room(room)).send(f"Stored by {name}", idempotency_key=name)
+        retry = {"id": name, "text": "stored again", "attempted": True}
+        await asyncio.gather(*(call(http, f"rooms/{room}/messages", **retry) for _ in range(2)))
     results = (await call(http, f"rooms/{room}/search?query=STORED"))["messages"]
     assert [message["summary"] for message in results] == ["stored again", "Stored by bob", "Stored by ada"]
 

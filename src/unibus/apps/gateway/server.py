@@ -73,7 +73,6 @@ def create_app(options: GatewayOptions) -> web.Application:
     async def lifespan(_app: web.Application) -> AsyncIterator[None]:
         async with (
             bus.running(),
-            aclosing(publisher),
             sender.running(),
             PushDelivery(bus, options.devices, sender).running(),
         ):

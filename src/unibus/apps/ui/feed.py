@@ -1,18 +1,19 @@
 """Follows one room. Only its latest messages are kept, so memory depends on neither its size nor its rate."""
 
 import asyncio
+import math
 import secrets
 from collections import deque
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
-from unibus import Client, Event, Message, Position, RejectedFrame, Room, RoomChange, RoomRole, UnibusError
+from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, RoomRole, UnibusError
 from unibus._facade import START, directory_of, state_of
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.notifications import NotificationQueue
 from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
-from unibus.apps.ui.views.messages import ID_HEADER, is_incoming, plain_text
+from unibus.apps.ui.views.messages import is_incoming, plain_text
 from unibus.apps.ui.views.state import DeletionView, RoomView
 from unibus.errors import BusRestoredError, NotFoundError, UnknownUserError
 
@@ -21,7 +22,6 @@ RETRY_INTERVAL = 2.0  # seconds
 RECENT_MESSAGES = 100
 SEARCH_PAGE_SIZE = 250
 MAX_SEARCHED = 5_000  # messages per request
-MAX_REMEMBERED_SENDS = 1_000
 MAX_REMEMBERED_DELETIONS = 100
 
 
@@ -33,6 +33,7 @@ class RoomFeed:
     ) -> None:
         self.room = room
         self.notifications = NotificationQueue(room, directory_of(client).handle_of(client.user_id), preferences)
+        self.last_upload: Blob | None = None
         self._client = client
         self._warnings = warnings
         self._on_change = on_change
@@ -40,7 +41,7 @@ class RoomFeed:
         self._recent_after = START  # `_recent` has every message after this position
         self._changes: list[RoomChange] = []
         self._deleted: list[DeletionView] = []  # since `_timeline` changed; pages remove these messages
-        self._sends: dict[str, asyncio.Task[Position]] = {}
+        self._sends: set[asyncio.Task[Position]] = set()
         self._loaded = False
         self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
         self._error: str | None = None
@@ -48,7 +49,7 @@ class RoomFeed:
 
     async def close(self) -> None:
         """Stop reading and sending."""
-        await cancel_tasks(self._task, *self._sends.values())
+        await cancel_tasks(self._task, *self._sends)
 
     @property
     def role(self) -> RoomRole | None:
@@ -214,25 +215,19 @@ class RoomFeed:
 
         `attempted` means that the page has submitted it before, possibly to an earlier launch.
         """
-        previous = self._sends.get(message_id)
+        sender, upload = idempotent_sender(self.room), self.last_upload
 
         async def attempt() -> Position:
-            if attempted or previous is not None:  # the message may have been stored
-                for message in await self.history(SEARCH_PAGE_SIZE):
-                    if message.sender_id == self._client.user_id and message.headers.get(ID_HEADER) == message_id:
-                        return message.position
-            attachment = await self.room.blob(blob) if blob else None
-            return await self.room.send(
-                text,
-                content_type=content_type,
-                reply_to=reply_to,
-                attachment=attachment,
-                headers={ID_HEADER: message_id},
+            if attempted:  # otherwise the id is new, and the first message need not wait for the room to be read
+                await sender.load()
+            if receipt := await sender.find(message_id, max_age=math.inf):  # a page may retry after a long sleep
+                return receipt
+            attachment = upload if upload and upload.id == blob else await self.room.blob(blob) if blob else None
+            return await sender.send(
+                message_id, text, content_type=content_type, reply_to=reply_to, attachment=attachment
             )
 
-        if previous is None or (previous.done() and previous.exception()):
-            self._sends[message_id] = asyncio.create_task(attempt())
-            self._sends[message_id].add_done_callback(retrieve_exception)
-            if len(self._sends) > MAX_REMEMBERED_SENDS:
-                del self._sends[next(iter(self._sends))]
-        return await asyncio.shield(self._sends[message_id])
+        self._sends.add(task := asyncio.create_task(attempt()))
+        task.add_done_callback(retrieve_exception)
+        task.add_done_callback(self._sends.discard)
+        return await asyncio.shield(task)

@@ -3,11 +3,14 @@
 from collections.abc import Sequence
 from datetime import datetime
 
+from unibus.client._signals.requests import Request
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
+from unibus.client.messages import Message, frame_of
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import RoomRole
 from unibus.model.directory.state import DirectoryState
 from unibus.model.names import HANDLE
+from unibus.model.room.state import RoomState
 
 DEFAULT_HANDLER_TIMEOUT = 300.0  # seconds
 _ROLES = ("role:reader", "role:member", "role:owner")  # ascending; the prefix is needed because `owner` is a handle too
@@ -36,6 +39,31 @@ class AllowList:
                 raise InvalidInputError(
                     f"allow names {entry!r}, who is not a user: correct it, or run unibus user invite --handle {entry}"
                 )
+
+
+def explain_refusal(
+    item: Message | Request,
+    room: RoomState,
+    directory: DirectoryState,
+    *allow_lists: AllowList,
+    include_removed: bool,
+    writers_only: bool = False,
+) -> str | None:
+    """Return why the sender of `item` is not served now, or None. `writers_only` counts a reader as removed."""
+    role = room.role(item.sender_id, directory)
+    if not include_removed:
+        if writers_only and role in {None, "reader"}:
+            return f"{item.handle} can no longer write in the room"
+        if role is None:
+            return f"{item.handle} is no longer in the room"
+        if isinstance(item, Message) and frame_of(item).envelope.device in directory.revoked_devices:
+            return f"it is from a device of {item.handle} that has been revoked"
+    if role == "owner" and room.is_direct:  # anyone whom a bot writes to owns their direct room
+        role = "member"
+    for allow in allow_lists:
+        if not allow.permits(item.handle, role):
+            return f"{item.handle} is not in allow={allow.entries}"
+    return None
 
 
 def explain_earlier(sent_at: datetime, stored_at: float, first_run: datetime, joined: datetime) -> str | None:

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Literal, Protocol
 
 from unibus.client._bots.chains import handling
-from unibus.client._bots.policy import DEFAULT_HANDLER_TIMEOUT, AllowList
+from unibus.client._bots.policy import DEFAULT_HANDLER_TIMEOUT, AllowList, explain_refusal
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import MAX_WAIT, Retry
 from unibus.client._queues.log import QueueLog
@@ -17,7 +17,7 @@ from unibus.client._queues.state import MAX_ACTIVE, QueueState
 from unibus.client._queues.worker import Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._signals.requests import Request
-from unibus.client.messages import Message, MessageRoom, Payload, StartPosition, frame_of, parse_start
+from unibus.client.messages import Message, MessageRoom, Payload, StartPosition, parse_start
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
 from unibus.model.names import HANDLE
 
@@ -125,7 +125,12 @@ class Queue:
         async def run_job(message: Message) -> None:
             if message.reply_to is not None and not include_replies:  # two queues would answer each other forever
                 return
-            self._check_sender(message, allowed, include_removed=include_removed)
+            room, directory = self._room_log.state, self._context.directory
+            reason = explain_refusal(
+                message, room, directory, allowed, include_removed=include_removed, writers_only=True
+            )
+            if reason:
+                raise JobError(reason, retry=False)
             with handling(message):
                 if (reply := await _call(handler, message, handler_timeout)) is not None:
                     await message.reply(reply)
@@ -139,16 +144,6 @@ class Queue:
     def _check_is_worker(self) -> None:
         if self._handle not in self._log.workers:
             raise InvalidInputError(f"the workers of queue {self.name!r} must include this user: add {self._handle}")
-
-    def _check_sender(self, message: Message, allowed: AllowList, *, include_removed: bool) -> None:
-        room = self._room_log.state
-        role = room.role(message.sender_id, self._context.directory)
-        if role in {None, "reader"} and not include_removed:
-            raise JobError(f"{message.handle} can no longer write in the room", retry=False)
-        if not include_removed and not self._context.directory.active_user_of(frame_of(message).envelope.device):
-            raise JobError(f"it is from a device of {message.handle} that has been revoked", retry=False)
-        if not allowed.permits(message.handle, "member" if role == "owner" and room.is_direct else role):
-            raise JobError(f"{message.handle} is not allowed to send jobs", retry=False)
 
     def requests(self) -> AsyncGenerator[Request, None]:
         """Receive requests like `Room.requests`, but each in only one of the processes that call this.

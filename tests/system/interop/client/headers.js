@@ -14,6 +14,7 @@ const FIELDS = {
   attachment: openObject({ id: bytes(32), name: blobName, size: isNumber }),
   bot_depth: isNumber,
   bot_chain: isName,
+  idempotency_key: isName,
   kind: isName,
   queue: isName,
   headers: mapOf(isName, text(/^/)),

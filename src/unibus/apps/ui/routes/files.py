@@ -33,6 +33,7 @@ async def _upload(call: Call) -> str:
             blob = await room.put_blob(file, name, media_type=mimetypes.guess_type(name)[0], progress=progress)
     except OSError as error:
         raise StorageUnavailableError(f"cannot write a temporary file: {describe_os_error(error)}") from error
+    call.feed.last_upload = blob  # the page sends its message next
     return blob.id
 
 

@@ -11,7 +11,6 @@ from unibus.apps.ui.rendering.characters import excerpt, reveal
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
 from unibus.apps.ui.views import View
 
-ID_HEADER = "message-id"
 """Lets a retry recognize a message that was stored although its acknowledgement was lost."""
 MAX_PREVIEW_BYTES = 10 * 2**20
 MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
@@ -163,7 +162,7 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
     return MessageView(
         id=message.id,
         position=str(message.position),
-        draft=message.headers.get(ID_HEADER) if mine else None,
+        draft=message.idempotency_key if mine else None,
         sender=message.sender_id,
         device=message.device_id,
         handle=message.handle,

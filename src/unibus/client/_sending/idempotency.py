@@ -1,0 +1,141 @@
+"""Stores a message once per idempotency key. A key is a header of its message, so the room itself is the record."""
+
+import asyncio
+import re
+import time
+from collections import OrderedDict
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import NamedTuple, Protocol, Unpack
+from weakref import WeakValueDictionary
+
+from unibus._util.tasks import retrieve_exception
+from unibus.client._http.session import CLOSED_MESSAGE
+from unibus.client._sending.batching import PublishFuture
+from unibus.client._state.frame_order import MAX_CLOCK_SKEW
+from unibus.client.messages import Message, Payload, Receipt, SendOptions, frame_of
+from unibus.errors import BrokerUnavailableError, InvalidInputError, UnibusError
+from unibus.model.headers import HEADER_NAME
+
+KEY_LIFETIME = 3600.0  # seconds
+MAX_KEYS = 50_000  # per room; the oldest are forgotten first
+RECENT_MESSAGES = 250  # searched for keys whatever their age, for callers that accept older keys
+
+
+class _Room(Protocol):
+    def messages(self, since: datetime, *, follow: bool) -> AsyncGenerator[Message, None]: ...
+
+    async def history(self, limit: int) -> list[Message]: ...
+
+
+class _Attempt(NamedTuple):
+    """A send. Times are Unix seconds. Retries renew `used_at` for as long as the outcome is unknown."""
+
+    outcome: Receipt | PublishFuture
+    sent_at: float
+    used_at: float
+
+
+@dataclass(slots=True)
+class SentKeys:
+    """What a client knows about its user's keys in one room."""
+
+    attempts: OrderedDict[str, _Attempt] = field(default_factory=OrderedDict)
+    locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
+    loader: asyncio.Task[None] | None = None
+
+
+class IdempotentSender:
+    """Implements the `idempotency_key` of `Room.send`. `enqueue` queues a message with its options and key."""
+
+    def __init__(
+        self, room: _Room, user: str, keys: SentKeys, enqueue: Callable[[Payload, SendOptions, str], PublishFuture]
+    ) -> None:
+        self._room = room
+        self._user = user
+        self._keys = keys
+        self._enqueue = enqueue
+
+    async def load(self) -> None:
+        """Read the keys of earlier processes from the room, once. Reading continues if the caller is cancelled."""
+        task = self._keys.loader
+        if task is None or (task.done() and (task.cancelled() or task.exception())):
+            task = self._keys.loader = asyncio.create_task(self._load(), name="load idempotency keys")
+            task.add_done_callback(retrieve_exception)
+        if not task.done():
+            await asyncio.wait([task])
+        if task.cancelled():
+            raise BrokerUnavailableError(CLOSED_MESSAGE)
+        task.result()
+
+    async def find(self, key: str, max_age: float = KEY_LIFETIME) -> Receipt | None:
+        """Return the receipt for a key that was used in the last `max_age` seconds, or None if nothing was stored."""
+        attempt = self._keys.attempts.get(key)
+        if attempt is None or time.time() - attempt.used_at > max_age:
+            return None
+        if isinstance(future := attempt.outcome, Receipt):
+            return future
+        self._remember(key, future, attempt.sent_at)
+        try:
+            self._remember(key, await future, attempt.sent_at)
+        except UnibusError:
+            if not future.withdraw():  # it was published but never acknowledged, so only the room can tell
+                await self._read_since(attempt.sent_at)
+        outcome = self._keys.attempts.get(key, attempt).outcome
+        return outcome if isinstance(outcome, Receipt) else None
+
+    async def send(self, key: str, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
+        """Send a message unless `find` has its key. Call `load` first if an earlier process may have used the key."""
+        async with self._keys.locks.setdefault(check_key(key), asyncio.Lock()):
+            if receipt := await self.find(key):
+                return receipt
+            sent_at = time.time() - 0.001  # frames have timestamps in whole milliseconds
+            future = self._enqueue(data, options, key)
+            self._remember(key, future, sent_at)
+            try:
+                receipt = await future
+            finally:
+                if future.withdraw():
+                    self.forget(key)
+            self._remember(key, receipt, sent_at)
+            return receipt
+
+    def forget(self, key: str) -> None:
+        """Free the memory of a key that will not be used again."""
+        self._keys.attempts.pop(key, None)
+
+    def _remember(self, key: str, outcome: Receipt | PublishFuture, sent_at: float, used_at: float = 0) -> None:
+        attempts = self._keys.attempts
+        attempts[key] = _Attempt(outcome, sent_at, used_at or time.time())
+        attempts.move_to_end(key)
+        if len(attempts) > MAX_KEYS:
+            attempts.popitem(last=False)
+
+    async def _load(self) -> None:
+        for message in await self._room.history(RECENT_MESSAGES):
+            self._record(message)
+        await self._read_since(time.time() - KEY_LIFETIME)
+
+    async def _read_since(self, since: float) -> None:
+        start = datetime.fromtimestamp(since - MAX_CLOCK_SKEW, UTC)  # it is compared with the server's clock
+        async with aclosing(self._room.messages(start, follow=False)) as messages:
+            async for message in messages:
+                self._record(message)
+
+    def _record(self, message: Message) -> None:
+        # Every member can read a key, so nobody else's message, nor a stolen device's, may suppress this user's.
+        if (key := message.idempotency_key) is None or message.sender_id != self._user or message.device_revoked:
+            return
+        known, sent_at = self._keys.attempts.get(key), message.sent_at.timestamp()
+        if known is None or known.sent_at <= sent_at:
+            used_at = max(sent_at, known.used_at) if known else sent_at
+            self._remember(key, Receipt(*message.position, frame_of(message).id), sent_at, used_at)
+
+
+def check_key(key: str) -> str:
+    """Return `key`, or raise `InvalidInputError` if a message cannot have it."""
+    if not (isinstance(key, str) and re.fullmatch(HEADER_NAME, key)):
+        raise InvalidInputError(f"invalid idempotency_key {key!r:.80}: use 1 to 64 ASCII characters, without spaces")
+    return key

@@ -4,6 +4,7 @@ from pathlib import Path
 
 from unibus.client._config import identity_file
 from unibus.client._config.profiles import (
+    ProfileSettings,
     current_profile_name,
     list_profiles,
     load_profile,
@@ -18,6 +19,7 @@ from unibus.crypto.identity import Identity
 
 __all__ = [
     "Enrollment",
+    "ProfileSettings",
     "RolledBackLog",
     "UndoneChange",
     "accept_rollback",

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, Unpack
 
 from unibus._errors import (
     NodeOutdatedError,
@@ -27,7 +27,7 @@ from unibus.client._bots.policy import (
     explain_earlier,
     explain_refusal,
 )
-from unibus.client._config.profiles import Profile, resolve_profile
+from unibus.client._config.profiles import Profile, ProfileSettings, resolve_profile
 from unibus.client._internals import directory_of, state_of
 from unibus.client._queues.queue import check_queue_name
 from unibus.client._signals.requests import Request
@@ -178,7 +178,7 @@ class Bot:
         self._request_handler = _check_async(handler)
         return handler
 
-    def run(self, profile: Profile | str | None = None, **settings: Path | str | None) -> None:
+    def run(self, profile: Profile | str | None = None, **settings: Unpack[ProfileSettings]) -> None:
         """Run `serve` until SIGTERM or Ctrl-C, logging to standard error unless logging is already configured.
 
         Args:
@@ -382,8 +382,8 @@ class Bot:
         await message.reply("\n".join(lines) or "you may not run any of this bot's commands")
 
     def _explain_refusal(self, room: Room, item: Message | Request, *allow_lists: AllowList) -> str | None:
-        directory = self.client.directory
-        return explain_refusal(item, room.state, directory, *allow_lists, include_removed=self._include_removed)
+        directory = directory_of(self.client)
+        return explain_refusal(item, state_of(room), directory, *allow_lists, include_removed=self._include_removed)
 
     async def _read_requests(self, room: Room) -> None:
         source = room if self._queue is None else room.queue(self._queue, workers=self._queue_workers)

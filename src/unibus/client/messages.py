@@ -147,13 +147,14 @@ def to_position(value: Position | str) -> Position:
 
 def encode_message(
     data: Payload,
+    bot_mark: BotMark | None = None,
+    key: str | None = None,
+    /,
     *,
     content_type: str | None = None,
     reply_to: "Message | Receipt | str | None" = None,
     attachment: Attachable | None = None,
     headers: Mapping[str, str] | None = None,
-    bot_mark: BotMark | None = None,
-    key: str | None = None,
 ) -> bytes:
     """Serialize the arguments of `Room.send`."""
     if isinstance(data, dict | list | BaseModel):

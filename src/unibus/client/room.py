@@ -170,7 +170,7 @@ class Room:
 
     def _enqueue(self, data: Payload, options: SendOptions, key: str | None = None) -> PublishFuture:
         mark = next_mark(options.get("reply_to")) if self._bot else None
-        return self._outbox.enqueue(encode_message(data, **options, bot_mark=mark, key=key))
+        return self._outbox.enqueue(encode_message(data, mark, key, **options))
 
     async def wait_writable(self) -> None:
         """Wait until the send queue has free space.

@@ -108,3 +108,12 @@ async def test_idempotency_key_survives_a_restart(app_bus: AppBus, token: str, o
             assert await post(http, "another text", "first") == (422, None)
             assert (await post(http, "once", "second"))[0] == 200
     assert (len(ids), await texts_since_connected(ops)) == (1, ["once", "once"])
+
+
+async def test_idempotency_key_tells_files_apart(app_bus: AppBus, token: str, ops: Room) -> None:
+    blobs, responses = len(await ops.blobs()), []
+    async with serve_gateway(app_bus, token) as http:
+        for data in (b"\xff1", b"\xff1", b"\xff2"):
+            async with http.post("/ops", data=data, headers={"Idempotency-Key": "file"}) as response:
+                responses.append((response.status, (await response.json()).get("attachment", {}).get("size")))
+    assert (responses, len(await ops.blobs())) == ([(200, 2), (200, 2), (422, None)], blobs + 1)

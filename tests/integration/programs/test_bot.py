@@ -111,7 +111,7 @@ def test_command_allow(
         room.send("/deploy")
         bob.room(room.id).send("/deploy")
         assert replies(room) == ran
-    assert caplog.text.count("not in allow") == 2 - len(ran)
+    assert caplog.text.count("not in the allow list") == 2 - len(ran)
 
 
 def test_bot_allow_covers_every_handler(bus: TemporaryBus, room: sync.Room, handle: str) -> None:

@@ -285,7 +285,7 @@ async def test_old_jobs_are_checked_again_before_they_run(open_as: Open, handle:
     assert handler.texts == ["block", "last"]
     assert [job.error for job in jobs] == [
         "bob can no longer write in the room",
-        f"{handle} is not allowed to send jobs",
+        f"{handle} is not in the allow list",
     ]
 
 

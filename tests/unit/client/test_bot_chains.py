@@ -14,7 +14,7 @@ _numbers = itertools.count(1)
 
 
 def make_message(sender: str, mark: BotMark | None = None) -> Message:
-    block, data = split_headers(encode_message("hello", bot_mark=mark))
+    block, data = split_headers(encode_message("hello", mark))
     frame = FrameInfo(f"{next(_numbers):040x}")
     return Message("room", sender, sender, data, datetime.now(UTC), Position(1, 0), block, frame)
 

@@ -29,7 +29,7 @@ from unibus.errors import InvalidInputError, TooLargeError
 )
 def test_invalid_arguments(arguments: dict[str, Any]) -> None:
     with pytest.raises(InvalidInputError):
-        encode_message(**{"data": "hello", **arguments})
+        encode_message(arguments.pop("data", "hello"), **arguments)
 
 
 def test_header_size_is_limited() -> None:

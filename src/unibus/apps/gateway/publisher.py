@@ -16,9 +16,10 @@ from typing import BinaryIO
 from weakref import WeakValueDictionary
 
 from unibus import Attachment, Blob, Position, Room
+from unibus._errors import UnreachableError
+from unibus._facade import idempotent_sender
 from unibus.apps.gateway.bus import Bus
-from unibus.client.room import idempotent_sender
-from unibus.errors import ConstraintError, UnreachableError
+from unibus.errors import ConstraintError
 
 RETRY_WINDOW = 600  # seconds after a failed request in which an identical one counts as its retry
 MAX_ATTEMPTS = 50_000  # failed requests that are remembered; the oldest are forgotten first

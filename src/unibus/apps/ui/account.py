@@ -1,7 +1,6 @@
 """The profile that the interface acts as: its creation on the first run, and its recovery."""
 
 import asyncio
-from pathlib import Path
 from typing import Any, Self
 
 from unibus import Profile
@@ -33,7 +32,7 @@ class Account:
         self._link_tasks: list[asyncio.Task[None]] = []
 
     @classmethod
-    def load(cls, name: str | None, settings: dict[str, Path | str | None]) -> Self:
+    def load(cls, name: str | None, settings: dict[str, Any]) -> Self:
         """Resolve the command's options. A failed join leaves an identity behind, which is not yet an account."""
         try:
             profile = resolve_profile(name, **settings)

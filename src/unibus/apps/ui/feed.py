@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
 from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, RoomRole, UnibusError
-from unibus._facade import START, directory_of, state_of
+from unibus._facade import START, directory_of, idempotent_sender, state_of
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.notifications import NotificationQueue
 from unibus.apps.ui.preferences import Preferences

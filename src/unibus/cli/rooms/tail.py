@@ -29,7 +29,7 @@ from unibus.cli.users.invite import parse_time
 from unibus.errors import BusRestoredError, InvalidInputError
 
 if TYPE_CHECKING:
-    from unibus import Client, Message, Position, RejectedFrame, Room, Signal, UnibusError
+    from unibus import Message, Position, RejectedFrame, Room, Signal, UnibusError
     from unibus._facade import StartPosition
 
 DEFAULT_LAST = 10
@@ -98,7 +98,7 @@ def command(
         start = "now" if since is None else parse_since(since, started)
         printed_count, day, watcher = 0, datetime.now().astimezone().date(), _DeletionWatcher()
         async with AsyncExitStack() as stack:
-            _, target, waited = await _open_room(cli, stack, room, wait=not no_follow)
+            target, waited = await _open_room(cli, stack, room, wait=not no_follow)
             start = started if waited and start == "now" else start  # others may have reached the bus first
             stack.push_async_callback(cancel_tasks, asyncio.create_task(watcher.run(target)))
             stream: AsyncGenerator[Message | Signal, None]
@@ -130,19 +130,19 @@ def command(
     run(run_until_stdout_closes(print_messages))
 
 
-async def _open_room(cli: CliContext, stack: AsyncExitStack, name: str, *, wait: bool) -> "tuple[Client, Room, bool]":
-    """Return a client and its room, which stay connected until `stack` closes, and whether there was an outage."""
+async def _open_room(cli: CliContext, stack: AsyncExitStack, name: str, *, wait: bool) -> "tuple[Room, bool]":
+    """Return a room, which stays connected until `stack` closes, and whether there was an outage."""
     attempts = 0
 
-    async def attempt() -> "tuple[Client, Room]":
+    async def attempt() -> "Room":
         nonlocal attempts
         attempts += 1
         await stack.aclose()  # the previous attempt's client
         client = await stack.enter_async_context(cli.connect())
-        return client, await client.room(name)
+        return await client.room(name)
 
-    client, room = await (unibus.retry_outages(attempt) if wait else attempt())
-    return client, room, attempts > 1
+    room = await (unibus.retry_outages(attempt) if wait else attempt())
+    return room, attempts > 1
 
 
 def parse_since(text: str, now: datetime) -> "StartPosition":

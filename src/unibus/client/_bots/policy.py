@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 from datetime import datetime
+from typing import Protocol
 
-from unibus.client._signals.requests import Request
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import Message, frame_of
 from unibus.errors import InvalidInputError
@@ -14,6 +14,16 @@ from unibus.model.room.state import RoomState
 
 DEFAULT_HANDLER_TIMEOUT = 300.0  # seconds
 _ROLES = ("role:reader", "role:member", "role:owner")  # ascending; the prefix is needed because `owner` is a handle too
+
+
+class _Incoming(Protocol):
+    """A `Message` or a `Request`."""
+
+    @property
+    def sender_id(self) -> str: ...
+
+    @property
+    def handle(self) -> str: ...
 
 
 class AllowList:
@@ -42,7 +52,7 @@ class AllowList:
 
 
 def explain_refusal(
-    item: Message | Request,
+    item: _Incoming,
     room: RoomState,
     directory: DirectoryState,
     *allow_lists: AllowList,
@@ -62,7 +72,7 @@ def explain_refusal(
         role = "member"
     for allow in allow_lists:
         if not allow.permits(item.handle, role):
-            return f"{item.handle} is not in allow={allow.entries}"
+            return f"{item.handle} is not in the allow list"
     return None
 
 

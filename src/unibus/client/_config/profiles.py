@@ -12,7 +12,7 @@ from functools import cache, partial
 from itertools import chain, count
 from os.path import realpath  # unlike Path.resolve, it accepts a symlink loop
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict, Unpack
 
 import platformdirs
 
@@ -33,6 +33,16 @@ _PATH_FIELDS = ("identity", "ca", "client_cert", "state")
 _FORMAT = FileFormat("profile", "you must give its URL, identity file and other settings again")
 
 log = logging.getLogger("unibus.client")
+
+
+class ProfileSettings(TypedDict, total=False):
+    """Keyword arguments that override the attributes of a `Profile`. None is ignored."""
+
+    url: str | None
+    identity: Path | str | None
+    ca: Path | str | None
+    client_cert: Path | str | None
+    state: Path | str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +183,7 @@ def remove_profile(name: str) -> None:
         raise _not_found(name) from None
 
 
-def resolve_profile(source: Profile | str | None = None, **overrides: Path | str | None) -> Profile:
+def resolve_profile(source: Profile | str | None = None, **overrides: Unpack[ProfileSettings]) -> Profile:
     """Return the effective settings: from the arguments, the environment, the profile or the defaults, in that order.
 
     Another identity does not inherit the profile's state file. Another URL together with another identity or state
@@ -206,7 +216,7 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Path | str
     return profile
 
 
-def draft_profile(name: str | None, **overrides: Path | str | None) -> Profile:
+def draft_profile(name: str | None, **overrides: Unpack[ProfileSettings]) -> Profile:
     """Return the unsaved profile for creating or joining a bus. It never replaces another identity's profile."""
     name = name or os.environ.get("UNIBUS_PROFILE")
     settings = _with_environment(overrides)
@@ -272,7 +282,7 @@ def _blank_profile(name: str, given_identity: Path | str | None) -> Profile:
     return Profile(name, DEFAULT_URL, identity)
 
 
-def _with_environment(overrides: dict[str, Path | str | None]) -> dict[str, Any]:
+def _with_environment(overrides: ProfileSettings) -> dict[str, Any]:
     for name, similar in find_unknown(os.environ).items():
         _warn_once(describe_unknown(name, similar))
     variables = {key: value for key in ("url", *_PATH_FIELDS) if (value := os.environ.get(f"UNIBUS_{key.upper()}"))}
@@ -284,7 +294,7 @@ def _warn_once(message: str) -> None:
     log.warning("%s", message)
 
 
-def _without_none(overrides: dict[str, Path | str | None]) -> dict[str, Any]:
+def _without_none(overrides: ProfileSettings) -> dict[str, Any]:
     return {key: value for key, value in overrides.items() if value is not None}
 
 

@@ -11,12 +11,13 @@ from datetime import UTC, datetime
 from typing import NamedTuple, Protocol, Unpack
 from weakref import WeakValueDictionary
 
+from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import retrieve_exception
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._sending.batching import PublishFuture
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import Message, Payload, Receipt, SendOptions, frame_of
-from unibus.errors import BrokerUnavailableError, InvalidInputError, UnibusError
+from unibus.errors import InvalidInputError, UnibusError
 from unibus.model.headers import HEADER_NAME
 
 KEY_LIFETIME = 3600.0  # seconds
@@ -83,7 +84,8 @@ class IdempotentSender:
         except UnibusError:
             if not future.withdraw():  # it was published but never acknowledged, so only the room can tell
                 await self._read_since(attempt.sent_at)
-        outcome = self._keys.attempts.get(key, attempt).outcome
+        if (outcome := self._keys.attempts.get(key, attempt).outcome) is future:
+            self.forget(key)
         return outcome if isinstance(outcome, Receipt) else None
 
     async def send(self, key: str, data: Payload, **options: Unpack[SendOptions]) -> Receipt:
@@ -136,6 +138,6 @@ class IdempotentSender:
 
 def check_key(key: str) -> str:
     """Return `key`, or raise `InvalidInputError` if a message cannot have it."""
-    if not (isinstance(key, str) and re.fullmatch(HEADER_NAME, key)):
+    if type(key) is not str or not re.fullmatch(HEADER_NAME, key):
         raise InvalidInputError(f"invalid idempotency_key {key!r:.80}: use 1 to 64 ASCII characters, without spaces")
     return key

@@ -9,12 +9,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
-from pathlib import Path
+from typing import Any, Unpack
 
 from unibus._errors import WrongBusError
 from unibus.client._config.identity_file import load_identity, new_identity, replace_identity
 from unibus.client._config.profiles import (
     Profile,
+    ProfileSettings,
     default_identity_path,
     draft_profile,
     list_profiles,
@@ -72,7 +73,12 @@ class Enrollment:
 
 
 async def init_profile(
-    token: str, handle: str, *, name: str | None = None, timeout: float = DEFAULT_TIMEOUT, **settings: Path | str | None
+    token: str,
+    handle: str,
+    *,
+    name: str | None = None,
+    timeout: float = DEFAULT_TIMEOUT,
+    **settings: Unpack[ProfileSettings],
 ) -> Enrollment:
     """Create a bus and save a profile for its first admin. The identity is created if it does not exist.
 
@@ -104,7 +110,7 @@ async def join_profile(
     *,
     name: str | None = None,
     timeout: float = DEFAULT_TIMEOUT,
-    **settings: Path | str | None,
+    **settings: Unpack[ProfileSettings],
 ) -> Enrollment:
     """Join a bus with an invite and save a profile, like `init_profile`. Repeating the call is safe.
 
@@ -132,7 +138,7 @@ async def link_profile(
     *,
     name: str | None = None,
     timeout: float = DEFAULT_TIMEOUT,
-    **settings: Path | str | None,
+    **settings: Unpack[ProfileSettings],
 ) -> Enrollment:
     """Make this machine a device of a link token's user, and save a profile. This waits for `Devices.approve`.
 
@@ -162,11 +168,12 @@ async def _redeem(
     on_digits: Callable[[str], None] | None,
     name: str | None,
     timeout: float,
-    settings: dict[str, Path | str | None],
+    settings: ProfileSettings,
 ) -> Enrollment:
     token = read_token(invite if isinstance(invite, str) else invite.text)
     token.check_kind(link=on_digits is not None)  # before an identity is created
-    profile = draft_profile(name, **settings | {"url": settings.get("url") or token.url})
+    settings["url"] = settings.get("url") or token.url
+    profile = draft_profile(name, **settings)
     invite_ca = () if profile.ca else token.ca
     tls = create_tls_context(b"".join(invite_ca), profile.client_cert) if invite_ca else profile.tls_context()
     identity = await asyncio.to_thread(_ensure_identity, profile, token.bus)
@@ -190,7 +197,7 @@ async def recover_profile(
     *,
     name: str | None = None,
     timeout: float = DEFAULT_TIMEOUT,
-    **settings: Path | str | None,
+    **settings: Unpack[ProfileSettings],
 ) -> Enrollment:
     """Revoke all devices of a recovery code's user, make this machine their only one, and save a profile.
 
@@ -247,7 +254,7 @@ async def recover_profile(
     return replace(result, revocation=revocation)
 
 
-def _profile_to_recover(name: str | None, settings: dict[str, Path | str | None]) -> Profile:
+def _profile_to_recover(name: str | None, settings: ProfileSettings) -> Profile:
     saved = {profile.name: profile for profile in list_profiles()}
     try:
         base = resolve_profile(None) if name else resolve_profile(None, **settings)
@@ -255,7 +262,7 @@ def _profile_to_recover(name: str | None, settings: dict[str, Path | str | None]
         return draft_profile(name, **settings)
     if name in saved or (name and settings.get("url") not in {None, base.url}):
         return draft_profile(name, **settings)
-    inherited: dict[str, Path | str | None] = {"url": base.url, "ca": base.ca, "client_cert": base.client_cert}
+    inherited: dict[str, Any] = {"url": base.url, "ca": base.ca, "client_cert": base.client_cert}
     if not name:
         inherited |= {"identity": base.identity, "state": base.state}
         # With another identity or state file, it must not replace the current profile.

@@ -18,6 +18,7 @@ from tests.support.internals import context_of, session_of
 from unibus import Client, Event, RejectedFrame, Room
 from unibus._errors import FrameInvalidError
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+from unibus.client._sending.idempotency import KEY_LIFETIME, RECENT_MESSAGES
 from unibus.crypto.frames import MessageWithHeaders
 from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, UnknownUserError
 from unibus.model.records import room_log
@@ -204,3 +205,33 @@ async def test_events_survive_forged_and_lost_announcements(bus: BusEndpoint, ad
         await foreign.add("cyd")
         await connection.close()
         assert await next_event(events, foreign) == ("added", "cyd", "ada")
+
+
+async def test_idempotency_key_stores_a_message_once(bus: BusEndpoint, room: Room) -> None:
+    await room.add("bob")
+    async with bus.connect_as("bob") as bob:
+        await (await bob.room(room.id)).send("imitation", idempotency_key="order-17")
+    first, *repeats = await asyncio.gather(*(room.send(f"try {n}", idempotency_key="order-17") for n in range(3)))
+    for _ in range(RECENT_MESSAGES):
+        room.send_nowait("filler")
+    await room.flush()
+    async with bus.connect_as("ada") as restarted:
+        repeats.append(await (await restarted.room(room.id)).send("again", idempotency_key="order-17"))
+    assert {(receipt, receipt.id) for receipt in repeats} == {(first, first.id)}
+    keyed = [message async for message in room.messages("start", follow=False) if message.text != "filler"]
+    assert [(message.handle, message.idempotency_key) for message in keyed] == [
+        ("bob", "order-17"),
+        ("ada", "order-17"),
+    ]
+
+
+async def test_idempotency_key_expires_and_is_validated(room: Room) -> None:
+    first = await room.send("first", idempotency_key="daily")
+    attempts = session_of(room).sent_keys.attempts
+    attempts["daily"] = attempts["daily"]._replace(used_at=attempts["daily"].used_at - KEY_LIFETIME - 1)
+    assert await room.send("second", idempotency_key="daily") > first
+    for key in ("", "a b", "a" * 65, "a\n"):
+        with pytest.raises(InvalidInputError, match="invalid idempotency_key"):
+            await room.send("x", idempotency_key=key)
+    with pytest.raises(TypeError, match="titel"):
+        await room.send("x", titel="x")  # type: ignore[call-arg]  # deliberate

@@ -1,248 +1,213 @@
-"""A blocking client for scripts, web frameworks and notebooks.
+"""The blocking API, for scripts, web frameworks and notebooks.
 
 The asyncio client runs in a background thread, so it stays connected between calls and can be shared by threads.
-Arguments, results and errors are the same as for `unibus.Client` and `unibus.Room`.
+Members, arguments, results and errors are those of the asyncio classes with the same names. In addition, iterators take
+a `timeout`: the seconds to wait for each item before `TimeoutError` ends the iteration. Callbacks other than a queue's
+handler run in the background thread, so they must be quick and cannot use the client.
 """
 
+# ruff: noqa: SLF001 - the classes of this module share their thread
+
 import asyncio
-import atexit
-import os
 import threading
-from collections.abc import Callable, Coroutine, Generator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import copy_context
+from dataclasses import dataclass, field, fields
 from functools import wraps
+from operator import attrgetter
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast
 
 import unibus
-from unibus import _facade
+from unibus import admin, queues
+from unibus._util.loop_thread import Executor, LoopThread
 from unibus._util.tasks import cancel_tasks
-from unibus.errors import InvalidInputError
+from unibus.client._logs.listing import InvalidRoomHandler
+from unibus.client.messages import Payload, StartPosition
+from unibus.errors import InvalidInputError, VerificationError
+from unibus.model.api.damage import ProgressHandler
 
-__all__ = ["Client", "Queue", "Room", "connect"]
+__all__ = [
+    "Admin",
+    "Client",
+    "Devices",
+    "Job",
+    "Message",
+    "PublishFuture",
+    "Queue",
+    "Request",
+    "Room",
+    "WorkOptions",
+    "connect",
+]
 
 _STOP_POLL_INTERVAL = 0.05  # seconds
 P = ParamSpec("P")
+A = TypeVar("A")
 T = TypeVar("T")
+R = TypeVar("R")
 
 
-def connect(url: str | None = None, identity: unibus.Identity | Path | str | None = None, **options: Any) -> "Client":
-    """Connect to a bus, by default with the current profile.
-
-    Args:
-        url: A node's URL, or several separated by commas.
-        identity: The identity to act as, or its file.
-        **options: See `unibus.connect`.
-
-    Returns:
-        The client. It closes at the end of a `with` block, or when the program exits.
-    """
-    return Client(unibus.connect(url, identity, **options))
+class _Wrapper(Generic[A]):
+    def __init__(self, thread: LoopThread, aio: A) -> None:
+        self._thread = thread
+        self._aio = aio
 
 
-class Client:
-    """A blocking connection. Create it with `connect`, and again after a fork.
-
-    Attributes:
-        aio: The asyncio client. Pass its coroutines to `run`.
-    """
-
-    def __init__(self, connection: AbstractAsyncContextManager[unibus.Client]) -> None:
-        self._pid: int | None = os.getpid()
-        self._lock = threading.RLock()  # no call may be submitted after shutdown has begun
-        self._stack = AsyncExitStack()
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever, name="unibus", daemon=True)
-        self._thread.start()
-        try:
-            self.aio = self.run(self._stack.enter_async_context(connection))
-        except BaseException:
-            self.close()
-            raise
-        atexit.register(self.close)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    @property
-    def closed(self) -> bool:
-        """Whether the client was closed, or belongs to the parent of this process."""
-        return self._pid != os.getpid()
-
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """Wait for any call of the asyncio API, as in `client.run(message.reply("done"))`."""
-        with self._lock:
-            if self.closed:
-                coroutine.close()
-                raise InvalidInputError("this client is closed, or was created before a fork: connect again")
-            if threading.current_thread() is self._thread:
-                coroutine.close()
-                raise InvalidInputError("a blocking call cannot be made from one of the client's callbacks")
-            future = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
-        try:
-            return future.result()
-        finally:
-            future.cancel()  # after Ctrl-C
-
-    def room(self, name: str) -> "Room":
-        """Open a room by name or id."""
-        return Room(self, self.run(self.aio.room(name)))
-
-    def rooms(self) -> "list[Room]":
-        """Fetch the rooms that this identity is in."""
-        return [Room(self, room) for room in self.run(self.aio.rooms())]
-
-    def direct(self, handle: str) -> "Room":
-        """Open the direct room with a user, creating it if necessary."""
-        return Room(self, self.run(self.aio.direct(handle)))
-
-    def invitations(self) -> list[unibus.RoomInvitation]:
-        """Fetch the unanswered invitations to rooms."""
-        return self.run(self.aio.invitations())
-
-    def accept(self, invitation: unibus.RoomInvitation | str) -> "Room":
-        """Accept an invitation, which may be given by its room's name or id."""
-        return Room(self, self.run(self.aio.accept(invitation)))
-
-    def decline(self, invitation: unibus.RoomInvitation | str) -> None:
-        """Decline an invitation, which may be given by its room's name or id."""
-        self.run(self.aio.decline(invitation))
-
-    def create_room(self, name: str, history: unibus.History = "shared") -> "Room":
-        """Create a room that this identity owns."""
-        return Room(self, self.run(self.aio.create_room(name, history)))
-
-    def close(self) -> None:
-        """Disconnect, failing the calls of other threads. Idempotent."""
-        with self._lock:
-            if self.closed:
-                return
-            self._pid = None
-        atexit.unregister(self.close)
-        try:
-            asyncio.run_coroutine_threadsafe(self._shut_down(), self._loop).result()
-        finally:
-            self._loop.call_soon_threadsafe(self._loop.stop)
-            self._thread.join()
-            self._loop.close()
-
-    async def _shut_down(self) -> None:
-        try:
-            await self._stack.aclose()
-        finally:
-            await cancel_tasks(*asyncio.all_tasks() - {asyncio.current_task()})
-            await self._loop.shutdown_asyncgens()
+def _blocking(method: Callable[Concatenate[A, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[_Wrapper[A], P], T]:
+    return _converted(method, lambda _, result: result)
 
 
-def _blocking(
-    method: Callable[Concatenate[unibus.Room, P], Coroutine[Any, Any, T]],
-) -> "Callable[Concatenate[Room, P], T]":
+def _converted(
+    method: Callable[Concatenate[A, P], Coroutine[Any, Any, T]], convert: Callable[[Any, T], R]
+) -> Callable[Concatenate[_Wrapper[A], P], R]:
+    """Wrap a coroutine method. `convert` is called with the wrapper and the result."""
+
     @wraps(method)
-    def call(room: "Room", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return room.client.run(method(room.aio, *args, **kwargs))
+    def call(self: _Wrapper[A], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        return convert(self, self._thread.run(method(self._aio, *args, **kwargs)))
 
     return call
 
 
-class Room:
-    """A room with blocking methods.
+def _in_loop(method: Callable[Concatenate[A, P], T]) -> Callable[Concatenate[A, P], Coroutine[Any, Any, T]]:
+    """Make a plain method run in the loop, which may otherwise change the state that it reads."""
 
-    Attributes:
-        id: The room's permanent id.
-        client: The client that opened it.
-        aio: The asyncio room. Pass its coroutines to `Client.run`.
-    """
+    @wraps(method)
+    async def call(self: A, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return method(self, *args, **kwargs)
 
-    def __init__(self, client: Client, room: unibus.Room) -> None:
-        self.id = room.id
-        self.client = client
-        self.aio = room
-
-    def __repr__(self) -> str:
-        return repr(self.aio)
-
-    @property
-    def name(self) -> str:
-        """The room's current name."""
-        return self.aio.name
-
-    send = _blocking(unibus.Room.send)
-    history = _blocking(unibus.Room.history)
-    frame_messages = _blocking(unibus.Room.frame_messages)
-    delete_message = _blocking(unibus.Room.delete_message)
-    request = _blocking(unibus.Room.request)
-    add = _blocking(unibus.Room.add)
-    remove = _blocking(unibus.Room.remove)
-    topic = _blocking(unibus.Room.topic)
-    set_topic = _blocking(unibus.Room.set_topic)
-    put_blob = _blocking(unibus.Room.put_blob)
-    get_blob = _blocking(unibus.Room.get_blob)
-    blob = _blocking(unibus.Room.blob)
-    blobs = _blocking(unibus.Room.blobs)
-    delete_blob = _blocking(unibus.Room.delete_blob)
-
-    def queue(self, name: str, *, workers: Sequence[str] = ()) -> "Queue":
-        """Open a queue group; see `unibus.Room.queue`."""
-        return Queue(self.client, self.aio.queue(name, workers=workers))
-
-    def messages(
-        self, since: _facade.StartPosition = "now", *, timeout: float | None = None, **options: Any
-    ) -> Generator[unibus.Message, None, None]:
-        """Read messages in order.
-
-        Args:
-            since: "start", "now", a time, or the message or position to read after.
-            timeout: Seconds to wait for each message. By default there is no limit.
-            **options: See `unibus.Room.messages`.
-
-        Yields:
-            Decrypted and verified messages.
-
-        Raises:
-            TimeoutError: No message arrived in time.
-        """
-        messages = self.aio.messages(since, **options)
-        lock = asyncio.Lock()  # after Ctrl-C, `close` must wait for the cancelled `read`
-
-        async def read() -> unibus.Message | None:
-            async with lock, asyncio.timeout(timeout):
-                return await anext(messages, None)
-
-        async def close() -> None:
-            async with lock:
-                await messages.aclose()
-
-        try:
-            while (message := self.client.run(read())) is not None:
-                yield message
-        finally:
-            with suppress(InvalidInputError):  # the client is closed, or its own thread is collecting this generator
-                self.client.run(close())
+    return call
 
 
-class Queue:
-    """A queue group with blocking methods.
+class _Attribute:
+    """Reads the asyncio object's attribute of the same name, in the loop if possible."""
 
-    Attributes:
-        aio: The asyncio queue.
-    """
+    def __set_name__(self, _: type, name: str) -> None:
+        self._read = attrgetter(name)
 
-    def __init__(self, client: Client, queue: unibus.queues.Queue) -> None:
-        self._client = client
-        self.aio = queue
+    def __get__(self, wrapper: _Wrapper[Any] | None, _: type) -> Any:
+        if wrapper is None:
+            return self
+        if wrapper._thread.explain_refusal():
+            return self._read(wrapper._aio)
+        return wrapper._thread.run(_in_loop(self._read)(wrapper._aio))
+
+
+_attribute: Callable[[], Any] = _Attribute
+
+
+def _iterate(thread: LoopThread, items: AsyncGenerator[T, None], timeout: float | None) -> Generator[T, None, None]:
+    lock = asyncio.Lock()  # after Ctrl-C, `close` must wait for the cancelled `read`
+
+    async def read() -> T | None:
+        async with lock, asyncio.timeout(timeout):
+            return await anext(items, None)
+
+    async def close() -> None:
+        async with lock:
+            await items.aclose()
+
+    try:
+        while (item := thread.run(read())) is not None:
+            yield item
+    finally:
+        with suppress(InvalidInputError):  # the client is closed, or its own thread is collecting this generator
+            thread.run(close())
+
+
+def _values(value: "unibus.Message | unibus.Request | queues.Job") -> list[Any]:
+    return [getattr(value, item.name) for item in fields(value)]
+
+
+@dataclass(slots=True, unsafe_hash=True)
+class Message(unibus.Message):
+    """A `unibus.Message` whose methods block."""
+
+    _thread: LoopThread | None = field(default=None, repr=False, compare=False)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return Message, unibus.Message.__reduce__(self)[1]
+
+    def reply(  # type: ignore[override]
+        self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[unibus.SendOptions]
+    ) -> unibus.Receipt:
+        """Send a message to the same room, with `reply_to` set to this message; see `unibus.Message.reply`."""
+        return self._connected().run(unibus.Message.reply(self, data, idempotency_key=idempotency_key, **options))
+
+    def delete(self, *, whole_frame: bool = False) -> int:  # type: ignore[override]
+        """Delete this message and its attachment for everyone; see `unibus.Message.delete`."""
+        return self._connected().run(unibus.Message.delete(self, whole_frame=whole_frame))
+
+    def _connected(self) -> LoopThread:
+        if self._thread is None:
+            raise InvalidInputError("a copied message has no connection: pass it to room.send or room.delete_message")
+        return self._thread
+
+
+@dataclass(frozen=True, slots=True)
+class Request(unibus.Request):
+    """A `unibus.Request` whose methods block."""
+
+    _thread: LoopThread = field(repr=False, compare=False)
+
+    def reply(self, data: str | bytes) -> None:  # type: ignore[override]
+        """Send a reply; see `unibus.Request.reply`."""
+        self._thread.run(unibus.Request.reply(self, data))
+
+    def decline(self, reason: str = "") -> None:  # type: ignore[override]
+        """Decline the request; see `unibus.Request.decline`."""
+        self._thread.run(unibus.Request.decline(self, reason))
+
+
+@dataclass(frozen=True, slots=True)
+class Job(queues.Job):
+    """A `unibus.queues.Job` with a blocking message. Provisional."""
+
+    message: Message
+
+
+class PublishFuture(_Wrapper[unibus.PublishFuture]):
+    """The pending result of `Room.send_nowait`."""
+
+    withdraw = _blocking(_in_loop(unibus.PublishFuture.withdraw))
+
+    def result(self) -> unibus.Receipt:
+        """Wait until the message is stored. The result and the errors are those of `Room.send`."""
+
+        async def wait() -> unibus.Receipt:
+            return await self._aio
+
+        return self._thread.run(wait())
+
+
+class WorkOptions(TypedDict, total=False):
+    """The options that `Queue.work` passes on to `unibus.queues.Queue.work`."""
+
+    attempts: int
+    backoff: float
+    lease: float
+    handler_timeout: float | None
+    since: StartPosition | None
+    allow: Sequence[str] | None
+    include_replies: bool
+    include_removed: bool
+    on_ready: Callable[[], object]
+
+
+class Queue(_Wrapper[queues.Queue]):
+    """A `unibus.queues.Queue` whose methods block. Provisional."""
+
+    name: str = _attribute()
 
     def work(
         self,
-        handler: Callable[[unibus.Message], Any],
+        handler: Callable[[Message], Payload | None],
         *,
         concurrency: int = 1,
         stop: threading.Event | None = None,
-        **options: Any,
+        **options: Unpack[WorkOptions],
     ) -> None:
         """Run jobs until Ctrl-C or `stop`.
 
@@ -254,12 +219,12 @@ class Queue:
             **options: See `unibus.queues.Queue.work`.
         """
 
-        async def work(threads: ThreadPoolExecutor) -> None:
-            async def call(message: unibus.Message) -> Any:
-                return await asyncio.wrap_future(threads.submit(copy_context().run, handler, message))
+        async def work(threads: Executor) -> None:
+            async def call(message: unibus.Message) -> Payload | None:
+                return await asyncio.wrap_future(threads.submit(copy_context().run, handler, _message(self, message)))
 
             stopping = asyncio.Event()
-            task = asyncio.create_task(self.aio.work(call, concurrency=concurrency, stop=stopping, **options))
+            task = asyncio.create_task(self._aio.work(call, concurrency=concurrency, stop=stopping, **options))
             try:
                 while stop is not None and not stop.is_set() and not task.done():
                     await asyncio.wait([task], timeout=_STOP_POLL_INTERVAL)
@@ -269,17 +234,247 @@ class Queue:
             finally:
                 await cancel_tasks(task)
 
-        with ThreadPoolExecutor(max(1, concurrency), "unibus job") as threads:
-            self._client.run(work(threads))
+        with Executor(max(1, concurrency), "unibus job") as threads:
+            self._thread.run(work(threads))
 
-    def jobs(self) -> list[unibus.queues.Job]:
+    def requests(self, *, timeout: float | None = None) -> Generator[Request, None, None]:
+        """Receive requests, each in only one of the processes that call this."""
+        for request in _iterate(self._thread, self._aio.requests(), timeout):
+            yield _request(self, request)
+
+    def jobs(self, *, timeout: float | None = None) -> Generator[Job, None, None]:
         """List the jobs that are not done, in the room's order."""
+        for job in _iterate(self._thread, self._aio.jobs(), timeout):
+            yield Job(_message(self, job.message), *_values(job)[1:])
 
-        async def collect() -> list[unibus.queues.Job]:
-            return [job async for job in self.aio.jobs()]
+    def retry(self, *jobs: Job) -> list[Job]:
+        """Give failed jobs a new set of attempts, and return those that were retried."""
+        return cast("list[Job]", self._thread.run(self._aio.retry(*jobs)))
 
-        return self._client.run(collect())
 
-    def retry(self, *jobs: unibus.queues.Job) -> list[unibus.queues.Job]:
-        """Give failed jobs a new set of attempts, and return those that were retried; see `Queue.retry`."""
-        return self._client.run(self.aio.retry(*jobs))
+def _message(source: _Wrapper[Any], message: unibus.Message) -> Message:
+    return Message(*[*_values(message), source._thread])
+
+
+def _messages(source: _Wrapper[Any], messages: list[unibus.Message]) -> list[Message]:
+    return [_message(source, message) for message in messages]
+
+
+def _request(source: _Wrapper[Any], request: unibus.Request) -> Request:
+    return Request(*[*_values(request), source._thread])
+
+
+class Room(_Wrapper[unibus.Room]):
+    """A `unibus.Room` whose methods block.
+
+    Attributes:
+        client: The client that opened it.
+    """
+
+    def __init__(self, client: "Client", room: unibus.Room) -> None:
+        super().__init__(client._thread, room)
+        self.client = client
+
+    def __repr__(self) -> str:
+        return repr(self._aio)
+
+    id: str = _attribute()
+    name: str = _attribute()
+    is_direct: bool = _attribute()
+    archived: bool = _attribute()
+    retention: unibus.Retention = _attribute()
+    members: dict[str, unibus.RoomRole] = _attribute()
+    invited: dict[str, unibus.RoomRole] = _attribute()
+    signals_dropped: int = _attribute()
+
+    send_nowait = _converted(_in_loop(unibus.Room.send_nowait), lambda room, it: PublishFuture(room._thread, it))
+    queue = _converted(_in_loop(unibus.Room.queue), lambda room, queue: Queue(room._thread, queue))
+    history = _converted(unibus.Room.history, _messages)
+    frame_messages = _converted(unibus.Room.frame_messages, _messages)
+    send = _blocking(unibus.Room.send)
+    wait_writable = _blocking(unibus.Room.wait_writable)
+    flush = _blocking(unibus.Room.flush)
+    delete_message = _blocking(unibus.Room.delete_message)
+    signal = _blocking(unibus.Room.signal)
+    request = _blocking(unibus.Room.request)
+    listen = _blocking(unibus.Room.listen)
+    changes = _blocking(unibus.Room.changes)
+    add = _blocking(unibus.Room.add)
+    remove = _blocking(unibus.Room.remove)
+    rotate = _blocking(unibus.Room.rotate)
+    leave = _blocking(unibus.Room.leave)
+    set_role = _blocking(unibus.Room.set_role)
+    topic = _blocking(unibus.Room.topic)
+    set_topic = _blocking(unibus.Room.set_topic)
+    set_retention = _blocking(unibus.Room.set_retention)
+    archive = _blocking(unibus.Room.archive)
+    put_blob = _blocking(unibus.Room.put_blob)
+    get_blob = _blocking(unibus.Room.get_blob)
+    blobs = _blocking(unibus.Room.blobs)
+    blob = _blocking(unibus.Room.blob)
+    delete_blob = _blocking(unibus.Room.delete_blob)
+
+    def messages(
+        self,
+        since: StartPosition = "now",
+        *,
+        follow: bool = True,
+        durable: str | None = None,
+        limit: int | None = None,
+        on_rejected: Callable[[unibus.RejectedFrame], None] | None = None,
+        on_rollback: Callable[[VerificationError], None] | None = None,
+        timeout: float | None = None,
+    ) -> Generator[Message, None, None]:
+        """Read messages in order; see `unibus.Room.messages`."""
+        messages = self._aio.messages(
+            since, follow=follow, durable=durable, limit=limit, on_rejected=on_rejected, on_rollback=on_rollback
+        )
+        for message in _iterate(self._thread, messages, timeout):
+            yield _message(self, message)
+
+    def signals(
+        self,
+        *,
+        on_rejected: Callable[[unibus.RejectedFrame], None] | None = None,
+        on_rollback: Callable[[VerificationError], None] | None = None,
+        timeout: float | None = None,
+    ) -> Generator[unibus.Signal, None, None]:
+        """Receive other members' signals; see `unibus.Room.signals`."""
+        return _iterate(self._thread, self._aio.signals(on_rejected=on_rejected, on_rollback=on_rollback), timeout)
+
+    def requests(
+        self, *, on_rejected: Callable[[unibus.RejectedFrame], None] | None = None, timeout: float | None = None
+    ) -> Generator[Request, None, None]:
+        """Receive requests to this identity; see `unibus.Room.requests`."""
+        for request in _iterate(self._thread, self._aio.requests(on_rejected=on_rejected), timeout):
+            yield _request(self, request)
+
+
+class Admin(_Wrapper[admin.Admin]):
+    """A `unibus.admin.Admin` whose methods block. Provisional."""
+
+    add_user = _blocking(admin.Admin.add_user)
+    revoke_user = _blocking(admin.Admin.revoke_user)
+    set_role = _blocking(admin.Admin.set_role)
+    invite_user = _blocking(admin.Admin.invite_user)
+    invites = _blocking(admin.Admin.invites)
+    wait_for_join = _blocking(admin.Admin.wait_for_join)
+    withdraw_invite = _blocking(admin.Admin.withdraw_invite)
+    audit_log = _blocking(admin.Admin.audit_log)
+    verify_storage = _blocking(admin.Admin.verify_storage)
+    purge_room = _blocking(admin.Admin.purge_room)
+    health = _blocking(admin.Admin.health)
+    set_replicas = _blocking(admin.Admin.set_replicas)
+    remove_node = _blocking(admin.Admin.remove_node)
+
+    def backup(
+        self,
+        path: str | Path,
+        *,
+        progress: ProgressHandler = lambda *_: None,
+        allow_message_loss: bool = False,
+        check: Callable[[Path], None] | None = None,
+    ) -> int:
+        """Download and sign a backup of the whole bus; see `unibus.admin.Admin.backup`."""
+        run_check = None if check is None else lambda file: asyncio.to_thread(check, file)
+        backup = self._aio.backup(path, progress=progress, allow_message_loss=allow_message_loss, check=run_check)
+        return self._thread.run(backup)
+
+
+class Devices(_Wrapper[admin.Devices]):
+    """A `unibus.admin.Devices` whose methods block. Provisional."""
+
+    current: unibus.Device = _attribute()
+    unconfirmed: Sequence[unibus.Device] = _attribute()
+
+    plan_revocation = _blocking(_in_loop(admin.Devices.plan_revocation))
+    is_recovery_code = _blocking(_in_loop(admin.Devices.is_recovery_code))
+    list = _blocking(admin.Devices.list)
+    confirm = _blocking(admin.Devices.confirm)
+    add = _blocking(admin.Devices.add)
+    invite = _blocking(admin.Devices.invite)
+    wait_for_request = _blocking(admin.Devices.wait_for_request)
+    approve = _blocking(admin.Devices.approve)
+    revoke = _blocking(admin.Devices.revoke)
+    review = _blocking(admin.Devices.review)
+    set_recovery_code = _blocking(admin.Devices.set_recovery_code)
+    lock = _blocking(admin.Devices.lock)
+
+
+class Client(_Wrapper[unibus.Client]):
+    """A `unibus.Client` whose methods block. Create it with `connect`, and again after a fork.
+
+    It closes at the end of a `with` block, or when the program exits.
+
+    Attributes:
+        aio: The asyncio client, for coroutines that you pass to `run`.
+    """
+
+    def __init__(self, thread: LoopThread, client: unibus.Client) -> None:
+        super().__init__(thread, client)
+        self.aio = client
+        self.admin = Admin(thread, client.admin)
+        self.devices = Devices(thread, client.devices)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    id: str = _attribute()
+    user_id: str = _attribute()
+    connection_error: str | None = _attribute()
+
+    room = _converted(unibus.Client.room, Room)
+    rooms = _converted(unibus.Client.rooms, lambda client, rooms: [Room(client, room) for room in rooms])
+    create_room = _converted(unibus.Client.create_room, Room)
+    direct = _converted(unibus.Client.direct, Room)
+    accept = _converted(unibus.Client.accept, Room)
+    decline = _blocking(unibus.Client.decline)
+    invitations = _blocking(unibus.Client.invitations)
+    users = _blocking(unibus.Client.users)
+    find_user = _blocking(_in_loop(unibus.Client.find_user))
+
+    def events(
+        self,
+        *,
+        invitations: bool = False,
+        devices: bool = False,
+        on_invalid: InvalidRoomHandler | None = None,
+        timeout: float | None = None,
+    ) -> Generator[unibus.Event, None, None]:
+        """Follow changes to this identity's rooms; see `unibus.Client.events`."""
+        start = _in_loop(unibus.Client.events)  # it notes the known rooms at once
+        events = self.run(start(self._aio, invitations=invitations, devices=devices, on_invalid=on_invalid))
+        return _iterate(self._thread, events, timeout)
+
+    @property
+    def closed(self) -> bool:
+        """Whether the client was closed, or belongs to the parent of this process."""
+        return self._thread.closed
+
+    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine in the client's event loop, and return its result."""
+        return self._thread.run(coroutine)
+
+    def close(self) -> None:
+        """Disconnect, failing queued messages and the calls of other threads. Idempotent."""
+        self._thread.close()
+
+
+def _connector(open_client: Callable[P, AbstractAsyncContextManager[unibus.Client]]) -> Callable[P, Client]:
+    def connect(*args: P.args, **kwargs: P.kwargs) -> Client:
+        """Connect to a bus and return the client. The arguments and errors are those of `unibus.connect`."""
+        connection, thread = open_client(*args, **kwargs), LoopThread()
+        try:
+            return Client(thread, thread.run(thread.stack.enter_async_context(connection)))
+        except BaseException:
+            thread.close()
+            raise
+
+    return wraps(open_client, assigned=())(connect)
+
+
+connect = _connector(unibus.connect)
+"""Connect to a bus and return a `Client`. The arguments and errors are those of `unibus.connect`."""

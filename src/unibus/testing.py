@@ -72,7 +72,7 @@ class TemporaryBus:
     def add_user(self, handle: str) -> unibus.Profile:
         """Add a user to the bus, but not to the room, and return their settings."""
         profile = self.profile(handle)
-        self._admin.run(self._admin.aio.admin.add_user(handle, _facade.new_identity(profile.identity).card()))
+        self._admin.admin.add_user(handle, _facade.new_identity(profile.identity).card())
         return profile
 
     @contextmanager

@@ -11,6 +11,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from itertools import chain
 from typing import Any, TypeVar
 
+from unibus.errors import InvalidInputError
+
 CANCEL_RETRY_INTERVAL = 2.0  # seconds
 MIN_ITEMS_PER_THREAD = 32
 """Fewer items are processed faster than a thread can be dispatched."""
@@ -18,6 +20,22 @@ _MAX_THREADS = 4
 
 T = TypeVar("T")
 R = TypeVar("R")
+
+
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    """Return this thread's running event loop, if it has one."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+def check_loop(loop: asyncio.AbstractEventLoop | None) -> None:
+    """Refuse to use a client outside the event loop that it connected in, where a call could wait forever."""
+    if running_loop() is not loop:
+        raise InvalidInputError(
+            "this client belongs to another event loop, thread or process: connect again here, or use unibus.sync"
+        )
 
 
 async def cancel_tasks(*tasks: "asyncio.Future[Any] | None", retry_interval: float = CANCEL_RETRY_INTERVAL) -> None:

@@ -16,7 +16,7 @@ from unibus._errors import (
     NodeOutdatedError,
     UnreachableError,
 )
-from unibus._util.tasks import BackgroundTasks, wait_first
+from unibus._util.tasks import BackgroundTasks, running_loop, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._backoff import backoff_delays
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
@@ -191,10 +191,12 @@ class Bot:
 
         async def main() -> None:
             task = asyncio.create_task(self.serve(resolve_profile(profile, **settings)))
-            with suppress(NotImplementedError):  # Windows has no SIGTERM
+            with suppress(NotImplementedError, RuntimeError, ValueError):  # Windows, or not the main thread
                 asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
             await task
 
+        if running_loop() is not None:
+            raise InvalidInputError("an event loop is already running, as in a notebook: use await bot.serve()")
         logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
         try:
             with suppress(KeyboardInterrupt, asyncio.CancelledError):

@@ -58,11 +58,11 @@ def test_skips_the_backlog_of_a_revoked_device(bus: TemporaryBus, room: sync.Roo
     bot, laptop = echo_bot(), new_identity(tmp_path / "laptop.nk")
     with bus.run_bot(bot, handle):
         assert replies(room) == []
-    devices = room.client.aio.devices
-    room.client.run(devices.add("laptop", laptop))
+    devices = room.client.devices
+    devices.add("laptop", laptop)
     with sync.connect(bus.url, laptop) as thief:
         thief.room(room.id).send("from a thief")
-    room.client.run(devices.revoke("laptop"))
+    devices.revoke("laptop")
     room.send("from the owner")
     with bus.run_bot(bot, handle):
         assert replies(room) == ["from the owner"]
@@ -147,7 +147,7 @@ def test_allow_rejects_what_anyone_could_become(bus: TemporaryBus, handle: str) 
 
     with pytest.raises(InvalidInputError, match="'carol', who is not a user"), bus.run_bot(bot, handle):
         pass
-    admin.run(admin.aio.admin.invite_user(handle="carol"))
+    admin.admin.invite_user(handle="carol")
     with bus.run_bot(bot, handle):
         pass
 
@@ -307,7 +307,7 @@ def test_second_instance_fails(bus: TemporaryBus, room: sync.Room, handle: str) 
 
 async def test_revocation_ends_the_bot(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     def revoke() -> None:
-        room.client.run(room.client.aio.admin.revoke_user(handle))
+        room.client.admin.revoke_user(handle)
 
     with pytest.raises(UnknownUserError):
         await echo_bot().serve(bus.profile(handle), on_ready=revoke)

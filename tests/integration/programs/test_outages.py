@@ -78,7 +78,7 @@ async def test_mcp_exits_if_it_finds_its_user_revoked_after_an_outage(
     bus: TemporaryBus, room: sync.Room, handle: str, tmp_path: Path
 ) -> None:
     user = cli_user(bus, handle, tmp_path)
-    bus.room.client.run(bus.room.client.aio.admin.revoke_user(handle))
+    bus.room.client.admin.revoke_user(handle)
     bus.stop()
     with user.start("mcp", "--room", room.name) as process:
         try:
@@ -114,7 +114,7 @@ async def test_commands_do_not_wait_in_vain(
     assert "use http://" in await fail(bus.url.replace("http", "https"))
     if "ops" in command:
         assert "not in a room called 'ops'" in await fail(bus.url)
-    bus.room.client.run(bus.room.client.aio.admin.revoke_user(handle))
+    bus.room.client.admin.revoke_user(handle)
     assert "admin" in await fail(bus.url)
 
 

@@ -2,11 +2,13 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
 from unibus import sync
-from unibus.errors import InvalidInputError, KeyStoreError
+from unibus.errors import InvalidInputError, KeyStoreError, RequestError
 from unibus.testing import TemporaryBus
 
 
@@ -33,3 +35,42 @@ def test_failed_connect_leaves_no_thread(bus: TemporaryBus) -> None:
     with pytest.raises(KeyStoreError):
         sync.connect(profile=bus.profile("nobody"))
     assert set(threading.enumerate()) <= before
+
+
+def test_messages_reply_and_delete(room: sync.Room) -> None:
+    receipt = room.send_nowait("password").result()
+    (message,) = room.history()
+    message.reply("oops")
+    message.delete()
+    assert message.deleted
+    (reply,) = room.messages("start", follow=False)
+    assert (reply.text, reply.reply_to) == ("oops", receipt.id)
+    reply.delete()
+    assert room.history() == []
+
+
+def test_requests_events_and_attributes(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    def serve(own: sync.Room) -> None:
+        for request in own.requests(timeout=30):
+            request.reply(request.text.upper())
+            return
+
+    with ThreadPoolExecutor(1) as pool, sync.connect(profile=bus.profile(handle)) as client:
+        (own,) = client.rooms()
+        served, reply = pool.submit(serve, own), None
+        while reply is None and not served.done():
+            with suppress(RequestError):  # until it listens
+                reply = room.request(handle, "ping")
+        assert reply == b"PING"
+        assert own.members == {"alice": "owner", handle: "member"}
+        assert client.devices.list() == [client.devices.current]
+        added = room.client.create_room(f"second-{handle}")
+        added.add(handle)
+        assert added.id in (event.room_id for event in client.events(timeout=30))
+    assert own.name == room.name
+
+
+def test_backup_calls_a_blocking_check(room: sync.Room, tmp_path: Path) -> None:
+    sizes: list[int] = []
+    size = room.client.admin.backup(tmp_path / "backup", check=lambda path: sizes.append(path.stat().st_size))
+    assert sizes == [size]

@@ -18,6 +18,7 @@ import aiohttp
 from yarl import URL
 
 from unibus._errors import NonceUnknownError, RestoreCooldownError, UnreachableError, UnrecognizedError, describe_errno
+from unibus._util.tasks import check_loop, running_loop
 from unibus.client._http.nodes import MAX_NODES, endpoint_url
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.server_nonces import ServerNonceCache
@@ -26,6 +27,7 @@ from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER, sign
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import (
+    InvalidInputError,
     RateLimitedError,
     UnavailableError,
     UnibusError,
@@ -135,6 +137,9 @@ class SignedSession:
 
     async def open(self, node: URL) -> None:
         """Open the session for `node` and its peers."""
+        if (loop := running_loop()) is None:
+            raise InvalidInputError("this call needs asyncio: with trio, call unibus.sync in a worker thread")
+        self._loop = loop
         self._session = new_session(self._tls, aiohttp.ClientTimeout(total=self._timeout), node)
 
     async def close(self) -> None:
@@ -147,6 +152,7 @@ class SignedSession:
         """Return the aiohttp session, or fail if it is closed."""
         if self._session is None:
             raise UnreachableError(CLOSED_MESSAGE)
+        check_loop(self._loop)
         return self._session
 
     @asynccontextmanager

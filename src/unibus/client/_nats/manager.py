@@ -19,7 +19,7 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
 from unibus._errors import BrokerUnavailableError, SignatureStaleError, TlsDowngradedError, http_status
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks, check_loop, running_loop
 from unibus.client._backoff import backoff_delays
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import (
@@ -88,6 +88,7 @@ class ConnectionManager:
         on_fallback: Callable[[NatsAddress], None] = lambda _: None,
         warn_after: float = OFFLINE_WARNING_DELAY,
     ) -> None:
+        self._loop = running_loop()
         self._login = login
         self._locate = locate
         self._check_access = check_access
@@ -137,6 +138,7 @@ class ConnectionManager:
             UnknownUserError: This identity was revoked.
             BrokerUnavailableError: The manager is closed.
         """
+        check_loop(self._loop)
         self.start()
         waiter = object()
         async with self._changed:
@@ -154,6 +156,7 @@ class ConnectionManager:
 
     def acquire_nowait(self, room: str | None, *, write: bool = True) -> BrokerConnection | None:
         """Return the current connection if it is open and covers `room`, otherwise None."""
+        check_loop(self._loop)
         current = self._connection
         if current is None or self._failure is not None or current.closed.is_set():
             return None

@@ -15,7 +15,7 @@ from nats.errors import Error as NatsError
 from nats.errors import MaxPayloadError
 
 from unibus._errors import BrokerUnavailableError
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks, check_loop
 from unibus.client._backoff import backoff_delays
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import BrokerConnection
@@ -119,6 +119,7 @@ class Outbox:
         if self._closed:
             raise BrokerUnavailableError(CLOSED_MESSAGE)
         if not self._queue.size:  # otherwise the timer is running already
+            check_loop(self._loop)
             self._timers.call_later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
         future = self._queue.add(data)
         self._wake.set()
@@ -129,12 +130,14 @@ class Outbox:
 
     async def wait_writable(self) -> None:
         """Wait until the queue is below its high-water mark."""
+        check_loop(self._loop)
         while self._queue.size > HIGH_WATER_BYTES:
             self._progress.clear()
             await self._progress.wait()
 
     async def flush(self) -> None:
         """Wait until all queued messages are stored or have failed; see `Room.flush`."""
+        check_loop(self._loop)
         while self.busy:
             self._progress.clear()
             await self._progress.wait()

@@ -1,0 +1,223 @@
+"""An event loop in a background thread, for callers that block.
+
+The loop never waits for a caller. Callers may be signal handlers or finalizers, so they share only reentrant queues
+with it. They may also be logging handlers that hold their lock, so whatever the loop logs is handled in another thread.
+"""
+
+import asyncio
+import atexit
+import logging
+import os
+import queue  # gevent may replace its classes later
+import sys
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import AsyncExitStack, suppress
+from contextvars import copy_context
+from functools import cache
+from typing import Any, NoReturn, ParamSpec, TypeVar
+
+from unibus._util.tasks import cancel_tasks, running_loop
+from unibus.errors import InvalidInputError
+
+CLOSE_TIMEOUT = 5.0  # seconds
+_LOG_TIMEOUT = 0.25  # seconds; waiting this long keeps the records in order unless a handler is blocked
+_MAX_PENDING_RECORDS = 1000
+_CLOSED = "this client is closed: connect again"
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_open: "set[LoopThread]" = set()
+
+
+class LoopThread:
+    """Runs coroutines until `close` or the end of the program.
+
+    Attributes:
+        stack: Is unwound in the loop when it closes.
+        failure: Why the loop could not start, if it could not.
+    """
+
+    def __init__(self) -> None:
+        if sys.is_finalizing():  # a new thread would never run
+            raise InvalidInputError("cannot connect while Python shuts down: use atexit instead of __del__")
+        _install_record_factory()
+        self.stack = AsyncExitStack()
+        self._pid = os.getpid()
+        self._stopping = asyncio.Event()
+        self._closed = False
+        self.failure: str | None = None
+        self._calls: set[queue.SimpleQueue[Callable[[], Any]]] = set()
+        self._records: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
+        self._is_logging = False
+        self._loop = asyncio.new_event_loop()
+        self._loop.set_default_executor(Executor(None, "unibus", self._adopt_thread))
+        self._thread = threading.Thread(target=self._run_loop, name="unibus", daemon=True)
+        self._log_thread = threading.Thread(target=self._handle_records, name="unibus log", daemon=True)
+        self._log_thread.start()
+        self._thread.start()
+        _open.add(self)
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a client cannot be pickled: pass its profile's name, and connect in the other process")
+
+    @property
+    def closed(self) -> bool:
+        """Whether the loop has ended, or belongs to the parent of this process."""
+        return self._closed or self._pid != os.getpid() or sys.is_finalizing()
+
+    def explain_refusal(self) -> str | None:
+        """Return why the current thread cannot wait for the loop, if it cannot."""
+        if self._pid != os.getpid():
+            return "this client was created before a fork: connect in each worker process"
+        if self.closed:
+            return self.failure or _CLOSED
+        if _current_owner() is self:
+            return "a blocking call cannot be made from one of the client's callbacks: make it after the callback"
+        if logging._lock._is_owned():  # type: ignore[attr-defined]  # noqa: SLF001 - every logger needs this lock
+            return "a blocking call cannot be made while logging is being configured: use unibus.logging.RoomHandler"
+        return None
+
+    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Wait for a coroutine's result. Ctrl-C, or any other exception from a signal handler, cancels it."""
+        outcome: queue.SimpleQueue[Callable[[], T]] = queue.SimpleQueue()
+        tasks: list[asyncio.Task[T]] = []
+
+        def start() -> None:
+            tasks.append(self._loop.create_task(coroutine))
+            tasks[0].add_done_callback(lambda t: outcome.put(self._raise_closed if t.cancelled() else t.result))
+
+        self._calls.add(outcome)  # before the check, so that the loop cannot end unnoticed
+        try:
+            if reason := self.explain_refusal():
+                coroutine.close()
+                raise InvalidInputError(reason)
+            self.call_soon(start)
+            try:
+                get_result = outcome.get()
+            except BaseException:
+                self.call_soon(lambda: [task.cancel() for task in tasks])
+                raise
+            return get_result()
+        finally:
+            self._calls.discard(outcome)
+
+    def call_soon(self, callback: Callable[[], object]) -> None:
+        """Schedule a callback from any thread. It is dropped if the loop has ended."""
+        if not self.closed:
+            with suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(callback)
+
+    def close(self) -> None:
+        """End the loop, which fails the calls of other threads. Waits for at most `CLOSE_TIMEOUT`. Idempotent."""
+        can_wait = self.explain_refusal() is None
+        self.call_soon(self._stopping.set)
+        self._closed = True
+        if can_wait:
+            self._thread.join(CLOSE_TIMEOUT)
+            if threading.current_thread() is not self._log_thread:
+                self._log_thread.join(_LOG_TIMEOUT)
+
+    def _raise_closed(self) -> NoReturn:
+        raise InvalidInputError(self.failure or _CLOSED)
+
+    def _adopt_thread(self) -> None:
+        vars(threading.current_thread())["unibus_owner"] = self  # a thread-local would not follow gevent's patching
+
+    def _run_loop(self) -> None:
+        try:
+            self._adopt_thread()
+            if running_loop() is None:
+                self._loop.run_until_complete(self._serve())
+            else:  # this is a green thread
+                self.failure = "gevent and eventlet allow one client or other event loop per process: share one"
+        finally:
+            self._closed = True
+            for outcome in self._calls.copy():
+                outcome.put(self._raise_closed)
+            self._loop.close()
+            self._records.put(None)
+            _open.discard(self)
+
+    async def _serve(self) -> None:
+        try:
+            async with self.stack:
+                await self._stopping.wait()
+        finally:
+            await cancel_tasks(*asyncio.all_tasks() - {asyncio.current_task()})
+            await self._loop.shutdown_asyncgens()
+
+    def hand_over(self, logger: logging.Logger, record: logging.LogRecord) -> None:
+        """Pass a record to the logger's handlers in the log thread."""
+        done: queue.SimpleQueue[None] = queue.SimpleQueue()
+        context, is_idle = copy_context(), not self._is_logging and self._records.empty()
+
+        def handle() -> None:
+            self._is_logging = True
+            with suppress(Exception):  # a handler's failure has no caller to go to
+                context.run(logger.handle, record)
+            self._is_logging = False
+            done.put(None)
+
+        if self._records.qsize() < _MAX_PENDING_RECORDS:
+            self._records.put(handle)
+        if is_idle:
+            with suppress(queue.Empty):
+                done.get(timeout=_LOG_TIMEOUT)
+
+    def _handle_records(self) -> None:
+        for handle in iter(self._records.get, None):
+            handle()
+
+
+class Executor(ThreadPoolExecutor):
+    """A thread pool that still works after the main thread has ended, as in `atexit` functions."""
+
+    def submit(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        """Run a function in the pool, or else in a new thread, or else in this one."""
+        with suppress(RuntimeError):
+            return super().submit(function, *args, **kwargs)
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+
+        def call() -> None:
+            try:
+                future.set_result(function(*args, **kwargs))
+            except BaseException as error:  # noqa: BLE001 - the future raises it
+                future.set_exception(error)
+
+        try:
+            threading.Thread(target=call).start()
+        except RuntimeError:  # Python 3.12 starts no thread at exit
+            call()
+        return future
+
+
+def _current_owner() -> LoopThread | None:
+    return getattr(threading.current_thread(), "unibus_owner", None)
+
+
+@cache
+def _install_record_factory() -> None:
+    """Divert what any logger logs in a loop's threads. A filter applies to one logger, so it is added on demand."""
+    create_record = logging.getLogRecordFactory()
+
+    def create(name: str | None, *args: Any, **kwargs: Any) -> logging.LogRecord:
+        if _current_owner() and _divert not in (filters := logging.getLogger(name).filters):
+            filters.insert(0, _divert)  # the others run in the log thread
+        return create_record(name, *args, **kwargs)
+
+    logging.setLogRecordFactory(create)
+
+
+def _divert(record: logging.LogRecord) -> bool:
+    if owner := _current_owner():
+        owner.hand_over(logging.getLogger(record.name), record)
+    return owner is None
+
+
+@atexit.register  # on import, so that functions which are registered later can still use their clients
+def _close_all() -> None:
+    for thread in _open.copy():
+        thread.close()

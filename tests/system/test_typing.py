@@ -1,0 +1,48 @@
+"""Type checkers reject misspelled names and options, and accept the examples."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+EXAMPLES = sorted((Path(__file__).parents[2] / "examples").glob("*.py"))
+PROGRAM = """\
+from typing import assert_type
+
+import unibus.admin
+from unibus import sync
+
+client = sync.connect(profile="work")
+room = client.room("ops")
+assert_type(room.history(limit=1)[0].reply("hello"), unibus.Receipt)
+assert_type(next(room.messages()).delete(), int)
+assert_type(client.rooms()[0].queue("jobs"), sync.Queue)
+assert_type(room.send_nowait("hello").result(), unibus.Receipt)
+assert_type(client.admin.invite_user(role="admin"), unibus.admin.InviteToken)
+sync.connect(profle=3)  # wrong
+room.messages(folow=1)  # wrong
+room.send("hello", header={})  # wrong
+room.nmae  # wrong
+room.queue("jobs").work(print, atempts="x")  # wrong
+client.devices.revoke(["laptop"])  # wrong
+unibus.Bot().run(identiy="x")  # wrong
+unibus.Mesage  # wrong
+"""
+
+
+@pytest.mark.parametrize("checker", ["mypy", "pyright"])
+def test_only_the_mistakes_are_reported(checker: str, tmp_path: Path) -> None:
+    (tmp_path / "program.py").write_text(PROGRAM)
+    (tmp_path / "pyrightconfig.json").write_text('{"typeCheckingMode": "standard"}')
+    for example in EXAMPLES:
+        (tmp_path / example.name).write_text(example.read_text())
+    options = ["--strict"] if checker == "mypy" else ["--pythonpath", sys.executable]
+    command = [sys.executable, "-m", checker, *options, "."]
+    environment = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}  # no check for updates
+    output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False).stdout
+    reported = set(re.findall(r"(\w+\.py):(\d+):.* error: ", output))
+    expected = {("program.py", str(number)) for number, line in enumerate(PROGRAM.splitlines(), 1) if "# wrong" in line}
+    assert reported == expected, output

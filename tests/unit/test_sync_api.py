@@ -1,0 +1,80 @@
+"""The blocking API has the members and signatures of the asyncio API."""
+
+import inspect
+import re
+from dataclasses import fields, is_dataclass
+from typing import Any
+
+import pytest
+
+import unibus
+from unibus import admin, queues, sync
+
+PAIRS: list[tuple[Any, Any]] = [
+    (unibus.Client, sync.Client),
+    (unibus.Room, sync.Room),
+    (unibus.Message, sync.Message),
+    (unibus.Request, sync.Request),
+    (unibus.PublishFuture, sync.PublishFuture),
+    (admin.Admin, sync.Admin),
+    (admin.Devices, sync.Devices),
+    (queues.Queue, sync.Queue),
+    (queues.Job, sync.Job),
+]
+# The deliberate differences. In addition, every iterator takes `timeout`.
+ADDED_MEMBERS = {"Client": {"aio", "close", "closed", "run"}, "Room": {"client"}, "PublishFuture": {"result"}}
+CHANGED_TYPES = {"Queue.work": {"handler", "stop"}, "Admin.backup": {"check"}}
+
+
+def members(cls: type) -> set[str]:
+    names = set(dir(cls))
+    if is_dataclass(cls):
+        names |= {field.name for field in fields(cls)}
+    else:
+        names |= set(re.findall(r"self\.(\w+)(?::.*)? =", inspect.getsource(cls.__init__)))  # type: ignore[misc]
+    return {name for name in names if not name.startswith("_")}
+
+
+def spell(annotation: object) -> str:
+    """Name a type without its modules, so that both `Message` classes are equal."""
+    text = annotation.__name__ if type(annotation) is type else str(annotation)
+    return re.sub(r"(\w+\.)+", "", text).replace("AsyncGenerator", "Generator").replace("None, None]", "None]")
+
+
+def parameters(function: Any) -> dict[str, tuple[object, ...]]:
+    return {
+        name: (item.kind, "callable" if callable(item.default) else item.default, spell(item.annotation))
+        for name, item in inspect.signature(function).parameters.items()
+    }
+
+
+@pytest.mark.parametrize(("original", "blocking"), PAIRS, ids=lambda cls: cls.__name__)
+def test_members_and_signatures_match(original: Any, blocking: Any) -> None:
+    assert members(blocking) == members(original) | ADDED_MEMBERS.get(original.__name__, set())
+    for name in members(original):
+        label = f"{original.__name__}.{name}"
+        source, copy = getattr(original, name, None), getattr(blocking, name, original)
+        if isinstance(source, property) and copy is not source:
+            assert spell(blocking.__annotations__[name]) == spell(source.fget.__annotations__["return"]), label
+        if not inspect.isfunction(source):
+            continue
+        assert not inspect.iscoroutinefunction(copy), label
+        expected, actual = parameters(source), parameters(copy)
+        result = spell(source.__annotations__["return"])
+        assert spell(copy.__annotations__["return"]) == result, label
+        if result.startswith("Generator"):
+            assert actual.pop("timeout")[1] is None, label
+            assert not hasattr(copy, "__wrapped__"), label
+        if label == "Queue.work":
+            del actual["options"]
+            for option, annotation in sync.WorkOptions.__annotations__.items():
+                actual[option] = (*expected[option][:2], spell(annotation))
+        for parameter in CHANGED_TYPES.get(label, ()):
+            actual[parameter], expected[parameter] = actual[parameter][:2], expected[parameter][:2]
+        assert actual == expected, label
+
+
+def test_every_public_class_with_coroutines_has_a_blocking_one() -> None:
+    exported = [getattr(module, name) for module in (unibus, admin, queues) for name in module.__all__]
+    classes = {cls for cls in exported if inspect.isclass(cls) and inspect.getmembers(cls, inspect.iscoroutinefunction)}
+    assert classes - {original for original, _ in PAIRS} == {unibus.Bot}  # `Bot.run` blocks

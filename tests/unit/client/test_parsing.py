@@ -122,5 +122,5 @@ def test_delivery_reply_errors(reply: bytes, error_type: type[UnibusError]) -> N
 def test_delivery_error_is_sanitized() -> None:
     with pytest.raises(UnibusError) as exc_info:
         parse_delivery_reply(b'{"error":{"code":"log-forked","message":"\\u001b[2Jalice is lying"}}')
-    assert type(exc_info.value) is UnibusError
+    assert type(exc_info.value) is UnrecognizedError
     assert "\x1b" not in exc_info.value.message

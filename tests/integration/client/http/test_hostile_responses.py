@@ -19,7 +19,7 @@ from tests.integration.client.fake_control_plane import (
 from tests.support.builders import identity
 from tests.support.world import World
 from unibus import __version__, connect
-from unibus._errors import BrokerUnavailableError, StorageUnavailableError, UnreachableError
+from unibus._errors import BrokerUnavailableError, StorageUnavailableError, UnreachableError, UnrecognizedError
 from unibus.client._http.api import ControlApi
 from unibus.client._http.nodes import parse_url
 from unibus.client._http.session import MAX_RESPONSE_BYTES
@@ -176,7 +176,7 @@ async def test_redirect_is_not_followed(server: FakeControlPlane, api: ControlAp
     async with serve_control_plane(World(seed="elsewhere")) as redirect_target:
         server.handlers[RECORDS] = respond_with(status, Location=redirect_target.url + RECORDS)
         error = await expect_error(api)
-        assert type(error) is UnibusError
+        assert type(error) is WrongUrlError
         assert str(status) in error.message
         assert redirect_target.requests == []
 
@@ -205,7 +205,7 @@ async def test_server_cannot_raise_client_side_errors(server: FakeControlPlane, 
         return problem(500, code)
 
     server.handlers[RECORDS] = handler
-    assert type(await expect_error(api)) is UnibusError
+    assert type(await expect_error(api)) is UnrecognizedError
 
 
 @pytest.mark.parametrize("status", [400, 404, 409, 429, 500, 503, 504])

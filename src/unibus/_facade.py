@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from unibus.model.directory.state import DirectoryState
     from unibus.model.headers import MESSAGE_ID
     from unibus.model.names import check_handle, check_room_id
+    from unibus.model.room.rules import check_may_delete
     from unibus.model.sizes import format_size, parse_size
     from unibus.model.subjects import inbox_prefix
 else:
@@ -43,6 +44,7 @@ else:
             "unibus.model.directory.state": "DirectoryState",
             "unibus.model.headers": "MESSAGE_ID",
             "unibus.model.names": "check_handle check_room_id",
+            "unibus.model.room.rules": "check_may_delete",
             "unibus.model.sizes": "format_size parse_size",
             "unibus.model.subjects": "inbox_prefix",
         },

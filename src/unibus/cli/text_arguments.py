@@ -16,14 +16,16 @@ class TextCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, hiding the leading dash of text arguments from click."""
-        rest = super().parse_args(ctx, [_escape(*pair) for pair in zip(["", *args], args, strict=False)])
+        options = (param for param in self.params if isinstance(param, click.Option) and not param.is_flag)
+        with_value = {name for option in options for name in option.opts}
+        pairs = zip(["", *args], args, strict=False)
+        rest = super().parse_args(ctx, [arg if previous in with_value else _escape(arg) for previous, arg in pairs])
         ctx.params = {name: _unescape(value) for name, value in ctx.params.items()}
         return rest
 
 
-def _escape(previous: str, argument: str) -> str:
-    is_value = previous.startswith("--") and _OPTION.fullmatch(previous) is not None  # value of the previous option
-    is_text = argument.startswith("-") and _OPTION.fullmatch(argument) is None and not is_value
+def _escape(argument: str) -> str:
+    is_text = argument.startswith("-") and _OPTION.fullmatch(argument) is None
     return _ESCAPE + argument if is_text else argument
 
 

@@ -1,4 +1,4 @@
-"""`unibus delete`: delete a message."""
+"""`unibus delete`: delete messages."""
 
 import sys
 from typing import TYPE_CHECKING
@@ -7,65 +7,99 @@ import click
 
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, print_line, with_global_options
+from unibus.cli.output import examples, print_line, print_note, with_global_options
 from unibus.cli.rooms.tail import print_message
-from unibus.errors import InvalidInputError, NotFoundError
+from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
 if TYPE_CHECKING:
-    from unibus import Message
+    from unibus import Client, Message, Position, Room
 
 MAX_SHOWN = 10
 
 
 @click.command(
     "delete",
-    epilog=examples("unibus delete ops 17.0", "unibus delete ops 17.0 --whole-frame --yes"),
+    epilog=examples("unibus delete ops 17.0 21.0", "unibus delete ops 17.0 --whole-frame --yes"),
 )
 @click.argument("room")
-@click.argument("position")
+@click.argument("positions", metavar="POSITION...", nargs=-1, required=True)
 @click.option("--whole-frame", is_flag=True, help="Also delete the messages that were sent in the same frame.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @pass_cli
-def command(cli: CliContext, room: str, position: str, *, whole_frame: bool, yes: bool) -> None:
-    """Delete the message at POSITION and its attachment, for everyone. Only its sender or a room owner can.
+def command(cli: CliContext, room: str, positions: tuple[str, ...], *, whole_frame: bool, yes: bool) -> None:
+    """Delete the message at each POSITION and its attachment, for everyone. Only its sender or a room owner can.
 
-    `unibus tail ROOM --positions` shows positions.
+    `unibus tail ROOM --positions` shows positions. If one of them is wrong, nothing is deleted.
 
     Messages that were sent together share a frame: 17.0 and 17.1 are both in frame 17. The server erases a frame once
     all its messages are deleted. Earlier backups and members' own copies remain, so change a secret that has leaked.
     """
     from unibus._facade import parse_position
 
-    wanted = parse_position(position)
+    wanted = list(dict.fromkeys(map(parse_position, positions)))
     if not yes and (cli.json or not sys.stdin.isatty()):
         raise InvalidInputError("nothing was deleted: pass --yes, or run this in a terminal")
-    frame = cli.run_in_room(room, lambda target: target.frame_messages(wanted))
-    chosen = [message for message in frame if whole_frame or message.position == wanted]
-    if not chosen:
-        raise NotFoundError(
-            f"{room} has no message at {wanted}: it may be deleted already; `unibus tail --positions` shows positions"
-        )
+    frames = cli.run_with_client(lambda client: _fetch_frames(client, room, wanted, whole_frame=whole_frame))
+    chosen = [message for message in frames if whole_frame or message.position in wanted]
     if not cli.json:
         _show(chosen)
     if not yes:
         if not click.confirm(f"Delete {_count(len(chosen))} for everyone?", err=True):
             raise InvalidInputError("nothing was deleted")
-        if others := [message for message in frame if message not in chosen]:
-            print_line(f"Its ciphertext stays on the server, because its frame also holds {_count(len(others))}:")
+        if others := [message for message in frames if not whole_frame and message.position not in wanted]:
+            print_line(f"The ciphertext stays on the server, because it also holds {_count(len(others))}:")
             _show(others)
-            if whole_frame := click.confirm("Delete the whole frame, so that the server erases it?", err=True):
-                chosen = frame
+            if whole_frame := click.confirm("Delete all of it, so that the server erases it?", err=True):
+                chosen = frames
 
-    remaining = cli.run_in_room(room, lambda target: target.delete_message(chosen[0], whole_frame=whole_frame))
+    remaining = cli.run_in_room(room, lambda target: _delete(target, chosen, whole_frame=whole_frame))
     lines = [f"deleted {_count(len(chosen))}; earlier backups and members' own copies remain"]
     if remaining:
         lines.append(
             with_global_options(
-                f"the ciphertext stays on the server, because its frame also holds {_count(remaining)}; "
-                f"to erase it, run `unibus delete {shell_quote(room)} {wanted} --whole-frame`"
+                f"the ciphertext stays on the server, because it also holds {_count(remaining)}; "
+                f"to erase it, run `unibus delete {shell_quote(room)} {' '.join(map(str, wanted))} --whole-frame`"
             )
         )
     cli.print_result({"room": room, "deleted": [message.id for message in chosen], "remaining": remaining}, *lines)
+
+
+async def _fetch_frames(client: "Client", room: str, wanted: "list[Position]", *, whole_frame: bool) -> "list[Message]":
+    """Return the messages in the frames at `wanted`, or raise if any position cannot be deleted."""
+    from unibus._facade import check_may_delete, state_of
+
+    target = await client.room(room)
+    frames: dict[int, list[Message]] = {}
+    for position in wanted:
+        if position.sequence not in frames:
+            frames[position.sequence] = await target.frame_messages(position)
+        chosen = [message for message in frames[position.sequence] if whole_frame or message.position == position]
+        if not chosen:
+            raise NotFoundError(
+                f"nothing was deleted: {room} has no message at {position}, which may be deleted already; "
+                f"`unibus tail {shell_quote(room)} --positions` shows positions"
+            )
+        try:
+            check_may_delete(state_of(target), client.user_id, chosen[0].sender_id)
+        except ForbiddenError as error:
+            raise ForbiddenError(f"nothing was deleted: {position} is from {chosen[0].handle}: {error}") from error
+    return [message for frame in frames.values() for message in frame]
+
+
+async def _delete(room: "Room", messages: "list[Message]", *, whole_frame: bool) -> int:
+    """Delete messages in order, and return how many others remain in their frames."""
+    remaining: dict[int, int] = {}
+    for index, message in enumerate(messages):
+        if whole_frame and message.position.sequence in remaining:
+            continue
+        try:
+            remaining[message.position.sequence] = await room.delete_message(message, whole_frame=whole_frame)
+        except BaseException:  # including Ctrl-C
+            if index:
+                positions = [str(item.position) for item in messages]
+                print_note(f"deleted: {' '.join(positions[:index])}; still to delete: {' '.join(positions[index:])}")
+            raise
+    return sum(remaining.values())
 
 
 def _count(messages: int) -> str:

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Unpack
 
 import click
 
@@ -28,7 +28,7 @@ from unibus.cli.users.invite import parse_duration
 from unibus.errors import TooLargeError, UnibusError
 
 if TYPE_CHECKING:
-    from unibus import Blob, Client, PublishFuture, Receipt, Room
+    from unibus import Blob, Client, PublishFuture, Receipt, Room, SendOptions
 
 MAX_PENDING = 50_000  # unacknowledged messages at which reading pauses
 READ_SIZE = 2**16
@@ -47,6 +47,7 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
         "df -h | unibus send ops --whole",
         'unibus send ops --file report.pdf "the report"',
         'unibus send ops --retry 5m --title "Backup failed" --priority high --tag db1 "no space"',
+        'unibus send ops --markdown --link https://ci.example/42 "**main** is red"',
     ),
 )
 @click.argument("room")
@@ -57,6 +58,8 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
 @click.option("--title", help="Send an alert with this title.")
 @click.option("--priority", metavar="PRIORITY", help="The alert's priority: 1 to 5, min, low, default, high or urgent.")
 @click.option("--tag", "tags", metavar="TAG", multiple=True, help="A tag for the alert. Repeatable.")
+@click.option("--link", metavar="URL", help="The address that a click on the alert opens.")
+@click.option("--markdown", is_flag=True, help="Have the text shown as Markdown. For standard input, add --whole.")
 @click.option("--retry", metavar="DURATION", help="Wait out an outage of the bus for this long, such as 30s or 5m.")
 @pass_cli
 def command(
@@ -69,6 +72,8 @@ def command(
     title: str | None,
     priority: str | None,
     tags: tuple[str, ...],
+    link: str | None,
+    markdown: bool,
     retry: str | None,
 ) -> None:
     """Send TEXT to ROOM. Without TEXT, send each line of standard input.
@@ -81,7 +86,11 @@ def command(
         raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
     if reply_to is not None and not re.fullmatch(MESSAGE_ID, reply_to):
         raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `unibus --json tail` shows ids")
-    headers = _alert_headers(title, priority, tags)
+    options: SendOptions = {
+        "headers": _alert_headers(title, priority, tags, link),
+        "content_type": "text/markdown" if markdown else None,
+        "reply_to": reply_to,
+    }
     if retry is not None:
         cli.wait_for_bus(parse_duration(retry))
 
@@ -97,8 +106,8 @@ def command(
             messages = _single_message(os.fsencode(" ".join(text)))
         else:
             messages = _read_lines(sys.stdin.fileno())
-        attachment = None if file is None else await _upload(cli, target, Path(file))
-        return await send_all(target, messages, lambda: _diagnose_stall(cli, client), attachment, headers, reply_to)
+        options["attachment"] = None if file is None else await _upload(cli, target, Path(file))
+        return await send_all(target, messages, lambda: _diagnose_stall(cli, client), **options)
 
     count, position = cli.run_with_client(send)
     if cli.json:
@@ -111,12 +120,21 @@ def command(
         print_line(f"sent {count} messages, the last at {position}" if count else "nothing to send")
 
 
-def _alert_headers(title: str | None, priority: str | None, tags: tuple[str, ...]) -> dict[str, str]:
+def _alert_headers(title: str | None, priority: str | None, tags: tuple[str, ...], link: str | None) -> dict[str, str]:
     headers = {"title": title, "tags": ",".join(tags)}
     if priority is not None:
         from unibus.apps.notification import parse_priority
 
         headers["priority"] = str(parse_priority(priority))
+    if link:
+        from unibus.apps.notification import MAX_LINK_LENGTH, read_link
+
+        if not (checked := read_link({"click": link})):
+            raise click.UsageError(
+                f"--link needs an http or https URL without a user name, under {MAX_LINK_LENGTH} characters: "
+                f"{link!r:.80}"
+            )
+        headers["click"] = checked
     return {name: value for name, value in headers.items() if value}
 
 
@@ -140,9 +158,7 @@ async def send_all(
     room: "Room",
     messages: AsyncIterator[bytes],
     diagnose: Callable[[], Awaitable[str]],
-    attachment: "Blob | None" = None,
-    headers: dict[str, str] | None = None,
-    reply_to: str | None = None,
+    **options: "Unpack[SendOptions]",
 ) -> "tuple[int, Receipt | None]":
     """Send messages in order, stopping at the first failure.
 
@@ -150,9 +166,7 @@ async def send_all(
         room: The destination.
         messages: The payloads.
         diagnose: Returns the reason to print when sending stalls.
-        attachment: A file to attach to each message.
-        headers: The headers of each message.
-        reply_to: The id of the message that each one replies to.
+        **options: The options of each message.
 
     Returns:
         The number of stored messages and the receipt of the last one.
@@ -161,11 +175,7 @@ async def send_all(
     position: Receipt | None = None
     pending: deque[PublishFuture] = deque()
     changed = asyncio.Event()  # an asyncio.Queue would double the cost per message
-    publish = (
-        partial(room.send_nowait, attachment=attachment, headers=headers, reply_to=reply_to)
-        if attachment or headers or reply_to
-        else room.send_nowait
-    )
+    publish = partial(room.send_nowait, **options) if any(options.values()) else room.send_nowait
 
     async def publish_all() -> None:
         async for message in messages:

@@ -25,6 +25,7 @@ from unibus.cli.output import (
     text_or_base64,
     with_global_options,
 )
+from unibus.cli.rooms.terminal import print_columns
 from unibus.cli.users.invite import parse_time
 from unibus.errors import BusRestoredError, InvalidInputError
 
@@ -79,18 +80,16 @@ def command(
 ) -> None:
     """Verify and print the messages of ROOM as they arrive, until Ctrl-C.
 
-    On a terminal, or with --no-follow, it begins with the last 10 messages. Otherwise it prints only new ones.
-    Without --no-follow, it waits while the bus is unreachable.
+    On a terminal, or with --no-follow, it begins with the last 10 messages. Otherwise, and with --limit, it prints only
+    new ones. Without --no-follow, it waits while the bus is unreachable.
+
+    A terminal shows the time, priority and sender on the left, and what the sender wrote on the right. Set NO_COLOR to
+    turn off colours. A pipe gets one line per message.
 
     A message is marked if the device that sent it has been revoked since, because a thief may have written it.
     """
-    options = {"-n": last, "--since": since, "--durable": durable}
-    starts = [name for name, value in options.items() if value is not None]
-    if signals and (starts or no_follow):
-        raise click.UsageError(f"signals are not stored, so {'--no-follow' if no_follow else starts[0]} does not apply")
-    if last is not None and len(starts) > 1:
-        raise click.UsageError(f"-n cannot be combined with {starts[1]}")
-    if not starts and (no_follow or sys.stdout.isatty()):
+    _check_options(last, since, durable, limit, no_follow=no_follow, signals=signals)
+    if (last, since, durable, limit) == (None,) * 4 and (no_follow or sys.stdout.isatty()):
         last = DEFAULT_LAST
 
     async def print_messages() -> None:
@@ -128,6 +127,19 @@ def command(
                         return
 
     run(run_until_stdout_closes(print_messages))
+
+
+def _check_options(
+    last: int | None, since: str | None, durable: str | None, limit: int | None, *, no_follow: bool, signals: bool
+) -> None:
+    options = {"-n": last, "--since": since, "--durable": durable}
+    starts = [name for name, value in options.items() if value is not None]
+    if signals and (starts or no_follow):
+        raise click.UsageError(f"signals are not stored, so {'--no-follow' if no_follow else starts[0]} does not apply")
+    if last is not None and len(starts) > 1:
+        raise click.UsageError(f"-n cannot be combined with {starts[1]}")
+    if limit and no_follow and not starts:
+        raise click.UsageError(f"use -n {limit} for the last messages, or --since start --limit {limit} for the first")
 
 
 async def _open_room(cli: CliContext, stack: AsyncExitStack, name: str, *, wait: bool) -> "tuple[Room, bool]":
@@ -212,20 +224,27 @@ class _DeletionWatcher:
 def print_message(
     message: "Message | Signal", *, as_json: bool, with_position: bool = False, revoked: bool = False
 ) -> None:
-    """Print a message or signal as one line. `revoked` means that the device that signed it is revoked now."""
+    """Print a message or signal. `revoked` means that the device that signed it is revoked now."""
     position, content_type, reply_to, attachment, headers = (  # signals have none of these
         getattr(message, name, None) for name in ("position", "content_type", "reply_to", "attachment", "headers")
     )
     if not as_json:
+        from unibus.apps.notification import join, read_link, read_priority
+
+        headers = headers or {}
+        time = f"{position!s:<8}  " if with_position else ""
+        time += f"{local_time(message.sent_at.timestamp()):%H:%M:%S}"
+        sender = f"{message.handle} (revoked device)" if revoked else message.handle
+        title = headers.get("title", "")
         parts = [
-            headers and headers.get("title") and f"{headers['title']}:",
             message.text,
+            "" if headers.get("click", "") in message.text else read_link(headers),  # the gateway puts it in the text
             attachment and f"[file: {attachment.name}, {format_size(attachment.size)}]",
         ]
-        text = sanitize(" ".join(filter(None, parts)))
-        prefix = f"{position!s:<8}  " if with_position else ""
-        sender = f"{message.handle} (revoked device)" if revoked else message.handle
-        print_line(f"{prefix}{local_time(message.sent_at.timestamp()):%H:%M:%S}  {sender}  {text}")
+        if sys.stdout.isatty():
+            print_columns(time, read_priority(headers), sender, title, join(parts))
+        else:
+            print_line(f"{time}  {sender}  {sanitize(join([title and f'{title}:', *parts], ' '))}")
         return
     optional = {
         "id": getattr(message, "id", None),

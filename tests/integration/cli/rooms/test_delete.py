@@ -3,10 +3,12 @@
 import os
 import pty
 import subprocess
+from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
-from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, interrupt
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser, interrupt
 
 
 def test_delete_and_erase_later(ada: CliUser, room: str) -> None:
@@ -23,11 +25,47 @@ def test_delete_and_erase_later(ada: CliUser, room: str) -> None:
         interrupt(tail)
         ada.finish(tail)
     assert "ada  password\n" in output
-    assert "the ciphertext stays on the server, because its frame also holds 1 message" in output
+    assert "the ciphertext stays on the server, because it also holds 1 message" in output
     assert "has no message at" in ada.run_error("delete", room, position, "--yes")
     (kept,) = ada.run_json("tail", room, "--no-follow")
     result = ada.run_json("delete", room, position, "--whole-frame", "--yes")
     assert result == [{"room": room, "deleted": [kept["id"]], "remaining": 0}]
+
+
+def read_positions(user: CliUser, room: str) -> list[str]:
+    return [message["position"] for message in user.run_json("tail", room, "--no-follow")]
+
+
+@pytest.mark.system
+def test_all_positions_are_checked_first(ada: CliUser, room: str, add_user: Callable[[str], CliUser]) -> None:
+    bob = add_user("delete-bob")
+    ada.run_ok("room", "add", room, "delete-bob")
+    bob.run_ok("send", room, stdin=b"one\ntwo\n")
+    ada.run_ok("send", room, "three")
+    one, two, three = read_positions(ada, room)
+    for wrong, reason in (("x", "invalid position"), ("9999.0", "no message at 9999.0"), (three, "is from ada")):
+        assert reason in bob.run_error("delete", room, one, wrong, "--yes")
+    assert read_positions(ada, room) == [one, two, three]
+    (result,) = ada.run_json("delete", room, three, one, three, "--yes")
+    assert (len(result["deleted"]), result["remaining"]) == (2, 1)
+    assert read_positions(ada, room) == [two]
+
+
+@pytest.mark.system
+def test_failure_says_what_was_deleted(tmp_path: Path) -> None:
+    daemon = CliDaemon(tmp_path, "--record-quota-count=5")
+    try:
+        ada = CliUser(tmp_path / "ada", daemon.url)
+        ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
+        ada.run_ok("room", "create", "ops")
+        ada.run_ok("send", "ops", stdin=b"secret\n" * 9)
+        positions = read_positions(ada, "ops")
+        result = ada.run("delete", "ops", *positions, "--yes")
+        kept = read_positions(ada, "ops")
+    finally:
+        daemon.stop()
+    assert result.status == 1
+    assert f"deleted: {' '.join(positions[: -len(kept)])}; still to delete: {' '.join(kept)}\n" in result.err
 
 
 @pytest.mark.system

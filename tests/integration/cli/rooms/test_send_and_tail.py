@@ -247,6 +247,15 @@ def test_alert_options(ada: CliUser, room: str) -> None:
     assert (message["text"], message["headers"]) == ("disk full", {"title": "Größe", "priority": "5", "tags": "a,b"})
 
 
+def test_markdown_and_link(ada: CliUser, room: str) -> None:
+    assert "--link needs an http" in ada.run_error("send", room, "--link", "javascript:alert(1)", "x", status=2)
+    ada.run_ok("send", room, "--link", "https://ci.example/42", "--markdown", "- **red**")
+    (message,) = ada.run_json("tail", room, "--no-follow")
+    assert (message["text"], message["content_type"]) == ("- **red**", "text/markdown")
+    assert message["headers"] == {"click": "https://ci.example/42"}
+    assert ada.run_ok("tail", room, "--no-follow").endswith("  ada  - **red** https://ci.example/42\n")
+
+
 def test_send_reply(ada: CliUser, room: str) -> None:
     (question,) = ada.run_json("send", room, "may I?")
     assert "needs a message id" in ada.run_error("send", room, "--reply-to", question["position"], "yes", status=2)

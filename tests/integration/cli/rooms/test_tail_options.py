@@ -3,6 +3,7 @@
 import os
 import pty
 
+import click
 import pytest
 
 from tests.support.cli import CliUser
@@ -18,6 +19,8 @@ def test_starting_points(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin="\n".join(LINES).encode())
     assert read_texts(ada, room) == LINES[-10:]
     assert read_texts(ada, room, "-n", "3") == LINES[-3:]
+    assert read_texts(ada, room, "--since", "start", "--limit", "3") == LINES[:3]
+    assert "use -n 3 for the last" in ada.run_error("tail", room, "--no-follow", "--limit", "3", status=2)
     assert read_texts(ada, room, "--since", "1h") == LINES
     assert read_texts(ada, room, "--since", "2200-01-31") == []
 
@@ -25,16 +28,17 @@ def test_starting_points(ada: CliUser, room: str) -> None:
 def test_terminal_shows_last_ten_and_follows(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin="\n".join(LINES).encode())
     controller, terminal = pty.openpty()
-    process = ada.start("tail", room, "--limit", "11", stdout=terminal)
+    process = ada.start("tail", room, stdout=terminal)
     os.close(terminal)
     with os.fdopen(controller) as screen:
         try:
-            texts = (line.split()[-1] for line in screen if " ada " in line)
+            texts = (line.split()[-1] for line in map(click.unstyle, screen) if " ada " in line)
             assert [next(texts) for _ in range(10)] == LINES[-10:]
             ada.run_ok("send", room, "live")
             assert next(texts) == "live"
         finally:
-            assert ada.finish(process).status == 0
+            process.kill()
+            ada.finish(process)
 
 
 @pytest.mark.system

@@ -76,6 +76,8 @@ class RoomHandler(logging.Handler):
             if self._thread is None or self._thread.closed:  # `dictConfig` closes handlers that stay in use
                 self._thread = copy_context().run(self._start)
             self._thread.call_soon(self._wake.set)
+        except InvalidInputError as error:  # no thread can be started here
+            self._print(error.message)
         except Exception:  # noqa: BLE001 - logging must not raise
             self.handleError(record)
 

@@ -2,13 +2,14 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-EXAMPLES = sorted((Path(__file__).parents[2] / "examples").glob("*.py"))
+EXAMPLES = Path(__file__).parents[2] / "examples"
 PROGRAM = """\
 from typing import assert_type
 
@@ -37,9 +38,8 @@ unibus.Mesage  # wrong
 def test_only_the_mistakes_are_reported(checker: str, tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(PROGRAM)
     (tmp_path / "pyrightconfig.json").write_text('{"typeCheckingMode": "standard"}')
-    for example in EXAMPLES:
-        (tmp_path / example.name).write_text(example.read_text())
-    options = ["--strict"] if checker == "mypy" else ["--pythonpath", sys.executable]
+    shutil.copytree(EXAMPLES, tmp_path / "examples")
+    options = ["--strict", "--explicit-package-bases"] if checker == "mypy" else ["--pythonpath", sys.executable]
     command = [sys.executable, "-m", checker, *options, "."]
     environment = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}  # no check for updates
     output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False).stdout

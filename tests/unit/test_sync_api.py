@@ -65,6 +65,9 @@ def test_members_and_signatures_match(original: Any, blocking: Any) -> None:
         if result.startswith("Generator"):
             assert actual.pop("timeout")[1] is None, label
             assert not hasattr(copy, "__wrapped__"), label
+        if hasattr(copy, "__wrapped__") and any(re.search(rf"\b{cls.__name__}\b", result) for cls, _ in PAIRS):
+            convert = inspect.getclosurevars(copy).nonlocals["convert"]
+            assert not convert.__qualname__.startswith("_blocking"), f"{label} returns an asyncio object"
         if label == "Queue.work":
             del actual["options"]
             for option, annotation in sync.WorkOptions.__annotations__.items():

@@ -42,6 +42,8 @@ class LoopThread:
     def __init__(self) -> None:
         if sys.is_finalizing():  # a new thread would never run
             raise InvalidInputError("cannot connect while Python shuts down: use atexit instead of __del__")
+        if _is_uwsgi_master():  # it forks without the GIL, so a worker hangs if another thread held that
+            raise InvalidInputError("cannot connect in uWSGI's master: connect in each worker, or set lazy-apps")
         _install_record_factory()
         self.stack = AsyncExitStack()
         self._pid = os.getpid()
@@ -192,6 +194,11 @@ class Executor(ThreadPoolExecutor):
         except RuntimeError:  # Python 3.12 starts no thread at exit
             call()
         return future
+
+
+def _is_uwsgi_master() -> bool:
+    uwsgi = sys.modules.get("uwsgi")
+    return uwsgi is not None and uwsgi.worker_id() == 0 and uwsgi.masterpid() in {0, os.getpid()}
 
 
 def _current_owner() -> LoopThread | None:

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import logging
-import logging.config
 import os
 import pickle
 import subprocess
@@ -13,6 +12,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -129,6 +129,12 @@ async def test_an_asyncio_client_refuses_another_loop(bus: TemporaryBus, room: s
 def test_connect_needs_asyncio(bus: TemporaryBus) -> None:
     with pytest.raises(InvalidInputError, match="with trio"):
         unibus.connect(profile=bus.profile("alice")).__aenter__().send(None)
+
+
+def test_no_thread_starts_in_the_master_of_uwsgi(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(worker_id=lambda: 0, masterpid=os.getpid))
+    with pytest.raises(InvalidInputError, match="lazy-apps"):
+        sync.connect()
 
 
 async def test_bot_run_refuses_a_running_loop() -> None:

@@ -38,4 +38,4 @@ async def test_saved_position_does_not_hide_later_messages(tmp_path: Path) -> No
             reports: list[RejectedFrame] = []
             messages = room.messages(positions[-1], follow=False, on_rejected=reports.append)
             assert [message.text async for message in messages] == list("xyz")
-            assert {type(report.error) for report in reports} == {FrameMissingError}
+            assert {report.error.code for report in reports} == {FrameMissingError.code}

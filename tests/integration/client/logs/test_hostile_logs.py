@@ -111,7 +111,7 @@ async def test_room_rewritten_between_runs(
         with pytest.raises(UnibusError) as exc_info:
             await client.rooms()
         # the directory head in a record may reveal the fork first
-        assert type(exc_info.value) in {attack.error, LogForkedError}
+        assert exc_info.value.code in {attack.error.code, LogForkedError.code}
         assert context_of(client).replica.rooms == {}
     assert TrustStore(state).heads[f"room/{room_id}"] == world.rooms[room_id].head
 
@@ -169,7 +169,7 @@ async def test_substituted_directory_is_rejected(server: FakeControlPlane, world
     server.world = World("mallory", seed="elsewhere")
     server.world.append(server.world.sign_add_user("bob", BOB, by="mallory"))
     error = await expect_connect_error(server.url, world.bus, None)
-    assert type(error) is LogForkedError
+    assert isinstance(error, LogForkedError)
     assert "does not start with the first record" in error.message
 
 

@@ -30,7 +30,7 @@ from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.client._reading.reader import RoomReader
 from unibus.client._reading.validator import IDLE_GRACE_PERIOD
 from unibus.client.messages import START
-from unibus.errors import FrameMissingError, NotFoundError, UnibusError, VerificationError
+from unibus.errors import BusRestoredError, FrameMissingError, NotFoundError, UnibusError, VerificationError
 from unibus.model.bodies import RoomRetention
 
 DENIED = {"error": {"code": "not-found", "message": "no such room, or you are not a member"}}
@@ -327,7 +327,7 @@ async def test_faked_rollback_does_not_repeat_messages(
     assert await read() == (["m0", "m1"], [])
     old_frames, broker.frames = broker.frames, [(3, *build_frame(world, room_id, "mallory", "new", delay=1))]
     broker.build_reply = lambda _: {"after": 2, "stored_at": 1}
-    assert await read() == (["new"], [FrameMissingError])
+    assert await read() == (["new"], [BusRestoredError])
     broker.frames, broker.build_reply = old_frames, lambda request: {"after": request["after"]}
     assert await read() == ([], [FrameReplayedError] * 2)
 

@@ -18,7 +18,7 @@ from unibus import Position, RejectedFrame, Room
 from unibus._errors import BrokerUnavailableError, DataDamagedError
 from unibus.client._config.identity_file import save_identity
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import FrameMissingError
+from unibus.errors import BusRestoredError, FrameMissingError
 from unibus.server.backup.restore import restore
 from unibus.server.daemon.node import open_node
 
@@ -82,7 +82,7 @@ async def test_readers_continue_after_a_restore(server: RestartableNode, tmp_pat
         new = await send(room, "xyz")
         assert await follower.wait_for(7) == list("abcdxyz")
         assert follower.positions == old + new == sorted(old + new)
-        assert [type(report.error) for report in follower.rejected] == [FrameMissingError]
+        assert [type(report.error) for report in follower.rejected] == [BusRestoredError]
         assert [await read(room, since) for since in old] == [("bxyz", 1), *[("xyz", 1)] * 3]
         assert await read(room, new[0]) == ("yz", 0)
     cli = CliUser(tmp_path / "home", server.endpoint.url)

@@ -27,7 +27,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.session import Session
 from unibus.client._config.identity_file import save_identity
-from unibus.errors import FrameMissingError, UnknownUserError
+from unibus.errors import BusRestoredError, UnknownUserError
 from unibus.profiles import RolledBackLog, accept_rollback
 
 pytestmark = pytest.mark.system
@@ -151,7 +151,7 @@ async def test_all_readers_get_all_messages_after_a_snapshot(bus: Scenario, capl
         await bus.restore_snapshot()
         new = await bus.send(range(8, 23))
         await wait_until(lambda: running == reader.texts == old + new)
-        assert [type(report.error) for report in reader.rejected] == [FrameMissingError]
+        assert [type(report.error) for report in reader.rejected] == [BusRestoredError]
     for name in ("stopped", "idle"):
         caplog.clear()
         async with bus.run_bot(name) as texts:
@@ -176,7 +176,7 @@ async def test_reused_positions_are_not_mistaken_for_replays(bus: Scenario) -> N
             await asyncio.sleep(0.05)
         await first.wait_for(1)
         await second.wait_for(1)
-        assert {type(report.error) for report in first.rejected + second.rejected} <= {FrameMissingError}
+        assert {report.error.code for report in first.rejected + second.rejected} <= {"frame-missing"}
 
 
 async def test_running_programs_continue_after_acceptance(bus: Scenario, caplog: pytest.LogCaptureFixture) -> None:

@@ -101,8 +101,8 @@ class UnknownUserError(AccessError):
 
     code, title = "unknown-user", "Unknown User"
     _default_message = (
-        "this identity is not an active user of the bus; ask an admin to add it, "
-        "or if only this device was revoked, run `unibus recovery use` or link it again"
+        "this identity is unknown to the bus or was revoked: with an invite from an admin, run unibus join TOKEN; "
+        "if only this device was revoked, link it again from another one, or run unibus recovery use"
     )
 
 

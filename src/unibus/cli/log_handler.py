@@ -17,7 +17,7 @@ class _FirstWaitHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         """Print the first record, then uninstall this handler."""
         logging.getLogger(record.name).removeHandler(self)
-        print_note(f"waiting: {sanitize(record.getMessage())}")
+        print_note(with_global_options(f"waiting: {sanitize(record.getMessage())}"))
 
 
 def _is_first_report(record: logging.LogRecord) -> bool:

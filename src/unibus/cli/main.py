@@ -96,11 +96,7 @@ class LazyGroup(click.Group):
         except UnknownUserError as error:
             if ctx.obj.is_enrolling:  # the command knows the cause
                 raise
-            advice = with_global_options(
-                "a new user gives the output of unibus identity show --card to an admin; "
-                "on a revoked device, link it again from another one, or run unibus recovery use"
-            )
-            raise UnknownUserError(f"this identity is unknown to the bus or was revoked: {advice}") from error
+            raise UnknownUserError(with_global_options(UnknownUserError().message)) from error
         except UnibusError as error:
             raise type(error)(with_global_options(error.message)) from error
 

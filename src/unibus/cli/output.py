@@ -68,7 +68,8 @@ def repeat_in_advice(*commands: str) -> Callable[[click.Context, click.Parameter
 def with_global_options(text: str) -> str:
     """Insert the current global options, and those marked by `repeat_in_advice`, into each `unibus COMMAND` in `text`.
 
-    Without them, a suggested command would use a different node, identity or cluster.
+    Without them, a suggested command would use a different node, identity or cluster. A command for another person
+    or machine, which is written as "ask an admin to run unibus COMMAND", is left alone.
     """
     context = click.get_current_context(silent=True)
     if context is None:  # asyncio may log after the command has returned
@@ -82,7 +83,7 @@ def with_global_options(text: str) -> str:
         if root.get_parameter_source(name) is ParameterSource.COMMANDLINE and value is not True
     )
     commands = "|".join(root.command.list_commands(root)) if isinstance(root.command, click.Group) else ""
-    return re.sub(rf"\bunibus (?=(?:{commands})\b)", lambda match: match[0] + options, text)
+    return re.sub(rf"(?<!to run )(?<!to run `)\bunibus (?=(?:{commands})\b)", lambda match: match[0] + options, text)
 
 
 def local_time(timestamp: float) -> datetime:

@@ -11,7 +11,7 @@ import click
 
 from unibus._errors import StartupError
 from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples, print_note
+from unibus.cli.output import examples, print_note, with_global_options
 
 _IN_FOREGROUND = "unibus is running at this private link (Ctrl-C stops it):"
 _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops it):"
@@ -102,7 +102,7 @@ def _announce(cli: CliContext, link: str, redirect_directory: Path | None, *, fo
     """Print the link, and open it if there is a private directory for the redirect."""
     from unibus.apps.ui.server import write_redirect
 
-    cli.print_result({"url": link}, _IN_FOREGROUND if foreground else _IN_BACKGROUND, f"  {link}")
+    cli.print_result({"url": link}, _IN_FOREGROUND if foreground else with_global_options(_IN_BACKGROUND), f"  {link}")
     if redirect_directory is not None:
         # In a thread, because some browsers block until they exit.
         page = write_redirect(link, redirect_directory)

@@ -10,7 +10,7 @@ from pathlib import Path
 from unibus._errors import WrongBusError
 from unibus.client._admin.admin import Admin
 from unibus.client._config.identity_file import load_identity
-from unibus.client._config.profiles import Profile, resolve_profile
+from unibus.client._config.profiles import Profile, note_options, resolve_profile
 from unibus.client._context import ClientContext
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import claimed_bus_id, uninitialized_node_error
@@ -284,17 +284,22 @@ async def connect(
     """
     if not isinstance(identity, IdentityKeys | Path | str | None):
         raise InvalidInputError(f"identity must be an Identity or a path, not {type(identity).__name__}")
+    given = {"profile": profile, "url": url, "identity": identity, "state": state, "ca": ca, "client_cert": client_cert}
     if url is None or profile is not None or not isinstance(identity, IdentityKeys):
-        path = None if isinstance(identity, IdentityKeys) else identity
-        settings = resolve_profile(profile, url=url, identity=path, state=state)
+        settings = resolve_profile(
+            profile, url=url, identity=None if isinstance(identity, IdentityKeys) else identity, state=state
+        )
         url, bus = settings.url, bus or settings.bus
         if tls is None:
             ca, client_cert = ca or settings.ca, client_cert or settings.client_cert
         if not isinstance(identity, IdentityKeys):
-            identity, state = load_identity(settings.identity), settings.state_path
+            with note_options(given):
+                identity, state = load_identity(settings.identity), settings.state_path
     api = ControlApi(url, identity.signing, time.time, timeout, resolve_tls_context(tls, ca, client_cert))
     await api.open()
-    try:
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(api.close)
+        stack.enter_context(note_options(given))
         trust_store = TrustStore(state)
         api.nodes.restore_peers(trust_store.peers)
         expected_id = bus or trust_store.bus
@@ -330,8 +335,6 @@ async def connect(
                 await asyncio.shield(close_task)
             finally:
                 await close_task  # finish even if the caller is cancelled
-    finally:
-        await api.close()
 
 
 async def _close(context: ClientContext, sessions: dict[str, RoomSession]) -> None:

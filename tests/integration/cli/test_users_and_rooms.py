@@ -37,8 +37,8 @@ def test_add_and_list_user(ada: CliUser, outsider: CliUser) -> None:
 def test_unknown_user_gets_instructions(outsider: CliUser) -> None:
     outsider.run_ok("identity", "new")
     assert outsider.run_error("room", "list") == (
-        "this identity is unknown to the bus or was revoked: a new user gives the output of unibus identity "
-        "show --card to an admin; on a revoked device, link it again from another one, or run unibus recovery use"
+        "this identity is unknown to the bus or was revoked: with an invite from an admin, run unibus join TOKEN; "
+        "if only this device was revoked, link it again from another one, or run unibus recovery use"
     )
 
 

@@ -162,7 +162,8 @@ async def _enroll(
         raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
     if expected is None and client.find_user(client.user_id).role != "admin":
         raise ForbiddenError(
-            f"only an admin can create the gateway's user: ask for an invite, and run unibus --profile {name} join"
+            f"only an admin can create the gateway's user: "
+            f"ask for an invite, and run unibus --profile {name} join TOKEN"
         )
     found: dict[str, Room | None] = {}
     for room in rooms:

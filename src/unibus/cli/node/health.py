@@ -53,7 +53,7 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
         yield "", reason
     yield "node", f"{health.node}, version {health.full_version}, up for {format_duration(health.uptime_seconds)}"
     if not health.initialized:
-        yield "users", with_global_options("none yet: run unibus init to create the first admin")
+        yield "users", with_global_options("none yet: run unibus init HANDLE to create the first admin")
     durability_known = store.durable or store.engine != "kv" or broker.ready  # KV durability depends on the broker
     yield (
         "records",

@@ -77,7 +77,7 @@ async def _fetch_frames(client: "Client", room: str, wanted: "list[Position]", *
         if not chosen:
             raise NotFoundError(
                 f"nothing was deleted: {room} has no message at {position}, which may be deleted already; "
-                f"`unibus tail {shell_quote(room)} --positions` shows positions"
+                f"`unibus tail {shell_quote(room)} --no-follow --positions` shows positions"
             )
         try:
             check_may_delete(state_of(target), client.user_id, chosen[0].sender_id)

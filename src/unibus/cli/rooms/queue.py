@@ -90,7 +90,8 @@ def retry(
         group = target.queue(queue, workers=workers)
         failed = {job.message.position: job async for job in group.jobs() if job.state == "failed"}
         if unknown := wanted - failed.keys():
-            raise NotFoundError(f"queue {queue} has no failed job at {min(unknown)}: see `unibus queue show`")
+            show = f"unibus queue show {target.id} --queue {queue}" + "".join(f" --worker {name}" for name in workers)
+            raise NotFoundError(f"queue {queue} has no failed job at {min(unknown)}: see `{show}`")
         jobs = [job for position, job in failed.items() if everything or position in wanted]
         retried = await group.retry(*jobs)
         if left := len(jobs) - len(retried):

@@ -5,8 +5,9 @@ from typing import TYPE_CHECKING
 import click
 
 from unibus._facade import state_of
+from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, format_table, print_note, sanitize
+from unibus.cli.output import examples, format_table, print_note, sanitize, with_global_options
 from unibus.cli.rooms.invitations import accept, decline, invitations
 from unibus.cli.rooms.room_changes import (
     archive,
@@ -82,7 +83,7 @@ def list_rooms(cli: CliContext) -> None:
     rows = ([r.name, str(len(r.members)), state_of(r).history, str(_to_json(r)["state"]), r.id] for r in rooms)
     cli.print_table([_to_json(room) for room in rooms], ["name", "members", "history", "state", "id"], rows)
     if invited and not cli.json:
-        print_note(f"unanswered invitations: {invited} (see unibus room invitations)")
+        print_note(with_global_options(f"unanswered invitations: {invited} (see unibus room invitations)"))
 
 
 @command.command("show")
@@ -98,7 +99,7 @@ def show(cli: CliContext, room: str) -> None:
         try:
             return target, await target.topic()
         except VerificationError as error:  # the members are needed to repair the room
-            print_note(f"cannot read the topic: {sanitize(error.message)}")
+            print_note(f"cannot read the topic: {with_global_options(sanitize(error.message))}")
             return target, ""
 
     target, text = cli.run_in_room(room, fetch)
@@ -136,7 +137,7 @@ def add(cli: CliContext, room: str, handle: str, role: "RoomRole") -> None:
         return handle in target.invited or bool(target.invited.keys() - before.keys())  # it may be a public key
 
     if cli.run_in_room(room, run):
-        text = f"invited {handle} to {room} as {role}; they must accept with unibus room accept"
+        text = f"invited {handle} to {room} as {role}; ask them to run unibus room accept {shell_quote(room)}"
         cli.print_result({"room": room, "invited": handle, "role": role}, text)
     else:
         cli.print_result({"room": room, "added": handle, "role": role}, f"added {handle} to {room} as {role}")

@@ -19,10 +19,11 @@ from typing import TYPE_CHECKING, Unpack
 import click
 
 from unibus._facade import MESSAGE_ID
+from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
-from unibus.cli.output import examples, print_json, print_line, print_note, sanitize
+from unibus.cli.output import examples, print_json, print_line, print_note, sanitize, with_global_options
 from unibus.cli.text_arguments import TextCommand
 from unibus.cli.users.invite import parse_duration
 from unibus.errors import TooLargeError, UnibusError
@@ -85,7 +86,8 @@ def command(
     if whole and text:
         raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
     if reply_to is not None and not re.fullmatch(MESSAGE_ID, reply_to):
-        raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `unibus --json tail` shows ids")
+        tail = with_global_options(f"unibus tail {shell_quote(room)} --no-follow --json")
+        raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `{tail}` shows ids")
     options: SendOptions = {
         "headers": _alert_headers(title, priority, tags, link),
         "content_type": "text/markdown" if markdown else None,
@@ -233,7 +235,7 @@ async def _diagnose_stall(cli: CliContext, client: "Client") -> str:
     except UnibusError as error:
         return sanitize(error.message)
     if client.connection_error and health.broker.ready:
-        return f"{sanitize(client.connection_error)} (run unibus doctor)"
+        return with_global_options(f"{sanitize(client.connection_error)} (run unibus doctor)")
     return sanitize("; ".join(health.reasons)) or "the bus is not responding"
 
 

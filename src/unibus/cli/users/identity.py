@@ -1,9 +1,12 @@
 """`unibus identity`: create and inspect this device's identity."""
 
+import os
+
 import click
 
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
+from unibus.errors import KeyStoreError
 
 
 @click.group("identity")
@@ -34,6 +37,8 @@ def new(cli: CliContext) -> None:
 @pass_cli
 def show(cli: CliContext, field: str | None) -> None:
     """Show this device's public key, card or seed."""
+    if not os.path.lexists(cli.identity_path):
+        raise KeyStoreError(f"there is no identity at {cli.identity_path}: create one with unibus identity new")
     identity = cli.load_identity()
     if field == "card":
         cli.print_result({"card": identity.card()}, identity.card())

@@ -13,7 +13,7 @@ import click
 
 from unibus._facade import read_token, state_of
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, print_json, print_line, print_note, print_qr, sanitize
+from unibus.cli.output import examples, print_json, print_line, print_note, print_qr, sanitize, with_global_options
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.errors import ForbiddenError, InvalidInputError, UnibusError
 
@@ -134,7 +134,8 @@ async def _open_own_room(client: "Client", name: str) -> "Room":
 async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[Room]") -> bool:
     """Add whoever uses the invite to `rooms`, and return whether all additions succeeded."""
     close_stdout()
-    print_note("waiting for the join; if you stop this, the invite stays valid and you can use unibus room add later")
+    later = with_global_options("unibus room add ROOM HANDLE")
+    print_note(f"waiting for the join; if you stop this, the invite stays valid and you can use {later} later")
     user, succeeded = await client.admin.wait_for_join(token), True
     for room in rooms:
         try:

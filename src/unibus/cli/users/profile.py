@@ -53,12 +53,13 @@ def remove(cli: CliContext, name: str) -> None:
     epilog=examples("unibus profile save bob --identity bob.nk", "unibus profile save --url https://new:8470"),
 )
 @click.argument("name", required=False)
+@click.option("--no-ca", is_flag=True, help="Drop the saved CA, and trust the system's certificate authorities.")
 @pass_cli
-def save(cli: CliContext, name: str | None) -> None:
+def save(cli: CliContext, name: str | None, no_ca: bool) -> None:
     """Test the current settings and save them.
 
-    Use this after an admin has added your card, or when the bus has a new address. NAME defaults to the profile that
-    is in use.
+    Use this after an admin has added your card, or when the bus has a new address or CA. NAME defaults to the
+    profile that is in use.
     """
 
     async def get_bus_id(client: "unibus.Client") -> str:
@@ -68,8 +69,11 @@ def save(cli: CliContext, name: str | None) -> None:
     for saved in unibus.profiles.list_profiles():
         if saved.name == name and saved.identity.resolve() != cli.identity_path.resolve():
             raise unibus.errors.InvalidInputError(
-                f"profile {name} uses another identity: add --profile {name} to update it, or choose another name"
+                f"profile {name} uses another identity: choose another name, "
+                f"or to update it, pass --profile {name} without --identity"
             )
+    if no_ca:
+        cli.profile = replace(cli.profile, ca=None)
     profile = replace(cli.profile, name=name, bus=cli.run_with_client(get_bus_id))
     unibus.profiles.save_profile(profile)
     cli.print_result(profile.to_dict(), f"saved profile {name}")

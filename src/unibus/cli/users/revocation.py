@@ -122,5 +122,5 @@ def _remaining_steps(room: "AffectedRoom", read_only: str) -> list[str]:
     if room.status == "read-only":
         steps.append(read_only)
     if room.ownerless:
-        steps.append("no owner is left: a member can take over with unibus room role")
+        steps.append("no owner is left: a member can take over with unibus room role ROOM HANDLE owner")
     return steps

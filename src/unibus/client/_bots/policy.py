@@ -47,7 +47,8 @@ class AllowList:
         for entry in self.entries or ():
             if entry not in _ROLES and not directory.owner_of(entry) and not directory.reservation(entry):
                 raise InvalidInputError(
-                    f"allow names {entry!r}, who is not a user: correct it, or run unibus user invite --handle {entry}"
+                    f"allow names {entry!r}, who is not a user: "
+                    f"correct it, or ask an admin to run unibus user invite --handle {entry}"
                 )
 
 

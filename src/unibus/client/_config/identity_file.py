@@ -17,13 +17,18 @@ from unibus._util.versions import check_prefix
 from unibus.crypto.identity import SEED_FAMILY, IdentityKeys
 from unibus.errors import InvalidInputError, KeyStoreError
 
+NEW_IDENTITY_ADVICE = "for a new identity, repeat this with a new --profile NAME and without --identity"
+
 
 def load_identity(path: Path | str) -> IdentityKeys:
     """Read an identity file that only its owner can read, or raise `KeyStoreError`."""
     try:
         text = read_secret(Path(path), "the identity")[:256].decode("ascii", errors="replace").strip()
     except FileNotFoundError as error:
-        raise KeyStoreError(f"there is no identity at {path}: create one with unibus identity new") from error
+        raise KeyStoreError(
+            f"there is no identity at {path}: with an invite, run unibus join TOKEN; on a new bus, "
+            "unibus init HANDLE; after losing your devices, unibus recovery use --url URL"
+        ) from error
     except OSError as error:
         raise KeyStoreError(f"cannot read the identity {path}: {describe_os_error(error)}") from error
     check_prefix(f"the identity {path}", text, SEED_FAMILY)
@@ -49,9 +54,8 @@ def replace_identity(path: Path) -> IdentityKeys:
     try:
         path.rename(path.with_name(f"{path.name}.retired-{load_identity(path).device.nkey[:12]}"))
     except OSError as error:
-        raise KeyStoreError(
-            f"cannot replace the identity {path}: {describe_os_error(error)}; add --profile NAME to create another"
-        ) from error
+        reason = describe_os_error(error)
+        raise KeyStoreError(f"cannot replace the identity {path}: {reason}; {NEW_IDENTITY_ADVICE}") from error
     return new_identity(path)
 
 
@@ -64,7 +68,7 @@ def save_identity(identity: IdentityKeys, path: Path) -> None:
     try:
         write_private(path, identity.seed.encode() + b"\n")
     except FileExistsError as error:
-        raise KeyStoreError(f"an identity already exists at {path}; choose another path") from error
+        raise KeyStoreError(f"an identity already exists at {path}; name another file with --identity") from error
     except OSError as error:
         raise KeyStoreError(f"cannot write an identity to {path}: {describe_os_error(error)}") from error
 

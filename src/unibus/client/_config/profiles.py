@@ -5,8 +5,10 @@ Arguments override `UNIBUS_*` variables, which override the profile. No other cl
 
 import logging
 import os
+import re
 import ssl
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from functools import cache, partial
 from itertools import chain, count
@@ -24,7 +26,7 @@ from unibus.client._config.identity_file import state_path
 from unibus.client._http.nodes import NodePool, format_url, parse_urls
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UpgradeRequiredError
+from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UnibusError, UpgradeRequiredError
 from unibus.model.names import HANDLE
 
 DEFAULT_NAME = "default"
@@ -232,6 +234,19 @@ def draft_profile(name: str | None, **overrides: Unpack[ProfileSettings]) -> Pro
     names = chain([prefix], (f"{prefix}-{number}" for number in count(2)))
     taken = set(_saved_names()) - {profile.name for profile in list_profiles() if _same_files(draft, profile)}
     return replace(draft, name=next(name for name in names if name not in taken))
+
+
+@contextmanager
+def note_options(arguments: Mapping[str, object]) -> Iterator[None]:
+    """Add a note to an error that advises a command: the options that correspond to these arguments of `connect`."""
+    try:
+        yield
+    except UnibusError as error:
+        given = {name.replace("_", "-"): value for name, value in arguments.items() if isinstance(value, str | Path)}
+        if given and re.search(r"(?<!to) (run|see|with) `?unibus ", error.message):
+            options = " ".join(f"--{name} {files.shell_quote(value)}" for name, value in given.items())
+            error.add_note(f"To use this program's settings, add to the command: {options}")
+        raise
 
 
 def save_ca(profile: Profile, pem: str) -> Path:

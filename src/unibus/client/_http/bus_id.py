@@ -12,7 +12,7 @@ from unibus.model.records import read_record
 def claimed_bus_id(view: BusView) -> str:
     """Return the id that a node reports. Raises `NotFoundError` if its bus is not initialized."""
     if view.bus is None:
-        raise NotFoundError("this bus has no users yet; its operator must run `unibus init`")
+        raise NotFoundError("this bus has no users yet; its operator must run `unibus init HANDLE`")
     return view.bus
 
 

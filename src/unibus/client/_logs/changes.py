@@ -117,7 +117,7 @@ class RecordSigner:
     ) -> tuple[str, SignedChange]:
         """Return the id and first record of a new room. The salt is random by default."""
         if directory.bus is None:
-            raise ConstraintError("this bus has no users yet; its operator must run `unibus init`")
+            raise ConstraintError("this bus has no users yet; its operator must run `unibus init HANDLE`")
         salt, user = salt or b64u(self.random(16)), directory.user_of(self.identity.device)
         room = VerifiedRoom(directory.bus, room_id(directory.bus, user, salt, name))
         pair = {entry.user for entry in map(directory.owner_of, direct_handles(name)) if entry}

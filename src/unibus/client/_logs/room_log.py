@@ -65,7 +65,7 @@ class RoomLog:
             handle = "whoever added you" if sealer is None else self._replica.directory.handle_of(sealer)
             raise SealedKeyInvalidError(
                 f"cannot decrypt the key of room {state.name!r}: {handle} sealed an invalid key, or the server "
-                "replaced it; run `unibus room rotate`, and remove that member if it happens again"
+                f"replaced it; run `unibus room rotate {state.id}`, and remove that member if it happens again"
             ) from error
 
     async def append(self, body: Callable[[], StrictModel | None]) -> None:
@@ -140,8 +140,8 @@ class RoomLog:
             if automatic and isinstance(error, UserKeyUnreadableError):
                 raise UserKeyUnreadableError(
                     f"the key of room {self.name!r} was sealed to a user key that a revoked device withheld from you: "
-                    "wait until another member sends a message, or run `unibus room rotate`, which hides the "
-                    "earlier history from later members"
+                    f"wait until another member sends a message, or run `unibus room rotate {self.state.id}`, "
+                    "which hides the earlier history from later members"
                 ) from error
             # A member could seal an invalid key to the owner to avoid being removed, so continue with a random one. The
             # new epoch's link is then broken and later members cannot read the earlier history, so log the error.

@@ -134,7 +134,7 @@ async def _answer(context: ClientContext, room_id: str, body: RoomAccept | RoomL
         if context.user not in room.roles:
             return context.writer.signer().sign_room_record(room, context.directory, body)
         if isinstance(body, RoomLeave):
-            raise ConstraintError(f"you are already a member of {room.name!r}: use unibus room leave")
+            raise ConstraintError(f"you are already a member of {room.name!r}: use unibus room leave {room_id}")
         return None
 
     await context.writer.append(build, room_log(room_id), as_invitee=True)

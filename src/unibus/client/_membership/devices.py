@@ -197,7 +197,7 @@ class Devices:
         if self._entry in named:
             raise ConstraintError(
                 f"{self._entry.name} is this device, which would know the new key: "
-                "run this on another of your devices, or add one first with unibus device add"
+                "run this on another of your devices, or add one first with unibus device add NAME"
             )
         if both := [device.name for device in named if device in kept]:
             raise InvalidInputError(f"cannot both revoke and keep {', '.join(both)}")

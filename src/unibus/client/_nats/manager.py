@@ -172,7 +172,7 @@ class ConnectionManager:
             if not (self._may_write if write else self._may_subscribe)(room):
                 raise ForbiddenError(
                     f"you may not {'send to' if write else 'subscribe to'} room {room}: "
-                    "check your role with `unibus room show`"
+                    f"check your role with `unibus room show {room}`"
                 )
             self._connection.replacement_needed.set()
 

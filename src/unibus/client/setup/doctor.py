@@ -91,8 +91,7 @@ async def _run_checks(
         finally:
             await api.close()
     except UnknownUserError:
-        advice = "ask for an invite, link it from another of your devices, or if you have none, run unibus recovery use"
-        yield Check("identity", "fail", f"unknown to this bus, or revoked; {advice}")
+        yield Check("identity", "fail", UnknownUserError().message)
     except UnibusError as error:
         yield Check("identity", "fail", error.message)
     else:

@@ -12,7 +12,7 @@ from itertools import count
 from typing import Any, Unpack
 
 from unibus._errors import WrongBusError
-from unibus.client._config.identity_file import load_identity, new_identity, replace_identity
+from unibus.client._config.identity_file import NEW_IDENTITY_ADVICE, load_identity, new_identity, replace_identity
 from unibus.client._config.profiles import (
     Profile,
     ProfileSettings,
@@ -39,6 +39,7 @@ from unibus.crypto.invites import InviteToken, read_token
 from unibus.crypto.nkeys import SigningKey
 from unibus.crypto.recovery import read_recovery_code, recovery_identity
 from unibus.errors import (
+    ConstraintError,
     InvalidInputError,
     KeyStoreError,
     NotFoundError,
@@ -177,16 +178,21 @@ async def _redeem(
     invite_ca = () if profile.ca else token.ca
     tls = create_tls_context(b"".join(invite_ca), profile.client_cert) if invite_ca else profile.tls_context()
     identity = await asyncio.to_thread(_ensure_identity, profile, token.bus)
-    directory = await redeem_token(
-        token,
-        identity,
-        handle,
-        url=profile.url,
-        state=profile.state_path,
-        timeout=timeout,
-        tls=tls,
-        on_digits=on_digits,
-    )
+    try:
+        directory = await redeem_token(
+            token,
+            identity,
+            handle,
+            url=profile.url,
+            state=profile.state_path,
+            timeout=timeout,
+            tls=tls,
+            on_digits=on_digits,
+        )
+    except ConstraintError as error:
+        if error.message.startswith("this identity "):  # it has been on the bus; the token is still unused
+            raise ConstraintError(f"{error.message.partition(':')[0]}; {NEW_IDENTITY_ADVICE}") from error
+        raise
     user, profile = directory.user_of(identity.device), replace(profile, bus=token.bus)
     return await asyncio.to_thread(_save, profile, directory.handle_of(user), user, invite_ca, directory)
 
@@ -235,7 +241,7 @@ async def recover_profile(
                 if existing.user != user:
                     raise InvalidInputError(
                         f"{profile.identity} belongs to {directory.handle_of(existing.user)}, and the code to "
-                        f"{directory.handle_of(user)}: add --profile NAME"
+                        f"{directory.handle_of(user)}; {NEW_IDENTITY_ADVICE}"
                     )
                 require_new_name(directory, user, device)
                 identity = await asyncio.to_thread(replace_identity, profile.identity)
@@ -246,7 +252,7 @@ async def recover_profile(
             "it was replaced or is for another bus, or its user was revoked"
         ) from None
     except RollbackError as error:
-        advice = "if this device is newer than the restored backup, add --profile NAME"
+        advice = f"a device that is newer than the restored backup cannot continue: {NEW_IDENTITY_ADVICE}"
         raise type(error)(f"{error.message}; {advice}") from error
     result = await asyncio.to_thread(
         _save, replace(profile, bus=bus_id), revocation.handle, user, (), directory_of(client)
@@ -290,10 +296,7 @@ def _free_device_name(directory: DirectoryState, user: str) -> str:
 def _ensure_identity(profile: Profile, bus_id: str | None) -> IdentityKeys:
     identity = load_identity(profile.identity) if profile.identity.exists() else new_identity(profile.identity)
     if (pinned := profile.pinned_bus()) and pinned != bus_id:
-        raise WrongBusError(
-            f"this identity already belongs to bus {pinned[:12]}…; a second bus needs another identity: "
-            "add --profile NAME to create one"
-        )
+        raise WrongBusError(f"this identity already belongs to bus {pinned[:12]}…; {NEW_IDENTITY_ADVICE}")
     return identity
 
 

@@ -25,7 +25,7 @@ from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.invites import DecodedToken, InviteToken, read_token
-from unibus.errors import ConstraintError, InvalidInputError, UnibusError, UnknownUserError, VerificationError
+from unibus.errors import InvalidInputError, UnibusError, UnknownUserError, VerificationError
 from unibus.model.api.schemas import JoinView
 from unibus.model.directory.rules import DEVICE_INVITE_TTL
 from unibus.model.directory.state import DirectoryState
@@ -147,12 +147,11 @@ def _explain(error: UnibusError, token: DecodedToken) -> UnibusError:
     if token.user is None:
         advice = "someone else has used this invite; tell the person who invited you and ask for a new one"
         return InviteUsedError(advice) if isinstance(error, InviteUsedError) else error
+    again = "use your other device to run unibus device add NAME again"
     if isinstance(error, InviteUsedError):
-        return InviteUsedError(
-            "another machine has used this token: do not approve it, and run unibus device add again"
-        )
+        return InviteUsedError(f"another machine has used this token: do not approve it, and {again}")
     ending = "has expired" if isinstance(error, InviteExpiredError) else "was withdrawn"
-    return type(error)(f"this token {ending}: run unibus device add again on your other device")
+    return type(error)(f"this token {ending}: {again}")
 
 
 async def _link(
@@ -169,11 +168,8 @@ async def _link(
             raise InviteUsedError
         return view
 
-    try:
-        if (await retry_on_conflict(request)).linked:
-            return
-    except ConstraintError as error:  # the identity has been on the bus; the token is still unused
-        raise ConstraintError(f"{error.message}; add --profile NAME to link with a new one") from error
+    if (await retry_on_conflict(request)).linked:
+        return
     on_digits(card.digits)
     deadline = time.monotonic() + DEVICE_INVITE_TTL
     while not (await api.get_invite()).linked:

@@ -132,7 +132,7 @@ def check_lock(state: DirectoryState, record: Record, body: UserLock) -> None:
     if not state.is_admin(signer):
         raise ForbiddenError("only an admin can lock a user")
     if body.user == signer:
-        raise ConstraintError("you cannot lock yourself: use unibus device revoke")
+        raise ConstraintError("you cannot lock yourself: use unibus device revoke NAME")
     if not _remaining_keys(state, body.user, body.devices):
         raise ConstraintError(
             f"{handle} has no recovery code and could never return: keep a device, or run unibus user revoke {handle}"
@@ -140,7 +140,8 @@ def check_lock(state: DirectoryState, record: Record, body: UserLock) -> None:
     if state.is_admin(body.user) and state.recovery_key(body.user) is None:
         # Keeping only a device that no longer exists would revoke an admin without the signer's recovery key.
         raise ConstraintError(
-            f"{handle} is an admin without a recovery code: demote them first, or let them run unibus device revoke"
+            f"{handle} is an admin without a recovery code: "
+            "demote them first, or ask them to run unibus device revoke NAME"
         )
 
 

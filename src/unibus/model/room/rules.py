@@ -59,7 +59,8 @@ class RuleContext:
     def require_owner(self, action: str) -> None:
         """Raise `ForbiddenError` unless the signer is an owner."""
         if self.state.roles.get(self.signer) != "owner":
-            hint = "" if self.has_owner() else ", and none is left: become one with `unibus room role`"
+            take_over = f"unibus room role {self.state.id} {self.directory.handle_of(self.signer)} owner"
+            hint = "" if self.has_owner() else f", and none is left: become one with `{take_over}`"
             raise ForbiddenError(f"only an owner can {action}{hint}")
 
     def require_member(self, user: str) -> None:

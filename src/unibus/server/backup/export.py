@@ -182,7 +182,7 @@ class BackupService:
         """
         bus = self._cache.directory.bus
         if bus is None:
-            raise NotFoundError("this bus has no users yet: run `unibus init` first")
+            raise NotFoundError("this bus has no users yet: run `unibus init HANDLE` first")
         header = BackupHeader(bus=bus, at=int(self._clock()), node=self._node)
         try:
             # An earlier run may have failed to clean up.

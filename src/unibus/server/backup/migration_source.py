@@ -248,7 +248,8 @@ async def read_source(
         first = await store.entries(DIRECTORY, 0, 1)
         if not first:
             raise StartupError(
-                f"the bus in {data_dir} has no users yet: start a KV node on an empty directory and run `unibus init`"
+                f"the bus in {data_dir} has no users yet: "
+                "start a KV node on an empty directory and run `unibus init HANDLE`"
             )
         marker = read_marker(data_dir)  # no daemon has run since it was written
         header = BackupHeader(bus=b64u(digest(first[0].value)), at=marker.at if marker else int(clock()), node="")

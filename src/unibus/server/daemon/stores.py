@@ -12,6 +12,7 @@ from pathlib import Path
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import ConfigurationError, StartupError, StorageUnavailableError
+from unibus._util.files import shell_quote
 from unibus.server.backup.migration_marker import EMBEDDED, check_not_migrated, read_marker
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.daemon.config.options import Options
@@ -112,7 +113,7 @@ def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool, external: bo
         raise ConfigurationError(f"{data_dir} was converted to a KV store: use --store kv {server}")
     if store == "kv" and converted is None and (data_dir / STORE_FILE).exists():
         raise ConfigurationError(
-            f"{data_dir} contains a SQLite store: convert it with `unibus migrate-to-kv --from {data_dir}`"
+            f"{data_dir} contains a SQLite store: convert it with `unibus migrate-to-kv --from {shell_quote(data_dir)}`"
         )
     if store == "sqlite" and (data_dir / REPLICA_FILE).exists():
         raise ConfigurationError(f"{data_dir} contains a KV store: use --store kv or another --data-dir")
@@ -127,7 +128,8 @@ def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool, external: bo
     if in_cluster and (data_dir / KV_BUCKET_DIR).exists() and not was_clustered(data_dir):
         raise ConfigurationError(
             f"{data_dir} contains a standalone node's data, which nats-server cannot use in a cluster: "
-            "move it with `unibus migrate-to-kv --export`, and --import it into another --data-dir"
+            f"move it with `unibus migrate-to-kv --from {shell_quote(data_dir)} --export FILE`, "
+            "and --import it into another --data-dir"
         )
     if not in_cluster and was_clustered(data_dir):
         # A standalone nats-server does not load replicated streams and would create empty ones instead.

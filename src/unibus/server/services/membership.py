@@ -321,7 +321,7 @@ class MembershipService:
     async def _load_room_for(self, record: Record, room: str) -> VerifiedRoom:
         bus = self._cache.directory.bus
         if bus is None:
-            raise ConstraintError("this bus has no users yet: its operator must run `unibus init`")
+            raise ConstraintError("this bus has no users yet: its operator must run `unibus init HANDLE`")
         if not isinstance(record.body, RoomCreate):
             return await self._cache.room(room)
         # Anyone can compute a direct room's id, so a stranger's error must not depend on whether the room exists.

@@ -181,7 +181,7 @@ class StateCache:
             # Reached when another node's record removes a member before this node has loaded the directory.
             raise StorageUnavailableError(_STILL_LOADING)
         if self.directory.bus is None:
-            raise NotFoundError("this bus has no users yet: its operator must run `unibus init`")
+            raise NotFoundError("this bus has no users yet: its operator must run `unibus init HANDLE`")
         # One loader at a time, each resuming where the last was cancelled. A large room takes longer to load than the
         # login timeout, and after a restart all its members connect at once, so independent loads would never finish.
         async with self._load_locks.setdefault(room, asyncio.Lock()):

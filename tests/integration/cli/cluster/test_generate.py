@@ -1,5 +1,6 @@
 """Tests for `unibus cluster` and its wrapper scripts that need no remote hosts."""
 
+import shlex
 import shutil
 import socket
 import stat
@@ -57,7 +58,10 @@ def test_advice_keeps_the_directory_and_ssh_config(operator: CliUser) -> None:
     options = ("cluster", "--dir", "other one")
     operator.run_ok(*options, "certs")
     (operator.home / "other one/cluster/out/homer/server.crt").unlink()
-    assert operator.run_error(*options, "certs").endswith("run unibus cluster --dir 'other one' certs --renew")
+    advice = operator.run_error(*options, "certs").rpartition(": run unibus ")[2]
+    assert advice == "cluster --dir 'other one' certs --renew"
+    operator.run_ok(*shlex.split(advice))
+    operator.run_ok(*options, "certs")
 
     with click.Context(cluster_group) as group:
         cluster_group.parse_args(group, [*options[1:], "roll"])

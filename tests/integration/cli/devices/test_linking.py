@@ -75,7 +75,7 @@ def test_interrupted_or_killed_steps_can_be_repeated(machine: MachineFactory) ->
             assert line
         interrupt(adding)
         assert old.finish(adding).status == 130
-    assert "this token was withdrawn: run unibus device add again" in fail(new, *LINK, token)
+    assert "this token was withdrawn: use your other device to run unibus device add" in fail(new, *LINK, token)
 
     with waiting(old, "token", "device", "add", "laptop") as (_, token), waiting(new, "digits", *LINK, token):
         pass  # both are killed after the request
@@ -109,7 +109,7 @@ def test_expired_token(machine: MachineFactory, monkeypatch: pytest.MonkeyPatch)
 
     token = asyncio.run(invite())
     time.sleep(4)
-    assert "this token has expired: run unibus device add again" in fail(machine(), *LINK, token)
+    assert "this token has expired: use your other device to run unibus device add" in fail(machine(), *LINK, token)
 
 
 @pytest.mark.system
@@ -120,7 +120,7 @@ def test_revoked_machine_is_linked_again_as_advised(machine: MachineFactory) -> 
     new.run_ok("device", "revoke", "first")
     assert "link it again from another one" in old.run_error("whoami")
     with waiting(new, "token", "device", "add", "found") as (_, token):
-        assert "add --profile NAME" in fail(old, *LINK, token)
+        assert "a new --profile NAME" in fail(old, *LINK, token)
     link(new, old, "found", "--profile", "again")
     assert active_devices(old, "--profile", "again") == ["laptop", "found"]
     assert old.run_json("whoami")[0]["device"] == "found"

@@ -162,7 +162,7 @@ def test_recovering_another_user_keeps_this_machines_profile(machine: MachineFac
     ada.run_ok("profile", "save", "default")
     del ada.environment["UNIBUS_URL"]
     code = create_code(bob).encode()
-    assert fail(ada, "recovery", "use", stdin=code).endswith("add --profile NAME")
+    assert fail(ada, "recovery", "use", stdin=code).endswith("a new --profile NAME and without --identity")
     for options in (("--profile", "bob"), ("--identity", "other.nk")):
         succeed(ada, "recovery", "use", *options, stdin=code)
         assert [ada.run_json(*given, "whoami")[0]["handle"] for given in (options, ())] == [bob.handle, ada.handle]

@@ -69,8 +69,8 @@ def test_member_can_take_over_ownerless_room(ada: CliUser, add_user: UserFactory
     ada.run_ok("room", "accept", f"fay-{room}")
     ada.run_ok("user", "revoke", f"fay-{room}")
     output = ada.run_error("room", "archive", f"fay-{room}")
-    assert output == "only an owner can archive the room, and none is left: become one with `unibus room role`"
-    ada.run_ok("room", "role", f"fay-{room}", "ada", "owner")
+    assert output.startswith("only an owner can archive the room, and none is left: become one with `unibus room role ")
+    ada.run_ok(*output.split("`")[1].split()[1:])
     ada.run_ok("room", "archive", f"fay-{room}")
 
 

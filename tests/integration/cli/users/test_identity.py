@@ -46,7 +46,7 @@ def test_new_never_overwrites(cli_user: CliUser) -> None:
     cli_user.run_ok("identity", "new")
     before = cli_user.identity.read_bytes()
     output = cli_user.run_error("identity", "new")
-    assert output == f"an identity already exists at {cli_user.identity}; choose another path"
+    assert output == f"an identity already exists at {cli_user.identity}; name another file with --identity"
     assert cli_user.identity.read_bytes() == before
 
 

@@ -84,7 +84,7 @@ def test_rejects_invalid_token(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
 def test_uninitialized_bus_suggests_init(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
     eve = CliUser(tmp_path / "eve", fresh_daemon.url)
     eve.run_ok("identity", "new")
-    assert eve.run_error("room", "list") == "this bus has no users yet; its operator must run `unibus init`"
+    assert eve.run_error("room", "list") == "this bus has no users yet; its operator must run `unibus init HANDLE`"
 
 
 @pytest.mark.parametrize("handle", ["Ada", "аda", "", "-ada", "ada\x1b[31m", "a" * 33])

@@ -65,7 +65,7 @@ def test_invite_without_the_right_ca_saves_nothing(admin: CliUser, tmp_path: Pat
 def test_second_bus_needs_its_own_profile(admin: CliUser, ada: CliUser, tmp_path: Path) -> None:
     user, second = CliUser(tmp_path), invite(ada, "eve-at-work").text
     user.run_ok("join", invite(admin, "eve").text)
-    assert "add --profile NAME" in user.run_error("join", second)
+    assert "a new --profile NAME" in user.run_error("join", second)
     assert user.run_ok("join", second, "--profile", "work").endswith("unibus --profile work room list\n")
     assert whoami(user) == "eve"
     user.run_ok("profile", "use", "work")

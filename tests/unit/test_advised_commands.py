@@ -1,0 +1,179 @@
+"""Every command and option that src/ names exists, and every command that a message advises has a test."""
+
+import ast
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+import click
+
+from tests.support.paths import ROOT
+from unibus.cli.main import group
+from unibus.server.daemon.main import command as daemon
+
+SOURCE = ROOT / "src" / "unibus"
+FOLLOWED_BY = {
+    "test_no_identity_leads_to_join": ["join"],
+    "test_no_identity_leads_to_recovery": ["recovery new", "recovery use"],
+    "test_new_bus_moves_from_a_private_ca_to_a_public_one": ["init", "profile save"],
+    "test_wrong_names_lead_to_lists": [
+        *("blob list", "device list", "profile list", "queue show", "room list", "room show", "user list"),
+        *("send", "tail"),
+    ],
+    "test_invitation_to_a_room": ["room accept", "room invitations", "room leave"],
+    "test_reserved_handle": ["user invites", "user withdraw"],
+    "test_gateway_setup": ["gateway push list", "gateway token add", "gateway token list"],
+    "test_sqlite_node_is_converted_for_the_kv_store": ["migrate-to-kv"],
+    "test_suggested_command_keeps_identity_option": ["identity new"],
+    "test_advice_keeps_the_directory_and_ssh_config": ["cluster certs"],
+    "test_member_can_take_over_ownerless_room": ["room role"],
+    "test_commands_undo_a_go_between_and_retention": ["room remove", "room retention"],
+    "test_commands_restore_the_swapped_room": ["room add"],
+    # These type the command, instead of taking it from the message.
+    "test_copied_identity_file_is_reported_until_confirmed": ["device confirm", "recovery check"],
+    "test_delete_and_erase_later": ["delete"],
+    "test_dry_run_then_idempotent_install": ["cluster env"],
+    "test_revoked_machine_is_linked_again_as_advised": ["device link"],
+    "test_rollback_error_explains_recovery": ["rollback accept"],
+    "test_stolen_token_is_useless_and_withdrawn": ["device add"],
+    "test_tokens_send_as_the_gateways_own_user": ["gateway", "gateway init"],
+}
+"""Tests that provoke a message and run the commands that it advises."""
+NOT_FOLLOWED = {
+    "It only reports, and the remedy depends on the report.": [
+        *("cluster posture", "doctor", "health", "identity show", "verify"),
+    ],
+    "It needs several hosts. tests/system/deploy runs these operations from the runbook.": [
+        *("cluster bundle", "cluster remove", "cluster roll", "cluster scale", "cluster up"),
+    ],
+    "It is advised in a browser or another program, which knows neither the profile nor the arguments.": [
+        *("blob get", "gateway push add", "gateway token", "identity nats-seed", "signal", "ui", "user invite"),
+    ],
+    "It is another way to reach the goal, so the original action never succeeds.": ["blob put", "restore"],
+    "Its output has to be installed in another program. test_external_nats.py does that.": ["nats-config"],
+    "It needs a forged key. test_poisoned_keys.py rotates through the library.": ["room rotate"],
+    "It is one line of a review or of a rollback's list. Their tests compare its text.": [
+        *("device revoke", "room archive", "user revoke", "user role"),
+    ],
+}
+"""Why no test follows the other advised commands."""
+
+# Words that follow the product's name in a sentence.
+_PROSE = {"accepts", "and", "control", "errors", "exception", "is", "job", "manages", "modules", "needs", "never"}
+_PROSE |= {"notifications", "on", "private", "run", "source", "to", "wrote"}
+# Files that also name the options of other programs, or style variables.
+_FOREIGN_OPTIONS = re.compile(r"_util/age|deploy/(bundle|host_facts|pins|remote|workspace)|apps/ui/static/components")
+_OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*\*?")
+_INVOCATION = re.compile(
+    r"(?<![\w./-])(?<!newer )(?<!\b[Aa] )(?<![Tt]his )(?<![Tt]he )"  # not the product as a noun
+    r"unibus((?: --json| --[a-z-]+ \S+)*) ([a-z][^`<,;:()|&\"\n]*)"
+)
+_KEY_LABEL = re.compile(r"unibus [\w ]+ v\d")
+
+
+@dataclass(frozen=True)
+class Text:
+    """A string in a source file. It is not a message if it is a docstring or help."""
+
+    path: Path
+    value: str
+    is_message: bool
+
+
+def _python_texts(path: Path) -> Iterator[Text]:
+    def visit(node: ast.AST, *, is_message: bool) -> Iterator[Text]:
+        match node:
+            case ast.Constant(str(value)):
+                yield Text(path, value, is_message)
+                return
+            case ast.JoinedStr(parts):
+                words = (str(part.value) if isinstance(part, ast.Constant) else "VALUE" for part in parts)
+                yield Text(path, "".join(words), is_message)
+                node = ast.Tuple([part for part in parts if not isinstance(part, ast.Constant)])
+            case ast.Expr(ast.Constant()) | ast.keyword("help" | "epilog"):
+                is_message = False
+        for child in ast.iter_child_nodes(node):
+            yield from visit(child, is_message=is_message)
+
+    return visit(ast.parse(path.read_text()), is_message=True)
+
+
+@cache
+def texts() -> list[Text]:
+    python = (text for path in SOURCE.rglob("*.py") for text in _python_texts(path))
+    pages = (path for suffix in ("js", "html") for path in SOURCE.rglob(f"*.{suffix}") if "vendor" not in path.parts)
+    return [
+        *(text for text in python if not _KEY_LABEL.fullmatch(text.value)),
+        *(Text(path, re.sub(r"(?s)<style.*?</style>", "", path.read_text()), is_message=True) for path in pages),
+    ]
+
+
+@cache
+def command_tree() -> dict[str, click.Command]:
+    def walk(command: click.Command, *path: str) -> Iterator[tuple[str, click.Command]]:
+        yield " ".join(path), command
+        if isinstance(command, click.Group):
+            context = click.Context(command)
+            for name in command.list_commands(context):
+                subcommand = command.get_command(context, name)
+                assert subcommand is not None
+                yield from walk(subcommand, *path, name)
+
+    return dict(walk(group))
+
+
+def flags(*commands: click.Command) -> set[str]:
+    params = [param for command in commands for param in command.params]
+    return {"--help", *(flag for param in params for flag in (*param.opts, *param.secondary_opts))}
+
+
+def invocations(text: str) -> Iterator[tuple[str, set[str]]]:
+    """Yield each command in `text`, which may not exist, with those of its options that do not exist."""
+    tree = command_tree()
+    for global_options, rest in _INVOCATION.findall(text):
+        words = [word.rstrip(".?'") for word in re.split(r"\. | unibus ", rest)[0].split()]
+        if words[0] in _PROSE:
+            continue
+        name, accepted = words[0], flags(group)
+        for word in words[1:]:
+            parent = tree.get(name)
+            if not isinstance(parent, click.Group) or not word[:1].islower():
+                break
+            if parent.invoke_without_command and f"{name} {word}" not in tree:
+                break
+            name, accepted = f"{name} {word}", accepted | flags(parent)
+        accepted |= flags(tree[name]) if name in tree else set()
+        arguments = re.split(r" (?:or|and|with) ", " ".join(words))[0]
+        yield name, set(_OPTION.findall(f"{global_options} {arguments}")) - accepted
+
+
+def test_named_commands_exist_and_accept_their_options() -> None:
+    wrong = [
+        f"{text.path.relative_to(SOURCE)}: unibus {name} {' '.join(unknown)}"
+        for text in texts()
+        for name, unknown in invocations(text.value)
+        if unknown or name not in command_tree()
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_named_options_exist() -> None:
+    known = flags(daemon, *command_tree().values())
+    wrong = [
+        f"{path}: {option}"
+        for text in texts()
+        for option in _OPTION.findall(text.value)
+        if not _FOREIGN_OPTIONS.match(path := text.path.relative_to(SOURCE).as_posix())
+        and option not in known
+        and not (option.endswith(("*", "-")) and any(flag.startswith(option.rstrip("*")) for flag in known))
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_advised_commands_have_tests() -> None:
+    advised = {name for text in texts() if text.is_message for name, _ in invocations(text.value)}
+    assert advised == {name for names in (FOLLOWED_BY | NOT_FOLLOWED).values() for name in names}
+    tests = "".join(path.read_text() for path in (ROOT / "tests").rglob("test_*.py"))
+    assert [name for name in FOLLOWED_BY if f"def {name}(" not in tests] == []

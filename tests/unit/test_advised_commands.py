@@ -19,7 +19,7 @@ FOLLOWED_BY = {
     "test_no_identity_leads_to_recovery": ["recovery new", "recovery use"],
     "test_new_bus_moves_from_a_private_ca_to_a_public_one": ["init", "profile save"],
     "test_wrong_names_lead_to_lists": [
-        *("blob list", "device list", "profile list", "queue show", "room list", "room show", "user list"),
+        *("blob list", "device list", "profile list", "room list", "room show", "user list"),
         *("send", "tail"),
     ],
     "test_invitation_to_a_room": ["room accept", "room invitations", "room leave"],
@@ -28,6 +28,7 @@ FOLLOWED_BY = {
     "test_sqlite_node_is_converted_for_the_kv_store": ["migrate-to-kv"],
     "test_suggested_command_keeps_identity_option": ["identity new"],
     "test_advice_keeps_the_directory_and_ssh_config": ["cluster certs"],
+    "test_work_show_and_retry": ["queue show"],
     "test_member_can_take_over_ownerless_room": ["room role"],
     "test_commands_undo_a_go_between_and_retention": ["room remove", "room retention"],
     "test_commands_restore_the_swapped_room": ["room add"],

@@ -140,7 +140,6 @@ def test_wrong_names_lead_to_lists(person: PersonFactory) -> None:
     assert bob.handle in bob.follow(bob.fail("room", "remove", room, "ada"), "room show", ROOM=room)
     device = bob.follow(bob.fail("device", "confirm", "typo"), "device list").splitlines()[-1].split()[0]
     bob.succeed("device", "confirm", device)
-    bob.follow(bob.fail("queue", "retry", room, "999999.0", "--queue", "jobs"), "queue show")
     position = bob.follow(bob.fail("delete", room, "999999.0", "--yes"), "tail").split()[0]
     bob.follow(bob.fail("room", "create", "@ada"), "send", "hello", **{"@HANDLE": "@ada"})
     bob.succeed("delete", room, position, "--yes")
@@ -183,6 +182,7 @@ def test_gateway_setup(ada: CliUser, person: PersonFactory) -> None:
     again = bob.succeed("gateway", "init", "--room", "alerts", "--name", name)
     bob.follow(again, "gateway token add", NAME="cron", ROOM="alerts")
     bob.options = ("--profile", name)
+    bob.succeed("send", "alerts", "hello")
     bob.follow(bob.fail("gateway", "token", "revoke", "typo"), "gateway token list")
     bob.follow(bob.fail("gateway", "push", "revoke", "typo"), "gateway push list")
 

@@ -182,8 +182,11 @@ async def _enroll(
     if expected is None:
         await client.admin.add_user(name, identity.card())
     for target in opened.values():
-        if name not in target.members:
+        if name not in target.members | target.invited:
             await target.add(name)
+        if name in target.invited:  # only an admin adds users without their consent
+            async with unibus.connect(profile=profile) as gateway:
+                await gateway.accept(target.id)
     return profile, {room: target.id for room, target in opened.items()}
 
 

@@ -64,7 +64,9 @@ def test_work_show_and_retry(ada: CliUser, room: str) -> None:
         child = Path("/proc", (ada.home / "child").read_text().strip(), "cmdline")
         assert not child.exists() or not child.read_bytes()
         ada.write("fixed", "")
-        assert "no failed job at 1.9" in ada.run_error("queue", "retry", room, "--queue", "q", "1.9")
+        error = ada.run_error("queue", "retry", room, "--queue", "q", "1.9")
+        assert "no failed job at 1.9" in error
+        assert jobs[0]["position"] in ada.run_ok(*error.split("`")[1].split()[1:])
         assert ada.run_ok("queue", "retry", room, "--queue", "q", jobs[0]["position"]) == "retrying 1 job\n"
         wait_for_summary(ada, room, "0 waiting, 0 running, 2 failed")
     *sent, greeting, fixed = ada.run_json("tail", room, "--no-follow")

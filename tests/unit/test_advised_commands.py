@@ -20,8 +20,8 @@ FOLLOWED_BY = {
     "test_new_bus_moves_from_a_private_ca_to_a_public_one": ["init", "profile save"],
     "test_wrong_names_lead_to_lists": [
         *("blob list", "device list", "profile list", "room list", "room show", "user list"),
-        *("send", "tail"),
     ],
+    "test_direct_room_and_wrong_position": ["send", "tail"],
     "test_invitation_to_a_room": ["room accept", "room invitations", "room leave"],
     "test_reserved_handle": ["user invites", "user withdraw"],
     "test_gateway_setup": ["gateway push list", "gateway token add", "gateway token list"],

@@ -126,7 +126,6 @@ def test_wrong_names_lead_to_lists(person: PersonFactory) -> None:
     bob.succeed("profile", "save", "work")
     (bob.machine.identity.parent / "current-profile").unlink()
     bob.succeed("room", "create", room)
-    bob.succeed("send", room, "hello")
     bob.succeed("blob", "put", room, "-", "--name", "notes", stdin=b"text")
     for arguments, command, right in (
         (("room", "show", "typo"), "room list", room),
@@ -140,9 +139,14 @@ def test_wrong_names_lead_to_lists(person: PersonFactory) -> None:
     assert bob.handle in bob.follow(bob.fail("room", "remove", room, "ada"), "room show", ROOM=room)
     device = bob.follow(bob.fail("device", "confirm", "typo"), "device list").splitlines()[-1].split()[0]
     bob.succeed("device", "confirm", device)
-    position = bob.follow(bob.fail("delete", room, "999999.0", "--yes"), "tail").split()[0]
+
+
+@pytest.mark.system
+def test_direct_room_and_wrong_position(person: PersonFactory) -> None:
+    bob = person()
     bob.follow(bob.fail("room", "create", "@ada"), "send", "hello", **{"@HANDLE": "@ada"})
-    bob.succeed("delete", room, position, "--yes")
+    position = bob.follow(bob.fail("delete", "@ada", "1.9", "--yes"), "tail").split()[0]
+    bob.succeed("delete", "@ada", position, "--yes")
 
 
 @pytest.mark.system

@@ -162,7 +162,7 @@ async def _enroll(
         raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
     if expected is None and client.find_user(client.user_id).role != "admin":
         raise ForbiddenError(
-            f"only an admin can create the gateway's user: "
+            "only an admin can create the gateway's user: "
             f"ask for an invite, and run unibus --profile {name} join TOKEN"
         )
     found: dict[str, Room | None] = {}
@@ -182,12 +182,16 @@ async def _enroll(
     if expected is None:
         await client.admin.add_user(name, identity.card())
     for target in opened.values():
-        if name not in target.members | target.invited:
-            await target.add(name)
-        if name in target.invited:  # only an admin adds users without their consent
-            async with unibus.connect(profile=profile) as gateway:
-                await gateway.accept(target.id)
+        await _add_gateway(target, name, profile)
     return profile, {room: target.id for room, target in opened.items()}
+
+
+async def _add_gateway(room: "Room", handle: str, profile: "Profile") -> None:
+    if handle not in room.members | room.invited:
+        await room.add(handle)
+    if handle in room.invited:  # only an admin adds users without their consent
+        async with unibus.connect(profile=profile) as gateway:
+            await gateway.accept(room.id)
 
 
 @command.group("token")

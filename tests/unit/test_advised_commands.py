@@ -63,7 +63,7 @@ NOT_FOLLOWED = {
 
 # Words that follow the product's name in a sentence.
 _PROSE = {"accepts", "and", "control", "errors", "exception", "is", "job", "manages", "modules", "needs", "never"}
-_PROSE |= {"notifications", "on", "private", "run", "source", "to", "wrote"}
+_PROSE |= {"log", "notifications", "on", "private", "run", "source", "to", "wrote"}
 # Files that also name the options of other programs, or style variables.
 _FOREIGN_OPTIONS = re.compile(r"_util/age|deploy/(bundle|host_facts|pins|remote|workspace)|apps/ui/static/components")
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*\*?")

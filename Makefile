@@ -82,8 +82,9 @@ format: $(STAMP) ## apply the formatter and automatic lint fixes
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-docs: $(STAMP) ## regenerate the command line reference
+docs: $(STAMP) ## regenerate the references and the snapshot of the public API
 	$(BIN)/python -m scripts.cli_reference
+	$(BIN)/python -m scripts.public_api
 
 demo: $(RUNTIME) ## demo: three users, an encrypted room and a removal
 	@$(BIN)/unibus demo

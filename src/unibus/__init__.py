@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from unibus.client.bot import Bot as Bot
     from unibus.client.client import Client as Client
     from unibus.client.client import connect as connect
+    from unibus.client.messages import Attachable as Attachable
     from unibus.client.messages import Message as Message
     from unibus.client.messages import Payload as Payload
     from unibus.client.messages import Position as Position
@@ -56,7 +57,7 @@ else:
             "unibus.client._signals.rules": "Signal",
             "unibus.client.bot": "Bot",
             "unibus.client.client": "Client connect",
-            "unibus.client.messages": "Message Payload Position Receipt RejectedFrame SendOptions",
+            "unibus.client.messages": "Attachable Message Payload Position Receipt RejectedFrame SendOptions",
             "unibus.client.outages": "retry_outages",
             "unibus.client.room": "Room",
             "unibus.client.values": "Device Retention User",

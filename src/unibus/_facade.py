@@ -9,6 +9,7 @@ from unibus.client._internals import directory_of, state_of, suspect_recovery_ke
 if TYPE_CHECKING:
     from unibus.client._bots.chains import BotChains
     from unibus.client._config.identity_file import load_identity, new_identity
+    from unibus.client._config.profiles import known_node_urls, profile_to_json, tls_context_for
     from unibus.client._http.health import fetch_health
     from unibus.client._http.nodes import is_local, parse_urls
     from unibus.client.messages import START, StartPosition, parse_position
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from unibus.model.sizes import format_size, parse_size
     from unibus.model.subjects import inbox_prefix
 else:
-    _, __getattr__ = lazy_exports(
+    __all__, __getattr__ = lazy_exports(
         __name__,
         {
             "unibus.client._bots.chains": "BotChains",
@@ -36,6 +37,7 @@ else:
             "unibus.client.room": "idempotent_sender",
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.client._config.identity_file": "load_identity new_identity",
+            "unibus.client._config.profiles": "known_node_urls profile_to_json tls_context_for",
             "unibus.crypto.identity": "IdentityKeys",
             "unibus.crypto.invites": "DecodedToken read_token",
             "unibus.crypto.nkeys": "DeviceId",

@@ -8,19 +8,44 @@ from unibus.client._membership.revocation import AffectedRoom, Revocation
 from unibus.client.values import Invite
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.recovery import new_recovery_code
-from unibus.model.api.damage import DamageReport
+from unibus.model.api.damage import Damage, DamageReport
+from unibus.model.api.health import (
+    BlobStatus,
+    BrokerStatus,
+    ClusterStatus,
+    Health,
+    HeartbeatStatus,
+    NodeStatus,
+    RouteStatus,
+    StoreStatus,
+    StreamStatus,
+    TlsStatus,
+)
+from unibus.model.api.replicas import ReplicaStatus
 from unibus.model.api.schemas import AuditEntry
 
 __all__ = [
     "Admin",
     "AffectedRoom",
     "AuditEntry",
+    "BlobStatus",
+    "BrokerStatus",
     "Change",
+    "ClusterStatus",
+    "Damage",
     "DamageReport",
     "Devices",
+    "Health",
+    "HeartbeatStatus",
     "Invite",
     "InviteToken",
     "NodeHealth",
+    "NodeStatus",
+    "ReplicaStatus",
     "Revocation",
+    "RouteStatus",
+    "StoreStatus",
+    "StreamStatus",
+    "TlsStatus",
     "new_recovery_code",
 ]

@@ -1,21 +1,47 @@
-"""The exports of the `unibus` package."""
+"""The public modules, their snapshot and their reference."""
 
+import ast
+import re
+from importlib import import_module
+from pathlib import Path
+
+import griffe
 import pytest
+from scripts import public_api
 
 import unibus
 
 
-@pytest.mark.parametrize("name", vars(unibus)["__all__"])
-def test_export_is_available(name: str) -> None:
-    assert getattr(unibus, name) is not None
-    assert name in dir(unibus)
+def test_snapshot_is_current() -> None:
+    snapshot = public_api.SNAPSHOT.read_text("utf-8")
+    assert snapshot == public_api.render_snapshot(), "the public API has changed: if you meant that, run `make docs`"
 
 
-def test_unknown_name_raises_attribute_error() -> None:
-    with pytest.raises(AttributeError, match="no attribute 'disconnect'"):
-        _ = unibus.disconnect  # type: ignore[attr-defined]  # mypy reports this comment if it accepts any name
+def test_reference_is_current() -> None:
+    assert public_api.REFERENCE.read_text("utf-8") == public_api.render_reference(), "run `make docs`"
 
 
-def test_misspelled_option_is_a_type_error() -> None:
-    with pytest.raises(TypeError, match="identiy"):
-        unibus.Bot().run(identiy="x")  # type: ignore[call-arg]  # mypy reports this comment if it accepts any option
+def test_every_class_in_a_public_signature_is_exported() -> None:
+    assert [path for path, item in public_api.unexported_types().items() if isinstance(item, griffe.Class)] == []
+
+
+@pytest.mark.parametrize("name", ["unibus", "unibus._facade"])
+def test_lazy_exports_are_what_type_checkers_see(name: str) -> None:
+    module = import_module(name)
+    tree = ast.parse(Path(str(module.__file__)).read_text("utf-8"))
+    (block,) = (node for node in tree.body if isinstance(node, ast.If))
+    static = {item.name: node.module for node in block.body if isinstance(node, ast.ImportFrom) for item in node.names}
+    assert module.__all__ == sorted(static)
+    for export, source in static.items():
+        assert getattr(module, export) is getattr(import_module(str(source)), export)
+
+
+def test_unknown_name_is_an_error() -> None:
+    with pytest.raises(AttributeError, match="no attribute 'Mesage'"):
+        _ = unibus.Mesage  # type: ignore[attr-defined]  # mypy reports this comment if it accepts the name
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/how-to/python.md", "docs/reference/library-behaviour.md"])
+def test_guides_use_only_public_names(page: str) -> None:
+    used = set(re.findall(r"(?<![\w/.])unibus\.(\w+)", (public_api.ROOT / page).read_text("utf-8")))
+    assert used - {"bot", "client"} <= {*dir(unibus), "logging", "testing"}  # the first two are loggers

@@ -123,7 +123,7 @@ class CliContext:
     @property
     def tls(self) -> "ssl.SSLContext | None":
         """The TLS context for --ca and --client-cert, or None for the system defaults."""
-        return self.profile.tls_context()
+        return _facade.tls_context_for(self.profile)
 
     @asynccontextmanager
     async def connect(self, *, bot: bool = False) -> "AsyncIterator[Client]":
@@ -131,7 +131,7 @@ class CliContext:
         from unibus.cli.log_handler import enable_wait_notice
 
         enable_wait_notice()
-        timeout = timeout_for(",".join(self.profile.node_urls()))
+        timeout = timeout_for(",".join(_facade.known_node_urls(self.profile)))
         async with unibus.connect(
             profile=self.profile,
             on_first_contact=_report_first_contact,

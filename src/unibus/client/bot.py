@@ -86,7 +86,7 @@ class Bot:
         prefix: What commands start with.
         handler_timeout: Seconds until a handler is cancelled, or None for no limit.
         include_bots: Also handle messages from bots and AI agents; see `Message.bot`.
-        max_bot_depth: With `include_bots`, the length at which a chain of bot replies is cut off; see `BotChains`.
+        max_bot_depth: With `include_bots`, the length at which a chain of bot replies is cut off.
         include_own: Also handle this identity's own messages. Those that a bot sent need `include_bots` too.
         include_removed: Also handle messages whose sender is no longer in the room, or whose device was revoked since.
         queue: The name of a queue group, whose replicas share the messages and requests; see `Queue`. A handler that

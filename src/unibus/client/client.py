@@ -57,10 +57,10 @@ class Client:
         *,
         bot: bool = False,
     ) -> None:
-        self.id = context.bus_id
-        self.user_id = context.user
-        self.devices = Devices(context, ca)
-        self.admin = Admin(context, ca)
+        self.id: str = context.bus_id
+        self.user_id: str = context.user
+        self.devices: Devices = Devices(context, ca)
+        self.admin: Admin = Admin(context, ca)
         self._bot = bot
         self._send_timeout = send_timeout
         self._context = context

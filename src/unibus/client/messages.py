@@ -27,7 +27,7 @@ _MAX_PAYLOAD_DEPTH = 256  # generous, but well within Python's recursion limit
 
 
 class Position(NamedTuple):
-    """A sortable position in a room's history. Save it with `str` and restore it with `parse_position`.
+    """A sortable position in a room's history. Save it with `str`, which methods accept in its place.
 
     Attributes:
         sequence: The frame's stream sequence.
@@ -109,7 +109,7 @@ def to_bytes(data: str | bytes) -> bytes:
 
 
 class Attachable(Protocol):
-    """A `Blob`, or the `Attachment` of another message in the same room."""
+    """What can be attached: a `Blob`, or the `Attachment` of another message in the same room."""
 
     @property
     def id(self) -> str:
@@ -306,7 +306,7 @@ class Message:
 
     @property
     def bot_chain(self) -> str:
-        """The chain of bot messages that the sender says this continues, or else its own id; see `BotChains`."""
+        """The chain of bot messages that the sender says this continues, or else its own id."""
         return (self._block.bot_chain if self._block and self.bot else None) or self.id
 
     @property

@@ -62,7 +62,7 @@ class Room:
     """
 
     def __init__(self, context: ClientContext, session: RoomSession, *, bot: bool = False) -> None:
-        self.id = session.log.id
+        self.id: str = session.log.id
         self._bot = bot
         self._context = context
         self._session = session

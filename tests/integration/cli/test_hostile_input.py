@@ -17,6 +17,7 @@ from yarl import URL
 import unibus
 from tests.support.builders import identity
 from unibus.client._config.identity_file import save_identity
+from unibus.client._config.profiles import tls_context_for
 from unibus.client._http.nodes import endpoint_url, merge_nodes, shareable_nodes
 from unibus.client._http.proxy import proxy_for
 from unibus.client._nats.dialer import nats_addresses
@@ -62,7 +63,7 @@ def fail_lookup(host: str, *_: object, **_options: object) -> None:
 def load_settings() -> None:
     profile = unibus.profiles.resolve_profile()
     profile.pinned_bus()
-    profile.tls_context()
+    tls_context_for(profile)
     unibus.profiles.load_identity(profile.identity)
 
 

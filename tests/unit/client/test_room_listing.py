@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from unibus._errors import LogInvalidError, RoomMissingError
+from unibus._errors import LogInvalidError
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, list_rooms
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import NotFoundError
@@ -18,7 +18,7 @@ async def one_page(_after: str) -> RoomsPage:
     return RoomsPage(rooms=ROOMS, next=None)
 
 
-def raise_missing(error: RoomMissingError) -> None:
+def raise_missing(error: VerificationError) -> None:
     raise error
 
 

@@ -92,7 +92,7 @@ def _print_section(header: Sequence[str], rows: Sequence[Sequence[str]]) -> None
 
 
 def _label(log: "RolledBackLog") -> str:
-    return "the bus" if log.room is None else f"room {log.name or log.room}"
+    return "the bus" if log.room_id is None else f"room {log.name or log.room_id}"
 
 
 def _add_command(name: str) -> str:
@@ -104,14 +104,14 @@ def _add_command(name: str) -> str:
 def _repeat_command(log: "RolledBackLog", change: "UndoneChange") -> str:
     from unibus.model.directory.state import RECOVERY_NAME
 
-    if change.device == RECOVERY_NAME:
+    if change.device_name == RECOVERY_NAME:
         return f"unibus recovery new  # as {change.handle}, with the code that had been replaced"
-    if change.device is not None:
-        return f"unibus device revoke {change.device}  # as {change.handle}"
-    if log.room is None:
+    if change.device_name is not None:
+        return f"unibus device revoke {change.device_name}  # as {change.handle}"
+    if log.room_id is None:
         if change.previous_role is None:
             return f"unibus user revoke {change.handle}"
         return f"unibus user role {change.handle} {change.previous_role}"
     if change.previous_role is None:
-        return f"unibus room remove {log.room} {change.handle}"
-    return f"unibus room role {log.room} {change.handle} {change.previous_role}"
+        return f"unibus room remove {log.room_id} {change.handle}"
+    return f"unibus room role {log.room_id} {change.handle} {change.previous_role}"

@@ -5,6 +5,7 @@ from dataclasses import replace
 import click
 
 import unibus
+from unibus import _facade
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
@@ -24,7 +25,7 @@ def list_profiles(cli: CliContext) -> None:
     """List profiles and mark the current one."""
     profiles, current = unibus.profiles.list_profiles(), unibus.profiles.current_profile_name()
     cli.print_table(
-        ({**profile.to_dict(), "current": profile.name == current} for profile in profiles),
+        ({**_facade.profile_to_json(profile), "current": profile.name == current} for profile in profiles),
         ["", "name", "url", "identity"],
         (["*" if entry.name == current else "", entry.name, entry.url, str(entry.identity)] for entry in profiles),
     )
@@ -76,7 +77,7 @@ def save(cli: CliContext, name: str | None, no_ca: bool) -> None:
         cli.profile = replace(cli.profile, ca=None)
     profile = replace(cli.profile, name=name, bus=cli.run_with_client(get_bus_id))
     unibus.profiles.save_profile(profile)
-    cli.print_result(profile.to_dict(), f"saved profile {name}")
+    cli.print_result(_facade.profile_to_json(profile), f"saved profile {name}")
 
 
 def print_enrollment(
@@ -85,14 +86,14 @@ def print_enrollment(
     """Print a new profile, and the next commands with only the options that they still need. `extra` is for --json."""
     profile = enrollment.profile
     name = profile.name if enrollment.saved else None
-    fields = profile.to_dict()
-    implied = unibus.profiles.resolve_profile(name).to_dict() if name else {}
+    fields = _facade.profile_to_json(profile)
+    implied = _facade.profile_to_json(unibus.profiles.resolve_profile(name)) if name else {}
     options = {key: value for key, value in fields.items() if key not in {"name", "bus"} and value != implied.get(key)}
     if name != unibus.profiles.current_profile_name():
         options["profile"] = name
     prefix = "".join(f"--{key.replace('_', '-')} {shell_quote(value)} " for key, value in options.items() if value)
     cli.print_result(
-        {"user": enrollment.user, "handle": enrollment.handle, "profile": name}
+        {"user": enrollment.user_id, "handle": enrollment.handle, "profile": name}
         | {key: fields[key] for key in ("bus", "url", "identity")}
         | extra,
         headline,

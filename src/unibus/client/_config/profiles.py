@@ -83,19 +83,22 @@ class Profile:
         """Return the bus id in the state file, or None before the first connection."""
         return TrustStore(self.state_path).bus
 
-    def node_urls(self) -> list[str]:
-        """Return the nodes in `url`, followed by the others of their cluster that the state file remembers."""
-        nodes = NodePool(parse_urls(self.url))
-        nodes.restore_peers(TrustStore(self.state_path).peers)
-        return [format_url(node) for node in nodes]
 
-    def tls_context(self) -> ssl.SSLContext | None:
-        """Return a TLS context for `ca` and `client_cert`, or None if neither is set."""
-        return resolve_tls_context(None, self.ca, self.client_cert)
+def known_node_urls(profile: Profile) -> list[str]:
+    """Return the nodes in `url`, followed by the others of their cluster that the state file remembers."""
+    nodes = NodePool(parse_urls(profile.url))
+    nodes.restore_peers(TrustStore(profile.state_path).peers)
+    return [format_url(node) for node in nodes]
 
-    def to_dict(self) -> dict[str, str | None]:
-        """Return the fields as JSON values, with absolute paths."""
-        return {key: str(value.absolute()) if isinstance(value, Path) else value for key, value in asdict(self).items()}
+
+def tls_context_for(profile: Profile) -> ssl.SSLContext | None:
+    """Return a TLS context for `ca` and `client_cert`, or None if neither is set."""
+    return resolve_tls_context(None, profile.ca, profile.client_cert)
+
+
+def profile_to_json(profile: Profile) -> dict[str, str | None]:
+    """Return the fields as JSON values, with absolute paths."""
+    return {key: str(value.absolute()) if isinstance(value, Path) else value for key, value in asdict(profile).items()}
 
 
 def current_profile_name() -> str | None:
@@ -151,7 +154,7 @@ def save_profile(profile: Profile, *, select: bool = True) -> None:
         KeyStoreError: The file is invalid or cannot be written.
         UpgradeRequiredError: A newer unibus wrote the existing one.
     """
-    _FORMAT.save(_create_parents(_profile_path(profile.name)), profile.to_dict())
+    _FORMAT.save(_create_parents(_profile_path(profile.name)), profile_to_json(profile))
     if select and _selected_name() is None:
         use_profile(profile.name)
 

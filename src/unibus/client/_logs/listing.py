@@ -16,7 +16,7 @@ from unibus.model.api.schemas import RoomsPage
 from unibus.model.room import VerifiedRoom
 
 MAX_CONCURRENT_FETCHES = 8
-MissingRoomHandler = Callable[[RoomMissingError], None]
+MissingRoomHandler = Callable[[VerificationError], None]
 InvalidRoomHandler = Callable[[str, UnibusError], None]
 
 log = logging.getLogger("unibus.client")

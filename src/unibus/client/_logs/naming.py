@@ -8,7 +8,6 @@ import logging
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 
-from unibus._errors import RoomMissingError
 from unibus._util.tasks import for_each
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.invitations import fetch_invitations
@@ -126,5 +125,5 @@ def how_to_free_name(room_id: str) -> str:
     return f"free the name with unibus room leave {room_id} (its last owner must archive it first)"
 
 
-def _log_missing(error: RoomMissingError) -> None:
+def _log_missing(error: VerificationError) -> None:
     log.warning("%s (%s)", error.message, error.code)

@@ -66,7 +66,7 @@ class Queue:
         for handle in handles:
             if not context.directory.owner_of(handle):  # anyone who joins later could take it
                 raise InvalidInputError(f"the worker {handle!r} is not a user: correct it, or invite them first")
-        self.name = check_queue_name(name)
+        self.name: str = check_queue_name(name)
         self._context = context
         self._room = room
         self._room_log = session.log

@@ -23,6 +23,7 @@ from unibus.client._config.profiles import (
     resolve_profile,
     save_ca,
     save_profile,
+    tls_context_for,
     use_profile,
 )
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
@@ -61,14 +62,14 @@ class Enrollment:
     Attributes:
         profile: The settings to pass to `connect`.
         handle: The user's handle.
-        user: The user's id.
+        user_id: The user's id.
         saved: False if the profile could not be written, for example in a read-only container.
         revocation: After a recovery, the devices that were revoked. Pass them to `Devices.review`.
     """
 
     profile: Profile
     handle: str
-    user: str
+    user_id: str
     saved: bool
     revocation: Revocation | None = None
 
@@ -96,11 +97,11 @@ async def init_profile(
         The profile and the new user.
 
     Raises:
-        UnibusError: See `create_bus`.
+        AccessError: The token is wrong or already used.
     """
     check_handle(handle)
     profile = draft_profile(name, **settings)
-    identity, tls = await asyncio.to_thread(_ensure_identity, profile, None), profile.tls_context()
+    identity, tls = await asyncio.to_thread(_ensure_identity, profile, None), tls_context_for(profile)
     bus_id = await create_bus(profile.url, identity, token, handle, state=profile.state_path, timeout=timeout, tls=tls)
     return await asyncio.to_thread(_save, replace(profile, bus=bus_id), handle, identity.device.nkey)
 
@@ -128,7 +129,9 @@ async def join_profile(
         The profile and the new user.
 
     Raises:
-        UnibusError: See `join_bus`.
+        UnibusError: The invite is unknown, used, expired or withdrawn; see the error's `code`.
+        ConstraintError: The handle is taken, or the identity has been on the bus.
+        VerificationError: The directory is invalid.
     """
     return await _redeem(invite, handle, None, name, timeout, settings)
 
@@ -158,7 +161,7 @@ async def link_profile(
 
     Raises:
         InvalidInputError: The token is an invite.
-        UnibusError: See `join_bus`.
+        UnibusError: As for `join_profile`.
     """
     return await _redeem(token, None, on_digits, name, timeout, settings)
 
@@ -176,7 +179,7 @@ async def _redeem(
     settings["url"] = settings.get("url") or token.url
     profile = draft_profile(name, **settings)
     invite_ca = () if profile.ca else token.ca
-    tls = create_tls_context(b"".join(invite_ca), profile.client_cert) if invite_ca else profile.tls_context()
+    tls = create_tls_context(b"".join(invite_ca), profile.client_cert) if invite_ca else tls_context_for(profile)
     identity = await asyncio.to_thread(_ensure_identity, profile, token.bus)
     try:
         directory = await redeem_token(
@@ -279,7 +282,7 @@ def _profile_to_recover(name: str | None, settings: ProfileSettings) -> Profile:
 
 async def _fetch_bus_id(profile: Profile, timeout: float) -> str:
     unused_key = SigningKey.from_seed(secrets.token_bytes(32))  # this request is not signed
-    api = ControlApi(profile.url, unused_key, time.time, timeout, profile.tls_context())
+    api = ControlApi(profile.url, unused_key, time.time, timeout, tls_context_for(profile))
     await api.open()
     try:
         return claimed_bus_id(await api.get_bus())

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from unibus._errors import NodeOutdatedError
 from unibus._util.tasks import for_each
 from unibus.client._config.identity_file import load_identity
-from unibus.client._config.profiles import Profile, resolve_profile
+from unibus.client._config.profiles import Profile, resolve_profile, tls_context_for
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._internals import directory_of, state_of
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
@@ -33,18 +33,18 @@ class UndoneChange:
     """A user who has regained access through a rollback. The change should be repeated.
 
     Attributes:
-        user: The user's public nkey.
+        user_id: The user's id.
         handle: The user's handle.
         role: The role that the user has now.
         previous_role: The role before the rollback, or None if the user had been revoked or had left the room.
-        device: The name of the user's device, if only that had been revoked.
+        device_name: The name of the user's device, if only that had been revoked.
     """
 
-    user: str
+    user_id: str
     handle: str
     role: str
     previous_role: str | None
-    device: str | None = None
+    device_name: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class RolledBackLog:
     """A log that no longer contains all records that this identity has verified.
 
     Attributes:
-        room: The room's id, or None for the directory of users.
+        room_id: The room's id, or None for the directory of users.
         name: The room's name, if it is known.
         verified_records: The number of records that were verified.
         server_records: The number that the server has now, including any that were added since the rollback. It is 0
@@ -67,7 +67,7 @@ class RolledBackLog:
         not_rotated: Why it did not. None for the directory, for a room that is gone, and before the acceptance.
     """
 
-    room: str | None
+    room_id: str | None
     name: str | None
     verified_records: int
     server_records: int
@@ -109,7 +109,7 @@ async def accept_rollback(
     identity, trusted, current = load_identity(profile.identity), TrustStore(profile.state_path), TrustStore()
     if trusted.bus is None:
         return []
-    api = ControlApi(profile.url, identity.signing, time.time, timeout, profile.tls_context())
+    api = ControlApi(profile.url, identity.signing, time.time, timeout, tls_context_for(profile))
     api.bus = trusted.bus
     api.nodes.restore_peers(trusted.peers)
     replica = LogReplica(api, current, trusted.bus, identity.device)
@@ -135,14 +135,14 @@ async def accept_rollback(
         await for_each(fetch, trusted.heads.keys() - {DIRECTORY}, MAX_CONCURRENT_FETCHES)
     finally:
         await api.close()
-    logs = {log: item for log, item in _find_rolled_back(trusted, replica) if item.room not in unreadable}
+    logs = {log: item for log, item in _find_rolled_back(trusted, replica) if item.room_id not in unreadable}
     if not logs or not await confirm(list(logs.values())):
         return []
     trusted.reload()
     trusted.accept_rollback(logs, current)
     await trusted.save()
     removed = [change for change in logs[DIRECTORY].undone if not change.previous_role] if DIRECTORY in logs else []
-    rooms = {log: item for log, item in logs.items() if item.room in current.joined_rooms()}
+    rooms = {log: item for log, item in logs.items() if item.room_id in current.joined_rooms()}
     try:
         if rooms:
             async with connect(profile=profile, timeout=timeout) as client:
@@ -156,9 +156,13 @@ async def accept_rollback(
 async def _rotate(client: Client, log: RolledBackLog, revoked: Sequence[UndoneChange]) -> RolledBackLog:
     removed = [*revoked, *(change for change in log.undone if change.previous_role is None)]
     try:
-        room = await client.room(str(log.room))
+        room = await client.room(str(log.room_id))
         recipients = state_of(room).key_recipients(directory_of(client))
-        if names := {f"{it.handle}/{it.device}" if it.device else it.handle for it in removed if it.user in recipients}:
+        if names := {
+            f"{it.handle}/{it.device_name}" if it.device_name else it.handle
+            for it in removed
+            if it.user_id in recipients
+        }:
             return replace(log, not_rotated=f"{', '.join(sorted(names))} would get the new key: repeat the removal")
         await room.rotate()
     except UnibusError as error:

@@ -181,7 +181,7 @@ async def test_rollback_of_an_upgraded_room_can_be_accepted(
         await client.rooms()
     upgrade(restored, room_id)
     server.world = restored
-    assert [log.room for log in await accept_rollback(agree, profile)] == [room_id]
+    assert [log.room_id for log in await accept_rollback(agree, profile)] == [room_id]
     async with connect(profile=profile) as client:
         assert [room.name for room in await client.rooms()] == ["ops"]
     assert await accept_rollback(agree, profile) == []

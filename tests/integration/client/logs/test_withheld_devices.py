@@ -58,8 +58,8 @@ async def test_recovery_on_an_old_directory_gives_the_thief_nothing(tmp_path: Pa
             await recover_profile(code, name="old-directory", url=server.url, identity=path)
         server.world = old
         result = await recover_profile(code, name="old-directory", url=server.url, identity=path)
-        (new,) = old.directory.active_devices(result.user)
-        assert set(old.directory.user_keys[result.user][-1].sealed) == {recovery.id, new.id}
+        (new,) = old.directory.active_devices(result.user_id)
+        assert set(old.directory.user_keys[result.user_id][-1].sealed) == {recovery.id, new.id}
 
         server.world = world
         with pytest.raises(VerificationError):

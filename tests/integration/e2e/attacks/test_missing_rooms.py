@@ -13,6 +13,7 @@ from tests.support.clients import BusEndpoint
 from tests.support.node_options import StartDaemon
 from unibus._errors import RoomMissingError
 from unibus.client._config.identity_file import save_identity, state_path
+from unibus.errors import VerificationError
 
 
 @pytest.mark.system
@@ -48,7 +49,7 @@ async def test_rooms_lost_in_a_rollback_are_reported(start_daemon: StartDaemon, 
 
     daemon = await start_daemon()
     async with BusEndpoint(daemon.url, data_dir).connect_as("bob", state) as bob:
-        errors: list[RoomMissingError] = []
+        errors: list[VerificationError] = []
         assert [room.name for room in await bob.rooms(on_missing=errors.append)] == ["kept"]
         for name, room in missing.items():
             assert [error for error in errors if f"{name!r} ({room})" in error.message]

@@ -39,7 +39,7 @@ from unibus.client.setup.bootstrap import create_bus
 from unibus.client.setup.join import join_bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
-from unibus.crypto.invites import DecodedToken, read_token
+from unibus.crypto.invites import read_token
 from unibus.errors import ForbiddenError, InvalidInputError, LimitReachedError
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.store.sqlite.snapshot import read_snapshot
@@ -364,7 +364,7 @@ async def test_a_used_invite_stays_used(endpoint: BusEndpoint, tmp_path: Path) -
     async with run_restored_node(tmp_path / "again") as new_endpoint:
         with pytest.raises(InviteUsedError):
             await join_bus(
-                DecodedToken(read_token(invite.text).bus, read_token(invite.text).key, new_endpoint.url),
+                replace(read_token(invite.text), url=new_endpoint.url),
                 identity("eve"),
                 "eve",
             )
@@ -381,7 +381,7 @@ async def test_restore_revokes_open_invites(endpoint: BusEndpoint, tmp_path: Pat
     async with run_restored_node(tmp_path / "again") as new_endpoint:
         with pytest.raises(InviteRevokedError, match="restored"):
             await join_bus(
-                DecodedToken(read_token(invite.text).bus, read_token(invite.text).key, new_endpoint.url),
+                replace(read_token(invite.text), url=new_endpoint.url),
                 identity("eve"),
                 "eve",
             )
@@ -390,7 +390,7 @@ async def test_restore_revokes_open_invites(endpoint: BusEndpoint, tmp_path: Pat
             fresh = await ada.admin.invite_user()
         assert (
             await join_bus(
-                type(fresh)(read_token(fresh.text).bus, read_token(fresh.text).key, new_endpoint.url),
+                replace(read_token(fresh.text), url=new_endpoint.url),
                 identity("eve"),
                 "eve",
             )

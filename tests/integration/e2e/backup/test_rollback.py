@@ -348,7 +348,7 @@ async def test_a_revoked_device_that_a_restore_brought_back_is_listed(bus: Scena
     assert row.endswith("unibus device revoke stolen  # as ada")
 
     logs = await accept_rollback(agree, bus.profile("ada"))
-    assert [(item.user, item.device) for log in logs for item in log.undone] == [(user("ada"), "stolen")]
+    assert [(item.user_id, item.device_name) for log in logs for item in log.undone] == [(user("ada"), "stolen")]
     assert (await bus.ada.devices.revoke("stolen")).complete
     await bus.ops.send("without the thief")
     assert [message.text for message in await bus.ops.history()] == ["without the thief"]

@@ -81,7 +81,7 @@ async def test_kept_device_replaces_the_key_after_a_lock(endpoint: BusEndpoint) 
     async with endpoint.connect_as("bob") as bob:
         await bob.devices.add("desktop", first_identity("desktop of a test"))
     async with endpoint.connect_as("ada") as ada:
-        assert [device.name for device in await ada.devices.lock("bob", keep=["desktop"])] == ["first"]
+        assert [device.name for device in await ada.devices.lock("bob", keep="desktop")] == ["first"]
         assert directory_of(ada).exposed == {bob.user_id}
     async with unibus.connect(endpoint.url, first_identity("desktop of a test")) as desktop:
         assert (directory_of(desktop).exposed, directory_of(desktop).rekeyed) == (set(), {bob.user_id})

@@ -125,7 +125,7 @@ async def test_spares_from_before_and_during_a_revocation_do_not_survive(
             await theft.thief.devices.add(names.pop(), random_identity())
 
     before_each_append(theft.owner, add_spare, monkeypatch)
-    revocation = await theft.owner.devices.revoke("first", keep=["tablet"])
+    revocation = await theft.owner.devices.revoke("first", keep="tablet")
     assert revocation.devices == ("first", "spare", "spare-of-spare", "during")
     assert device_names(theft.owner) == ["second", "tablet"]
 

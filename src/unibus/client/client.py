@@ -38,7 +38,7 @@ from unibus.model.names import check_room_name
 class Client:
     """A connection to a bus as one identity. Create it with `connect`.
 
-    Any method that contacts the server can raise `UnreachableError`, `UnknownUserError` after a revocation, and
+    Any method that contacts the server can raise `UnavailableError`, `UnknownUserError` after a revocation, and
     `VerificationError` if the server's data is invalid.
 
     Attributes:
@@ -268,15 +268,15 @@ async def connect(
         ca: PEM file with the only CAs to trust. Defaults to the system's CAs.
         client_cert: PEM file with a client certificate and its key, for mutual TLS.
         allow_plaintext_nats: Allow NATS without TLS on an https node. Otherwise sending or reading through such a node
-            raises `TlsDowngradedError`.
+            raises `VerificationError`.
         bot: Mark every message as a bot's, so that other bots skip it. Set it in programs that answer messages.
 
     Yields:
         The client. Leaving the block closes it and fails any messages that are still queued.
 
     Raises:
-        UnreachableError: No node responded in time.
-        WrongBusError: The node serves another bus than expected.
+        UnavailableError: No node responded in time.
+        AccessError: The node serves another bus than expected.
         NotFoundError: The bus is not initialized.
         UnknownUserError: The identity is not an active user.
         VerificationError: The node's certificate or directory is invalid.

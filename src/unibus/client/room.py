@@ -130,7 +130,7 @@ class Room:
             InvalidInputError: The payload cannot be serialized, or a header is invalid.
             TooLargeError: The payload does not fit in a frame; use `put_blob`.
             QuotaExceededError: This identity has used up its share of storage.
-            BrokerUnavailableError: The message was not acknowledged in time. It may still have been stored; with
+            UnavailableError: The message was not acknowledged in time. It may still have been stored; with
                 an `idempotency_key`, it is safe to send it again.
         """
         await self._outbox.wait_writable()
@@ -159,7 +159,7 @@ class Room:
 
         Raises:
             TooLargeError: The payload does not fit in a frame.
-            BrokerUnavailableError: The client is closed.
+            UnavailableError: The client is closed.
         """
         if not (options or self._bot):  # the fast paths of bulk sending
             if type(data) is bytes:
@@ -366,7 +366,7 @@ class Room:
         Raises:
             ForbiddenError: This identity is only a reader, or the room is archived.
             TooLargeError: The payload is too large.
-            BrokerUnavailableError: The signal could not be sent in time.
+            UnavailableError: The signal could not be sent in time.
         """
         await self._signals.signal(to_bytes(data))
 
@@ -424,7 +424,7 @@ class Room:
             NotFoundError: The room has no such member.
             ForbiddenError: Either side lacks write access.
             TooLargeError: The payload is too large.
-            BrokerUnavailableError: The request could not be sent.
+            UnavailableError: The request could not be sent.
         """
         return await self._signals.request(partial(self._resolve_member, handle), handle, to_bytes(data), timeout)
 
@@ -629,7 +629,7 @@ class Room:
             InvalidInputError: An argument is invalid, or the file is unreadable or changed during the upload.
             TooLargeError: The file exceeds the server's size limit.
             QuotaExceededError: The storage quota is used up.
-            StorageUnavailableError: The server cannot store the file now.
+            UnavailableError: The server cannot store the file now.
         """
         return await self._blobs.put(source, name, media_type=media_type, resume=resume, progress=progress)
 
@@ -650,7 +650,7 @@ class Room:
         Raises:
             NotFoundError: The room has no such blob.
             InvalidInputError: `path` exists or cannot be written.
-            BlobInvalidError: The blob failed verification.
+            VerificationError: The blob failed verification.
         """
         return await self._blobs.get(blob, path, progress)
 
@@ -677,7 +677,7 @@ class Room:
 
         Raises:
             NotFoundError: The room has no such blob, or it has expired.
-            BlobInvalidError: Its manifest failed verification.
+            VerificationError: Its manifest failed verification.
         """
         return await self._blobs.find(blob)
 

@@ -7,7 +7,7 @@ import pytest
 from unibus._errors import LogInvalidError
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, list_rooms
 from unibus.client._state.trust_store import TrustStore
-from unibus.errors import NotFoundError
+from unibus.errors import NotFoundError, VerificationError
 from unibus.model.api.schemas import RoomsPage
 from unibus.model.room import VerifiedRoom
 

@@ -38,7 +38,7 @@ DEFAULT_INVITE_TTL = 3600
 class Admin:
     """Administers the bus. Get it from `Client.admin`.
 
-    Methods that take `recovery_code` raise `RecoveryCodeRequiredError` if it is needed and missing.
+    Methods that take `recovery_code` raise `ForbiddenError` if it is needed and missing.
     """
 
     def __init__(self, context: ClientContext, ca: Path | str | None) -> None:
@@ -169,9 +169,9 @@ class Admin:
             The user who used it, according to the verified directory.
 
         Raises:
-            InviteExpiredError: It expired first.
-            InviteRevokedError: It was withdrawn.
-            InviteUnknownError: There is no such invite.
+            AccessError: It expired first.
+            AccessError: It was withdrawn.
+            AccessError: There is no such invite.
         """
         entry = await wait_until_used(self._context, invite)
         return to_user(self._context.directory.users[str(entry.used_by)])
@@ -183,9 +183,9 @@ class Admin:
             invite: The token, or the invite's id.
 
         Raises:
-            InviteUnknownError: There is no such invite.
-            InviteUsedError: It has been used.
-            InviteRevokedError: It has already been withdrawn.
+            AccessError: There is no such invite.
+            AccessError: It has been used.
+            AccessError: It has already been withdrawn.
         """
         key = invite.id if isinstance(invite, InviteToken) else invite
 
@@ -236,7 +236,7 @@ class Admin:
 
         Raises:
             ForbiddenError: This identity is neither an admin nor a backup user.
-            DataDamagedError: The node's data failed verification.
+            UnibusError: The node's data failed verification.
             InvalidInputError: `path` exists, cannot be written, or is being written by another process.
             LimitReachedError: Another backup or verification is running.
         """
@@ -255,7 +255,7 @@ class Admin:
 
         Raises:
             ForbiddenError: This identity is not an admin.
-            StorageUnavailableError: The node could not complete the check.
+            UnavailableError: The node could not complete the check.
             LimitReachedError: Another backup or verification is running.
         """
         return await verify_node(self._context, progress)

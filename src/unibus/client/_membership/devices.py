@@ -149,8 +149,8 @@ class Devices:
 
         Raises:
             InvalidInputError: The digits are mistyped, or someone else has used the token.
-            InviteExpiredError: The invite has expired.
-            InviteRevokedError: It was withdrawn.
+            AccessError: The invite has expired.
+            AccessError: It was withdrawn.
             UnibusError: As for `add`.
         """
         entry = await wait_until_used(self._context, invite)
@@ -286,7 +286,7 @@ class Devices:
             current: The code to replace, if the user has one.
 
         Raises:
-            RecoveryCodeRequiredError: The user has a code, and `current` is missing.
+            ForbiddenError: The user has a code, and `current` is missing.
             InvalidInputError: A code is mistyped, `code` was used before, or `current` is not the current one.
         """
         context = self._context

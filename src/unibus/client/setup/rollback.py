@@ -100,7 +100,7 @@ async def accept_rollback(
         The logs whose rollback was accepted. A failed rotation is reported here, and not raised.
 
     Raises:
-        UnreachableError: No node responded in time.
+        UnavailableError: No node responded in time.
         UnknownUserError: The identity is not a user of the restored bus.
         VerificationError: The server's logs are invalid in themselves.
         KeyStoreError: The identity or state file is unusable.

@@ -10,7 +10,7 @@ COPY pyproject.toml requirements.lock README.md LICENSE ./
 COPY src src
 RUN python3 -m venv /opt/unibus \
     && PYTHONPATH=src python3 -B -m unibus.deploy.pins >requirements.txt \
-    && /opt/unibus/bin/pip install --no-cache-dir --no-deps --require-hashes -r requirements.txt \
+    && /opt/unibus/bin/pip install --no-cache-dir --no-deps --only-binary :all: --require-hashes -r requirements.txt \
     && /opt/unibus/bin/pip install --no-cache-dir --no-deps .
 
 # Any user id can use a new volume. The daemon keeps its data in the private subdirectory local_files.

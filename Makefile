@@ -14,7 +14,7 @@ NOT_LONG := not slow and not large and not deploy and not chaos and not faults a
 export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
-.PHONY: help install run test test-system test-slow test-large test-faults test-deploy test-desktop test-container chaos check format docs demo demo-ui demo-cluster check-ui vendor-ui bench bench-report lock clean
+.PHONY: help install run test test-system test-slow test-large test-faults test-deploy test-desktop test-container test-versions chaos check format docs demo demo-ui demo-cluster check-ui vendor-ui bench bench-report lock clean
 
 help: ## show this list
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 16
@@ -68,6 +68,9 @@ test-desktop: $(STAMP) ## the client under Wine, and its dependencies on other p
 test-container: $(STAMP) ## run the Dockerfile's steps in a clean root; needs root; several minutes
 	@tests/install-packages tests/system/platforms/debian-packages-container.txt
 	$(BIN)/python -m pytest -m container tests/system/platforms
+
+test-versions: $(RUNTIME) ## the quick tests with the lowest and the newest allowed dependencies; ARGS go to pytest
+	@PYTHON=$(BIN)/python tests/run-versions -m "not system and $(NOT_LONG)" $(or $(ARGS),-n 4 --dist worksteal)
 
 chaos: $(STAMP) ## inject network, process and disk faults into a cluster; needs root; 20 minutes
 	@tests/system/chaos/run

@@ -5,7 +5,7 @@ connection, usually without an error, and the announced size of a message is unb
 and the message is still delivered, because receivers count messages.
 
 This is the only module that may use nats-py's private names. `tests/integration/util/test_nats_compat.py` names the
-test that needs each one, and fails if upstream renames one.
+test that needs each one, and fails if upstream renames one. The client refuses to work with a release that lacks one.
 """
 # ruff: noqa: SLF001 - see above
 
@@ -13,14 +13,18 @@ import asyncio
 import contextlib
 import json
 import ssl
+import time
 from typing import Any
 from urllib.parse import ParseResult
 
+from nats.aio.client import DEFAULT_BUFFER_SIZE, Srv, __version__
 from nats.aio.client import Client as Nats
 from nats.aio.subscription import Subscription
 from nats.aio.transport import TcpTransport, Transport
 from nats.errors import Error, ProtocolError
 from nats.protocol.parser import Parser
+
+from unibus._errors import StartupError
 
 _OPERATIONS_PER_TURN = 16
 MAX_LINE_BYTES = 2**17
@@ -31,6 +35,10 @@ CLOSE_TIMEOUT = 2.0
 _MAX_HEADERS, _MAX_HEADER_BYTES = 32, 8192
 """Headers beyond these limits are ignored. Neither nats-server nor a legitimate client sends that many."""
 _HEADER_VERSION = b"NATS/1.0"
+_REQUIRED_NAMES = (
+    *("_auth_configured", "_connect_to_server", "_pings_outstanding", "_ps", "_public_nkey", "_transport"),
+    *("_process_err", "_process_info", "_process_msg", "_process_ping", "_process_pong"),
+)
 
 
 class StrictParser(Parser):
@@ -150,9 +158,6 @@ class _SocketTransport(TcpTransport):
         super().__init__()  # type: ignore[no-untyped-call]  # untyped in nats-py
         self._client = client
 
-    def __bool__(self) -> bool:
-        return True  # otherwise nats-py replaces it before connecting
-
     async def connect_tls(
         self, uri: str | ParseResult, ssl_context: ssl.SSLContext, buffer_size: int, connect_timeout: int
     ) -> None:
@@ -181,7 +186,7 @@ class _SocketTransport(TcpTransport):
 
 
 class HardenedClient(Nats):
-    """A hardened nats-py client. For a WebSocket, call `use_transport` before `connect`.
+    """A hardened nats-py client that never reconnects. For a WebSocket, call `use_transport` before `connect`.
 
     Args:
         nkey: Public key to log in with, for use with `signature_cb`. nats-py's public alternative takes a seed and
@@ -190,12 +195,18 @@ class HardenedClient(Nats):
 
     Attributes:
         server_info: The INFO that the server sent when the connection was opened.
+
+    Raises:
+        StartupError: The installed nats-py cannot be hardened.
     """
 
     def __init__(self, *, nkey: str | None = None, ordered: bool = False) -> None:
         super().__init__()
+        if missing := [name for name in _REQUIRED_NAMES if name not in vars(self) and not hasattr(Nats, name)]:
+            raise _unsupported(f"it has no {', '.join(missing)}")
         self.server_info: dict[str, Any] = {}
         self._public_nkey = nkey
+        self._auth_configured = nkey is not None  # log in even if the server also accepts anonymous clients
         self._parser = StrictParser(self, ordered=ordered)
         self._ps = self._parser
         self._socket = _SocketTransport(self)
@@ -204,7 +215,7 @@ class HardenedClient(Nats):
     async def connect(self, *args: Any, **options: Any) -> None:
         """Connect like nats-py, but report a malformed handshake as a `nats.errors.Error`."""
         try:
-            await super().connect(*args, **options)
+            await super().connect(*args, **{**options, "allow_reconnect": False})
         except OSError:
             raise  # certificate errors are also ValueErrors
         except (ValueError, TypeError, AttributeError, LookupError, RecursionError) as error:
@@ -216,18 +227,28 @@ class HardenedClient(Nats):
 
     def use_transport(self, transport: Transport) -> None:
         """Make `connect` use `transport`. nats-py's own WebSocket has no size limit and ignores proxies."""
-        self._transport = transport
+        self._chosen_transport = transport
 
     def abort(self) -> None:
         """Release the socket at once. `close` leaves it open if the peer has stopped reading."""
         self._socket.abort()
 
+    async def _connect_to_server(self, s: Srv) -> None:
+        # Since 2.17, nats-py's own method replaces the transport.
+        s.last_attempt, self._transport = time.monotonic(), self._chosen_transport
+        await self._transport.connect(s.uri, DEFAULT_BUFFER_SIZE, self.options["connect_timeout"])
+
     async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
+        if self._transport is not self._chosen_transport or self._ps is not self._parser:  # before the login is sent
+            raise _unsupported("it replaced the transport or the parser")
         # Disable server discovery. nats-py compares every advertised address with all earlier ones, so a few hostile
         # INFO lines could block the event loop for hours.
         await super()._process_info({**info, "connect_urls": None}, initial_connection)
-        if initial_connection:
-            self.server_info = info
+        self.server_info = self.server_info or info
+
+
+def _unsupported(reason: str) -> StartupError:
+    return StartupError(f"cannot use nats-py {__version__}, because {reason}: reinstall unibus with its dependencies")
 
 
 async def close(client: Nats) -> None:

@@ -111,13 +111,11 @@ def _collect_wheels(checkout: Path, staging: Path, pins: list[Pin], report: Prog
     platforms = [argument for name in _PLATFORMS for argument in ("--platform", name)]
     for python in PYTHON_VERSIONS:
         report(f"fetching wheels for python {python}")
-        selectors = ["--implementation", "cp", "--python-version", python, *platforms]
+        selectors = ["--only-binary", ":all:", "--implementation", "cp", "--python-version", python, *platforms]
         _run_pip(["download", "--no-deps", "--require-hashes", *selectors, "-r", str(pins_file), "-d", str(wheels)])
-    sources = [path for path in wheels.iterdir() if path.suffix != ".whl"]
-    report(f"building wheels of unibus{''.join(f', {path.name}' for path in sources)}")
-    _run_pip(["wheel", "--no-deps", "-w", str(wheels), str(checkout), *map(str, sources)])
-    for path in (*sources, pins_file):
-        path.unlink()
+    report("building the wheel of unibus")
+    _run_pip(["wheel", "--no-deps", "-w", str(wheels), str(checkout)])
+    pins_file.unlink()
 
 
 def _run_pip(arguments: list[str]) -> None:

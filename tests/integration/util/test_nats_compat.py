@@ -23,9 +23,11 @@ from nats.errors import ConnectionClosedError, Error
 from tests.support.nats_server import nats_server
 from tests.support.pki import LocalCA
 from tests.support.proxies import Proxy, ProxyState
+from unibus._errors import StartupError
 from unibus._util import nats_compat
 from unibus._util.nats_compat import MAX_LINE_BYTES, MAX_MESSAGE_BYTES, HardenedClient
-from unibus.crypto.nkeys import encode_seed
+from unibus.crypto.nkeys import SigningKey, encode_seed
+from unibus.server.broker.settings.keys import nonce_signer
 
 INFO = b'INFO {"server_id":"N","version":"2.15.1","headers":true,"max_payload":1048576}\r\n'
 SEED = encode_seed("U", bytes(32))
@@ -220,6 +222,18 @@ async def test_advertised_servers_are_ignored() -> None:
         assert msg.data == b"last"
 
 
+async def test_nkey_is_used_where_login_is_optional(tmp_path: Path) -> None:
+    key = SigningKey.from_seed(bytes(32))
+    config = f"no_auth_user: guest\nauthorization {{ users: [{{user: guest, password: x}}, {{nkey: {key.public}}}] }}"
+    async with asyncio.timeout(20), nats_server(tmp_path / "nats", config) as server:
+        client = HardenedClient(nkey=key.public)
+        await client.connect(server.url, signature_cb=nonce_signer(key))
+        try:
+            assert json.loads((await client.request("$SYS.REQ.USER.INFO")).data)["data"]["user"] == key.public
+        finally:
+            await client.close()
+
+
 async def test_cancelled_flush_keeps_connection(tmp_path: Path) -> None:
     async with asyncio.timeout(20), nats_server(tmp_path / "nats", "") as server:
         client = HardenedClient()
@@ -279,6 +293,8 @@ async def test_unbounded_input_closes_connection(prefix: bytes) -> None:
 # Each private name of nats-py that we use, and a test that fails without it.
 UPSTREAM_NAMES: dict[type, dict[str, str]] = {
     Nats: {
+        "_auth_configured": "test_nkey_is_used_where_login_is_optional",
+        "_connect_to_server": "test_tls_close_is_quiet_without_filtering_the_hosts_log",
         "_ps": "test_unbounded_input_closes_connection",
         "_process_err": "test_fragmented_input",
         "_process_info": "test_advertised_servers_are_ignored",
@@ -294,6 +310,7 @@ UPSTREAM_NAMES: dict[type, dict[str, str]] = {
 }
 OWN_NAMES = {
     "_ascii",
+    "_chosen_transport",
     "_clean_headers",
     "_client",
     "_handle_line",
@@ -303,6 +320,7 @@ OWN_NAMES = {
     "_parser",
     "_pending_message",
     "_socket",
+    "_unsupported",
 }
 
 
@@ -323,6 +341,29 @@ def test_private_names_still_exist_upstream() -> None:
     for name in UPSTREAM_NAMES[Nats].keys() & vars(HardenedClient).keys():
         ours, theirs = (list(inspect.signature(getattr(cls, name)).parameters) for cls in (HardenedClient, Nats))
         assert ours == theirs, name
+
+
+@pytest.mark.parametrize("name", UPSTREAM_NAMES[Nats])
+def test_missing_private_name_is_an_error(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    initialize = Nats.__init__
+
+    def initialize_without_name(client: Nats) -> None:
+        initialize(client)
+        vars(client).pop(name, None)
+
+    monkeypatch.setattr(Nats, "__init__", initialize_without_name)
+    monkeypatch.delattr(Nats, name, raising=False)
+    with pytest.raises(StartupError, match=f"cannot use nats-py .* it has no {name}:"):
+        HardenedClient()
+
+
+async def test_replaced_transport_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(HardenedClient, "_connect_to_server")  # as if nats-py no longer called it
+    async with asyncio.timeout(20), nats_server(tmp_path / "nats", "") as server:
+        client = HardenedClient()
+        with pytest.raises(StartupError, match="replaced the transport"):
+            await client.connect(server.url)
+        await client.close()
 
 
 async def test_tls_close_is_quiet_without_filtering_the_hosts_log(

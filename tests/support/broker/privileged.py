@@ -14,7 +14,7 @@ from tests.support.broker.harness import BrokerHarness, LogRecorder, TablePolicy
 from unibus._util.nats_compat import HardenedClient
 from unibus.crypto.nkeys import SigningKey
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.settings.keys import BrokerKeys, login_seed
+from unibus.server.broker.settings.keys import BrokerKeys, nonce_signer
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import BrokerTls
 
@@ -58,10 +58,10 @@ class PrivilegedHarness:
     @asynccontextmanager
     async def connect_as(self, key: SigningKey) -> AsyncIterator[HardenedClient]:
         """Connect with one of the daemon's logins."""
-        client = HardenedClient()
+        client = HardenedClient(nkey=key.public)
         await client.connect(
             f"nats://127.0.0.1:{self.harness.broker.client_port}",
-            nkeys_seed_str=login_seed(key),
+            signature_cb=nonce_signer(key),
             allow_reconnect=False,
             max_reconnect_attempts=1,
             tls=self.harness.tls,

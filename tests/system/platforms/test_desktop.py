@@ -23,8 +23,7 @@ PYTHON = CACHE / "python"
 UV = shutil.which("uv") or Path(sys.executable).with_name("uv")
 WINE_ENVIRONMENT = {"PATH": os.defpath, "LANG": "C.UTF-8", "WINEPREFIX": str(CACHE / "prefix"), "WINEDEBUG": "-all"}
 _COMMAND = "from unibus.cli.start import command; command()"
-_PURE_PYTHON = ("http-ece", "nkeys", "unibus")  # built from source
-_ONLY_WHEELS = ("--only-binary", ":all:", *(f"--no-binary={name}" for name in _PURE_PYTHON))
+_ONLY_WHEELS = ("--only-binary", ":all:", "--no-binary=unibus")
 
 
 def run(*command: str | Path, **environment: str) -> str:

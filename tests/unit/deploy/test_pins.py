@@ -40,8 +40,8 @@ def test_matches_package_metadata() -> None:
     for root in roots:
         expected |= collect_dependencies(root, set())
     assert expected <= names | {"typing-extensions"}
-    assert names - expected <= {"linkify-it-py", "nkeys"}  # required through extras
-    assert not names & {"pytest", "mypy", "ruff", "hypothesis", "schemathesis", "import-linter"}
+    assert names - expected <= {"linkify-it-py"}  # required through an extra
+    assert not names & {"pytest", "mypy", "ruff", "hypothesis", "schemathesis", "import-linter", "nkeys", "http-ece"}
     assert all(pin.hashes for pin in pins)
 
 

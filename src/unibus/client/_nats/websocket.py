@@ -84,11 +84,15 @@ class WebSocketTransport(Transport):
 
     async def read(self, buffer_size: int = 0) -> bytes:  # noqa: ARG002 - nats-py's signature
         """Return the next data, or raise `ConnectionResetError` at the end."""
-        data, self._unread = self._unread, b""
+        data, self._unread = bytearray(self._unread), b""
         try:
-            return data or await self._socket.recv(decode=False)
+            if not data:
+                # Not `recv`: in websockets 15 it keeps every fragment, and empty ones never reach the size limit.
+                async for fragment in self._socket.recv_streaming(decode=False):
+                    data += fragment
         except ConnectionClosed as error:
             raise ConnectionResetError("the websocket was closed") from error
+        return bytes(data)
 
     async def readline(self) -> bytes:
         """Return the next line of the NATS handshake."""

@@ -23,7 +23,7 @@ from unibus._util import nats_compat
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import SigningKey
-from unibus.server.broker.settings.keys import BrokerKeys, login_seed
+from unibus.server.broker.settings.keys import BrokerKeys, nonce_signer
 from unibus.server.services.log_throttle import LogBudget
 from unibus.server.store.jetstream import JetStream
 
@@ -226,11 +226,11 @@ async def _connect(
             text = repr(error)[:_MAX_ERROR_LENGTH]
             log.warning("nats-server connection error", error=text, suppressed=suppressed)
 
-    client = nats_compat.HardenedClient()
+    client = nats_compat.HardenedClient(nkey=key.public)
     try:
         await client.connect(
             address,
-            nkeys_seed_str=login_seed(key),
+            signature_cb=nonce_signer(key),
             allow_reconnect=False,
             max_reconnect_attempts=1,  # without this the first connect tries for two minutes
             connect_timeout=5,

@@ -7,6 +7,7 @@ import base64
 import errno
 import json
 import re
+import secrets
 import socket
 import time
 from collections.abc import AsyncIterator, Collection
@@ -14,21 +15,23 @@ from contextlib import asynccontextmanager, suppress
 from ipaddress import IPv6Address, ip_address, ip_network
 
 import aiohttp
-import http_ece
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from yarl import URL
 
 from unibus._errors import UnreachableError
-from unibus.apps.gateway.push.devices import DeviceStore, Subscription, decode_key
+from unibus.apps.gateway.push.devices import DeviceStore, Subscription, SubscriptionKeys, decode_key
 from unibus.apps.gateway.push.notices import Notice
 from unibus.errors import InvalidInputError, NotFoundError
 
 TIMEOUT = 10.0  # seconds
 TIME_TO_LIVE = 7 * 86400  # seconds for which a push service keeps a message for a device that is offline
 TOKEN_LIFETIME = 12 * 3600  # seconds; at most a day
+_RECORD_BYTES = 4096
 _URGENCIES = {1: "low", 2: "low", 3: "normal", 4: "high", 5: "high"}
 _ENDPOINT = re.compile(r"https://[-.:\[\]a-z0-9]+/[\x21-\x7e]*")
 _NAT64 = ip_network("64:ff9b::/96")
@@ -60,12 +63,8 @@ class PushSender:
             UnreachableError: The service did not accept the message.
         """
         url = self._check_endpoint(subscription.endpoint)
-        body = http_ece.encrypt(
-            notice.encode(page),
-            private_key=ec.generate_private_key(ec.SECP256R1()),
-            dh=decode_key(subscription.keys.p256dh),
-            auth_secret=decode_key(subscription.keys.auth),
-        )
+        key, salt = ec.generate_private_key(ec.SECP256R1()), secrets.token_bytes(16)
+        body = encrypt(notice.encode(page), subscription.keys, key, salt)
         headers = {
             "Authorization": _authorize(self._devices.vapid_key(), url, page),
             "Content-Encoding": "aes128gcm",
@@ -94,9 +93,25 @@ class PushSender:
         raise _not_allowed(f"{endpoint!r:.80}")
 
 
+def encrypt(plaintext: bytes, receiver: SubscriptionKeys, key: ec.EllipticCurvePrivateKey, salt: bytes) -> bytes:
+    """Encrypt at most 3,993 bytes as one `aes128gcm` record. `key` and the 16-byte `salt` must be new each time."""
+    receiver_key = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), decode_key(receiver.p256dh))
+    sender = _point(key.public_key())
+    info = b"WebPush: info\0" + _point(receiver_key) + sender
+    secret = HKDF(hashes.SHA256(), 32, decode_key(receiver.auth), info).derive(key.exchange(ec.ECDH(), receiver_key))
+    content_key = HKDF(hashes.SHA256(), 16, salt, b"Content-Encoding: aes128gcm\0").derive(secret)
+    nonce = HKDF(hashes.SHA256(), 12, salt, b"Content-Encoding: nonce\0").derive(secret)
+    header = salt + _RECORD_BYTES.to_bytes(4) + bytes([len(sender)]) + sender
+    return header + AESGCM(content_key).encrypt(nonce, plaintext + b"\2", None)  # 2 ends the last record
+
+
 def public_key(key: ec.EllipticCurvePrivateKey) -> str:
     """Return the `applicationServerKey` that a browser subscribes with."""
-    return _encode(key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint))
+    return _encode(_point(key.public_key()))
+
+
+def _point(key: ec.EllipticCurvePublicKey) -> bytes:
+    return key.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
 
 
 def is_public(host: str) -> bool:

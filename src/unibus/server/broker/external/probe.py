@@ -16,7 +16,7 @@ from unibus.errors import InvalidInputError
 from unibus.server.broker.auth import callout_protocol
 from unibus.server.broker.auth.callout import CalloutCodec
 from unibus.server.broker.external.preflight import CONFIG_HINT, PreflightError
-from unibus.server.broker.settings.keys import login_seed
+from unibus.server.broker.settings.keys import nonce_signer
 from unibus.server.broker.system_connections import SystemConnections
 
 _CONNECT_TIMEOUT = 5
@@ -61,14 +61,14 @@ class CalloutProbe:
 
 
 async def _can_connect(address: str, tls: ssl.SSLContext | None, unknown_key: SigningKey | None) -> bool:
-    client = nats_compat.HardenedClient()
+    client = nats_compat.HardenedClient(nkey=unknown_key.public if unknown_key else None)
 
     async def ignore(_error: Exception) -> None: ...
 
     try:
         await client.connect(
             address,
-            nkeys_seed_str=login_seed(unknown_key) if unknown_key else None,
+            signature_cb=nonce_signer(unknown_key) if unknown_key else None,
             allow_reconnect=False,
             max_reconnect_attempts=1,
             connect_timeout=_CONNECT_TIMEOUT,

@@ -4,12 +4,13 @@ For an embedded server they are generated at each start and exist only in memory
 repr.
 """
 
+from base64 import b64encode
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from nacl.public import PrivateKey
 
-from unibus.crypto.nkeys import SigningKey, encode_public, encode_seed
+from unibus.crypto.nkeys import SigningKey, encode_public
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +42,6 @@ class BrokerKeys:
         return encode_public("X", bytes(self.curve.public_key))
 
 
-def login_seed(key: SigningKey) -> str:
-    """Encode a login key's seed for nats-py."""
-    return encode_seed(key.kind, key.seed)
+def nonce_signer(key: SigningKey) -> Callable[[str], bytes]:
+    """Return nats-py's `signature_cb` for a login key."""
+    return lambda nonce: b64encode(key.sign_nonce(nonce.encode()))

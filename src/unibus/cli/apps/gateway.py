@@ -10,10 +10,9 @@ import click
 import unibus
 from unibus import _facade
 from unibus._errors import StartupError, describe_os_error
-from unibus._facade import directory_of
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note, print_qr, sanitize, with_global_options
-from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
+from unibus.errors import InvalidInputError, NotFoundError
 from unibus.model.sizes import parse_size
 
 if TYPE_CHECKING:
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
 
     from yarl import URL
 
-    from unibus import Client, Profile, Room
+    from unibus import Client
     from unibus.apps.gateway.push.devices import DeviceStore
     from unibus.apps.gateway.tokens import TokenStore
 
@@ -126,72 +125,19 @@ def init(cli: CliContext, rooms: tuple[str, ...], name: str) -> None:
 
     Requires an admin who owns the rooms. Missing rooms are created. Run it again to add rooms.
     """
+    from unibus.apps.gateway.enrollment import enroll
     from unibus.apps.gateway.tokens import Token
 
     _facade.check_handle(name)
     is_default = name == DEFAULT_NAME and not _names_identity(cli)
     gateway = "unibus gateway" if is_default else f"unibus --profile {name} gateway"
-    cli.profile, ids = cli.run_with_client(lambda client: _enroll(client, cli.profile, name, rooms))
+    cli.profile, ids = cli.run_with_client(lambda client: enroll(client, cli.profile, name, rooms))
     tokens = _open_tokens(cli)
     secret = None if tokens.list() else tokens.add(Token(name=FIRST_TOKEN, write=ids))
     cli.print_result({"profile": name, "rooms": ids, "token": secret}, *([secret] if secret else []))
     if not cli.json:
         step = f"start it with: {gateway}" if secret else f"for a token, run: {gateway} token add NAME --write ROOM"
         print_note(f"the user {name} is in {sanitize(', '.join(ids))}; {step}")
-
-
-async def _enroll(
-    client: "Client", own: "Profile", name: str, rooms: "Iterable[str]"
-) -> "tuple[Profile, dict[str, str]]":
-    """Check everything first, then take the steps that an earlier run has not taken."""
-    from dataclasses import replace
-
-    profile = replace(own, name=name, identity=own.identity.with_name(f"{name}.nk"), state=None, bus=client.id)
-    with suppress(NotFoundError):
-        profile = unibus.profiles.load_profile(name)
-    identity = _facade.load_identity(profile.identity) if profile.identity.exists() else None
-    users = {user.handle: user for user in await client.users()}
-    expected = users[name].id if name in users else None
-    device = directory_of(client).devices.get(identity.device) if identity else None
-    actual = device.user if device else None
-    if (
-        actual != expected
-        or actual == client.user_id
-        or (profile.bus or profile.pinned_bus() or client.id) != client.id
-    ):
-        raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
-    if expected is None and client.find_user(client.user_id).role != "admin":
-        raise ForbiddenError(
-            "only an admin can create the gateway's user: "
-            f"ask for an invite, and run unibus --profile {name} join TOKEN"
-        )
-    found: dict[str, Room | None] = {}
-    for room in rooms:
-        try:
-            target = found[room] = await client.room(room)
-        except NotFoundError:
-            if any(other.name == room for other in await client.rooms()):
-                raise
-            found[room] = None
-            continue
-        if name not in target.members and target.members[directory_of(client).handle_of(client.user_id)] != "owner":
-            raise ForbiddenError(f"only an owner of {room} can add the gateway to it: ask one, or choose another room")
-    opened = {room: target or await client.create_room(room) for room, target in found.items()}
-    identity = identity or _facade.new_identity(profile.identity)
-    unibus.profiles.save_profile(profile, select=False)
-    if expected is None:
-        await client.admin.add_user(name, identity.card())
-    for target in opened.values():
-        await _add_gateway(target, name, profile)
-    return profile, {room: target.id for room, target in opened.items()}
-
-
-async def _add_gateway(room: "Room", handle: str, profile: "Profile") -> None:
-    if handle not in room.members | room.invited:
-        await room.add(handle)
-    if handle in room.invited:  # only an admin adds users without their consent
-        async with unibus.connect(profile=profile) as gateway:
-            await gateway.accept(room.id)
 
 
 @command.group("token")

@@ -1,0 +1,53 @@
+"""Creates the gateway's user, profile and rooms."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import replace
+
+from unibus import Client, Profile, Room, profiles
+from unibus._facade import directory_of, load_identity, new_identity
+from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
+
+
+async def enroll(client: Client, own: Profile, name: str, rooms: Iterable[str]) -> tuple[Profile, dict[str, str]]:
+    """Check everything first, then take the steps that an earlier run has not taken.
+
+    `client` is connected with the profile `own`. Returns the profile `name`, and the room ids by name.
+    """
+    profile = replace(own, name=name, identity=own.identity.with_name(f"{name}.nk"), state=None, bus=client.id)
+    with suppress(NotFoundError):
+        profile = profiles.load_profile(name)
+    identity = load_identity(profile.identity) if profile.identity.exists() else None
+    expected = next((user.id for user in await client.users() if user.handle == name), None)
+    device = directory_of(client).devices.get(identity.device) if identity else None
+    actual = device.user if device else None
+    bus = profile.bus or profile.pinned_bus() or client.id
+    if actual != expected or actual == client.user_id or bus != client.id:
+        raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
+    if expected is None and client.find_user(client.user_id).role != "admin":
+        raise ForbiddenError(
+            f"only an admin can create the gateway's user: ask for an invite, and run unibus --profile {name} join"
+        )
+    existing = {room: await _find_room(client, room, name) for room in rooms}
+    opened = {room: target or await client.create_room(room) for room, target in existing.items()}
+    identity = identity or new_identity(profile.identity)
+    profiles.save_profile(profile, select=False)
+    if expected is None:
+        await client.admin.add_user(name, identity.card())
+    for target in opened.values():
+        if name not in target.members:
+            await target.add(name)
+    return profile, {room: target.id for room, target in opened.items()}
+
+
+async def _find_room(client: Client, name: str, handle: str) -> Room | None:
+    """Return a room that `handle` is in or can be added to, or None if it must be created."""
+    try:
+        room = await client.room(name)
+    except NotFoundError:
+        if any(other.name == name for other in await client.rooms()):
+            raise
+        return None
+    if handle not in room.members and room.members[directory_of(client).handle_of(client.user_id)] != "owner":
+        raise ForbiddenError(f"only an owner of {name} can add the gateway to it: ask one, or choose another room")
+    return room

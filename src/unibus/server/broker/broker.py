@@ -4,6 +4,7 @@ import contextlib
 import os
 import time
 from collections.abc import Callable, Collection, Mapping, Set
+from typing import Any
 
 import nats.errors
 from nats.aio.client import Client
@@ -23,6 +24,8 @@ from unibus.server.broker.external.server import ExternalServer
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
 from unibus.server.broker.process.embedded import EmbeddedServer
 from unibus.server.broker.process.interface import ServerBackend
+from unibus.server.broker.process.status import ServerStatus
+from unibus.server.broker.session.services import ServerSession
 from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
@@ -37,6 +40,7 @@ from unibus.server.services.interfaces import (
 from unibus.server.services.reserve import SpaceReserve
 
 CONFIG_MISMATCH = "nats-server is not using the configuration that the daemon generated: restart the daemon"
+_SERVER_SETTINGS = ("version", "listen", "jetstream", "durable", "sync_interval", "tls", "tls_not_after")
 
 
 class Broker:
@@ -142,50 +146,35 @@ class Broker:
     def status(self) -> BrokerStatus:
         """Return the broker's part of `/healthz`, as last read from the server."""
         session, down_reason = self.supervisor.session, self.supervisor.down_reason
-        server_status = session.monitor.status if session and not down_reason else None
+        server = session.monitor.status if session and not down_reason else None
         reason = down_reason or (session.monitor.unavailable_reason if session else "")
-        config_matches = session is not None and session.monitor.config_matches
-        cluster = session.monitor.cluster if session else None
-        scrubber = session.scrubber if session and server_status else None
-        limits = session.limits if session else None
-        stored_bytes, max_bytes = session.message_storage() if session and server_status else (None, None)
+        storage_problem = self._server.storage_problem()
         return BrokerStatus(
             kind=self._server.kind,
-            up=server_status is not None,
-            ready=server_status is not None and not reason,
+            up=server is not None,
+            ready=server is not None and not reason,
             reason=self._options.redact_paths(reason),
-            reasons=[
-                *([] if config_matches or server_status is None else [CONFIG_MISMATCH]),
-                *([hint] if reason and (hint := self._server.route_hint()) else []),
-                *([problem] if (problem := self._server.storage_problem()) else []),
-                *(scrubber.problems if scrubber and not reason else []),
-                *(limits.problems if limits else []),
-                *(
-                    [QUOTA_EXCEEDED]
-                    if session is not None and session.quota is not None and session.quota.exceeded
-                    else []
-                ),
-            ],
-            write_error=bool(problem),
-            auth=self._options.mode.value if config_matches else "unknown",
+            reasons=self._problems(storage_problem, up=server is not None, unavailable=bool(reason)),
+            write_error=bool(storage_problem),
+            auth=self._options.mode.value if session and session.monitor.config_matches else "unknown",
             operator=bool(self._options.operators),
             restarts=self.supervisor.restarts,
-            version=server_status.version if server_status else None,
-            listen=server_status.listen if server_status else None,
-            jetstream=server_status is not None and server_status.jetstream,
-            durable=server_status is not None and server_status.durable,
-            sync_interval=server_status.sync_interval if server_status else None,
-            stored_bytes=stored_bytes,
-            max_bytes=max_bytes,
-            reserve=limits is not None,
-            tls=server_status is not None and server_status.tls,
-            tls_not_after=server_status.tls_not_after if server_status else None,
-            cluster=cluster.status if cluster else None,
-            connections=len(session.members.registry) if session else 0,
-            replicas=scrubber.replicas if scrubber else [],
             data_loss=self._options.redact_paths(self._loss_detector.loss),
-            consumers=len(session.consumers) if session else 0,
+            **(_session_fields(session, server) if session else {}),
         )
+
+    def _problems(self, storage_problem: str, *, up: bool, unavailable: bool) -> list[str]:
+        session = self.supervisor.session
+        problems = [self._server.route_hint() if unavailable else "", storage_problem]
+        if session and up and not session.monitor.config_matches:
+            problems.insert(0, CONFIG_MISMATCH)
+        if session and up and not unavailable:
+            problems += session.scrubber.problems
+        if session and session.limits:
+            problems += session.limits.problems
+        if session and session.quota and session.quota.exceeded:
+            problems.append(QUOTA_EXCEEDED)
+        return [problem for problem in problems if problem]
 
     @property
     def blobs_full(self) -> bool:
@@ -269,3 +258,18 @@ class Broker:
         """Close all connections and deliveries of a user before returning."""
         if (session := self.supervisor.session) is not None:
             await session.members.disconnect(user, None)
+
+
+def _session_fields(session: ServerSession, server: ServerStatus | None) -> dict[str, Any]:
+    """Return the fields of `BrokerStatus` that need a session. Most also need the server to be up."""
+    fields: dict[str, Any] = {
+        "reserve": session.limits is not None,
+        "cluster": session.monitor.cluster.status if session.monitor.cluster else None,
+        "connections": len(session.members.registry),
+        "consumers": len(session.consumers),
+    }
+    if server is not None:
+        fields["stored_bytes"], fields["max_bytes"] = session.message_storage()
+        fields["replicas"] = session.scrubber.replicas
+        fields |= {name: getattr(server, name) for name in _SERVER_SETTINGS}
+    return fields

@@ -19,8 +19,9 @@ from unibus.client._logs.history import RoomChange, fetch_changes
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.topic import check_topic
 from unibus.client._queues.queue import Queue
+from unibus.client._reading.cursor import RewindRange
 from unibus.client._reading.history import read_page
-from unibus.client._reading.reader import RewindRange, RoomReader
+from unibus.client._reading.reader import RoomReader
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.batching import PublishFuture
 from unibus.client._sending.idempotency import IdempotentSender, check_key
@@ -252,13 +253,12 @@ class Room:
         """Yield each frame's messages, with a new reader after each rollback of the logs."""
         while True:
             with self._open_reader(on_rejected or log_rejection, start, follow=follow) as reader:
-                saved_start = None
                 try:
-                    async with aclosing(reader.messages()) as frames:
-                        async for messages in frames:
-                            if cursor is not None and reader.start is not None and reader.start is not saved_start:
-                                await cursor.reset(saved_start := reader.start)
-                            yield messages
+                    async with aclosing(reader.batches()) as batches:
+                        async for batch in batches:
+                            if cursor is not None and batch.start is not None:
+                                await cursor.reset(batch.start.bookmark)
+                            yield batch.messages
                 except VerificationError as error:
                     await self._wait_out_rollback(error, on_rollback)
                 else:
@@ -296,8 +296,8 @@ class Room:
         """
         sequence = to_position(position).sequence
         with self._open_reader(log_rejection, RewindRange(sequence, 1, 1, sequence)) as reader:
-            async with aclosing(reader.messages()) as frames:
-                return [item async for messages in frames for item in messages if item.position.sequence == sequence]
+            async with aclosing(reader.batches()) as batches:
+                return [item async for _, items in batches for item in items if item.position.sequence == sequence]
 
     async def delete_message(self, message: Message, *, whole_frame: bool = False) -> int:
         """Delete a message for everyone, and its attachment if its sender uploaded that. It is safe to repeat.

@@ -10,7 +10,8 @@ from datetime import datetime
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import QueueEvent, Retry, Snapshot, Update, encode_event, parse_event
 from unibus.client._queues.state import QueueState
-from unibus.client._reading.reader import RewindRange, RoomReader
+from unibus.client._reading.cursor import RewindRange
+from unibus.client._reading.reader import Batch, RoomReader
 from unibus.client._room_session import RoomSession
 from unibus.client.messages import (
     START,
@@ -68,15 +69,15 @@ class QueueLog:
         *,
         follow: bool = False,
         on_rejected: Callable[[RejectedFrame], None] = log_rejection,
-    ) -> AsyncGenerator[tuple[RoomReader, Iterable[Message]], None]:
-        """Yield each frame's messages and events, after an empty batch when reading has begun."""
+    ) -> AsyncGenerator[Batch, None]:
+        """Yield the start, and each frame's messages and events."""
         reader = RoomReader(
             self.context, self.session.log.id, on_rejected, start, follow=follow, source=self._room, queue_events=True
         )
         with self.session.reading(reader):
-            async with aclosing(reader.messages()) as frames:
-                async for messages in frames:
-                    yield reader, messages
+            async with aclosing(reader.batches()) as batches:
+                async for batch in batches:
+                    yield batch
 
     def is_job(self, message: Message) -> bool:
         """Return whether a message is neither an event nor a worker's reply."""
@@ -192,8 +193,8 @@ class QueueLog:
 
     async def _locate(self, since: Bookmark | datetime | None) -> Position:
         async with aclosing(self.read(since)) as frames:
-            reader, _ = await anext(frames)
-            return reader.start.position if reader.start else START
+            start, _ = await anext(frames)
+            return start.bookmark.position if start else START
 
     async def _replay(self, snapshot: Snapshot, *, keep_evicted: bool = False) -> QueueState:
         state = QueueState(snapshot, time.monotonic(), keep_evicted=keep_evicted)
@@ -209,8 +210,8 @@ class QueueLog:
         while end != 0:
             latest, window = None, RewindRange(end, count, min(count * _FRAME_BYTES, MAX_NUMBER), end)
             async with aclosing(self.read(window, on_rejected=lambda _: None)) as frames:
-                async for reader, messages in frames:
-                    end = reader.started_after
+                async for start, messages in frames:
+                    end = start.after if start else end
                     for message in messages:
                         if isinstance(event := self.event_in(message), Snapshot):
                             latest = self._verify_checkpoint(message, event) or latest

@@ -9,7 +9,8 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, aclosing
 
-from unibus.client._reading.reader import RewindRange, RoomReader
+from unibus.client._reading.cursor import RewindRange
+from unibus.client._reading.reader import RoomReader
 from unibus.client.messages import Message, Position, RejectedFrame
 from unibus.errors import InvalidInputError
 from unibus.model.numbering import MAX_NUMBER
@@ -35,13 +36,14 @@ async def read_page(
         page, rejections = deque[Message](maxlen=limit), deque[RejectedFrame](maxlen=MAX_REJECTIONS)
         size, is_empty = min(frames * EXPECTED_MESSAGE_BYTES, MAX_NUMBER), True
         with open_reader(rejections.append, RewindRange(start, min(frames, MAX_NUMBER), size, through)) as reader:
-            async with aclosing(reader.messages()) as batches:
+            async with aclosing(reader.batches()) as batches:
                 async for batch in batches:
-                    for message in batch:
+                    start = batch.start.after if batch.start else start
+                    for message in batch.messages:
                         is_empty = False
                         if before is None or message.position < before:
                             page.append(message)
-        start, frames = reader.started_after, frames * _GROWTH
+        frames *= _GROWTH
         if len(page) == limit or not start:
             break
         if is_empty and not rejections:  # typically a queue's claims, which need not be read again

@@ -20,16 +20,15 @@ from nats.errors import Error as NatsError
 
 from unibus._errors import BrokerUnavailableError, HistoryUnreadableError, RoomMissingError, StorageUnavailableError
 from unibus.client._backoff import backoff_delays
-from unibus.client._checkpoint import NO_CHECKPOINT
 from unibus.client._context import ClientContext
 from unibus.client._nats.connection import BrokerConnection, arrival_time, parse_reply
+from unibus.client._reading.cursor import DeliveryReply, Opening, ReadCursor, RewindRange, Start
 from unibus.client._reading.decryptor import FRAME_ERRORS, FrameDecryptor, check_publisher
 from unibus.client._reading.delivery import IDLE_TIMEOUT, DeliveredFrame, DeliveryState, FlowControlReply, Idle, Reopen
 from unibus.client._reading.inbox import Inbox
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.frame_order import Gap, is_explained_by_retention
 from unibus.client.messages import (
-    START,
     Bookmark,
     FrameInfo,
     Message,
@@ -61,27 +60,11 @@ OPEN_TIMEOUT = 60.0  # seconds to wait for the reply to a delivery request while
 MAX_REOPEN_DELAY = 1.0  # seconds
 
 
-class RewindRange(NamedTuple):
-    """Start about `frames` frames or `size` bytes before sequence `after`, and stop at `through`. None is the end."""
+class Batch(NamedTuple):
+    """One frame's messages, or the start: first when reading begins, and again if the server goes back in time."""
 
-    after: int | None
-    frames: int
-    size: int
-    through: int | None
-
-
-class DeliveryReply(NamedTuple):
-    """A delivery's start, the stream's numbering and the room's last frame.
-
-    `stored_at` is when frame `start` was stored. It is set only if the request's checkpoint was missing or lost.
-    `log` is the sequence of the room's last record, or 0.
-    """
-
-    start: int
-    numbering: Numbering
-    last: int | None
-    stored_at: int | None
-    log: int
+    start: Start | None = None
+    messages: Iterable[Message] = ()
 
 
 class RoomReader:
@@ -110,12 +93,7 @@ class RoomReader:
         queue_events: bool = False,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self.started_after: int | None = None  # set when the first delivery opens
-        self.start: Bookmark | None = None
-        """Where reading began, once it has. It is replaced when the server goes back in time."""
-        self._checkpoint = NO_CHECKPOINT
-        if isinstance(since, Bookmark):
-            since, self._checkpoint = since
+        self._cursor = ReadCursor(since, follow=follow)
         self._source = source
         self._iter_messages = partial(iter_frame_messages, queue_events=queue_events)
         self._clock = clock
@@ -124,15 +102,12 @@ class RoomReader:
         self._replica = context.replica
         self._room = room
         self._on_rejected = on_rejected
-        self._since = since
-        self._follow = follow
         replay_state = context.flusher.trust_store.get_replay_state(room)
         self._validator = FrameValidator(replay_state, replay_state.last_sequence if since is None else None, clock())
         self._decryptor = FrameDecryptor(context, room, self._validator)
         self._inbox = Inbox(IDLE_TIMEOUT)
         self._token: str | None = None  # identifies the latest delivery
         self._received_at = 0.0  # arrival time of the current frame
-        self._last_discontinuity = 0
         self._denials = 0  # denied delivery requests since a delivery last opened or the room's log grew
         # Epochs whose broken link to the previous key was reported. One link can affect millions of frames.
         self._reported_links: set[object] = set()
@@ -140,49 +115,40 @@ class RoomReader:
         self._failure: UnibusError | None = None
         self._logs_checked = False
         self._log_sequence = 0  # the room's last record when the latest delivery opened
-        self._end_sequence: int | None = None  # the room's last frame when reading began, if not following
 
     @property
     def bookmark(self) -> Bookmark | None:
         """Where to resume after the frames that were returned so far, or None if reading has not begun."""
-        if self.start is None or self.start.checkpoint is self._checkpoint:
-            return self.start
-        return Bookmark(Position(self._checkpoint.sequence + 1, -1), self._checkpoint)
+        return self._cursor.bookmark
 
     def fail(self, error: UnibusError) -> None:
-        """Make `messages` raise `error` after the frames that are already buffered."""
+        """Make `batches` raise `error` after the frames that are already buffered."""
         self._failure = error
         self._inbox.put(None)
 
-    async def messages(self) -> AsyncGenerator[Iterable[Message], None]:
-        """Yield an empty batch when `start` is set, and each frame's messages. `Room.messages` lists the errors."""
-        since = self._since if isinstance(self._since, Position) else None
-        through = self._since.through if isinstance(self._since, RewindRange) else None
-        remaining: int | None = None
+    async def batches(self) -> AsyncGenerator[Batch, None]:
+        """Yield the start, and each frame's messages. `Room.messages` lists the errors."""
         try:
-            async with aclosing(self._frames(None if since is None else max(0, since.sequence - 1))) as frames:
-                async for frame in frames:
-                    if frame is None:
-                        since = self._since if isinstance(self._since, Position) else None
-                        yield ()
+            async with aclosing(self._events()) as events:
+                async for event in events:
+                    if isinstance(event, Opening):
+                        for sequence, cause in event.losses:
+                            self._report_loss(sequence, cause)
+                        if event.start is not None:
+                            yield Batch(start=event.start)
                         continue
-                    if through is not None and frame.sequence > through:
+                    if self._cursor.is_beyond_range(event.sequence):
                         return
-                    if isinstance(frame, Idle):
-                        remaining = 0
-                    else:
-                        first_offset = since.offset + 1 if since is not None and frame.sequence == since.sequence else 0
-                        yield await self._process_with_retry(frame, first_offset)
-                        remaining = frame.pending if remaining is None else min(remaining - 1, frame.pending)
-                    # A lagging replica reports nothing pending too early, so also wait for the leader's last frame.
-                    if not self._follow and remaining <= 0 and frame.sequence >= (self._end_sequence or 0):
+                    if isinstance(event, DeliveredFrame):
+                        yield Batch(messages=await self._process_with_retry(event))
+                    if self._cursor.step(event):
                         return
         finally:
             if self._token is not None:
                 self._context.finished_deliveries.append(self._token)
 
-    async def _frames(self, after: int | None) -> AsyncGenerator[DeliveredFrame | Idle | None, None]:
-        """Yield None when `start` is set, and frames and idle notices, reopening it as needed."""
+    async def _events(self) -> AsyncGenerator[Opening | DeliveredFrame | Idle, None]:
+        """Yield each delivery's opening, frames and idle notices, and open another when it ends."""
         backoff, lagging_nodes = backoff_delays(cap=MAX_REOPEN_DELAY), 0
         while True:
             connection = await self._connections.acquire()
@@ -191,17 +157,14 @@ class RoomReader:
                 raise copy(self._failure)
             try:
                 async with AsyncExitStack() as stack:
-                    previous_start = self.start
-                    state = await self._open_delivery(connection, after, self._inbox, stack)
-                    after, lagging_nodes, self._denials = state.last_sequence, 0, 0
+                    opening, state = await self._open_delivery(connection, self._inbox, stack)
+                    lagging_nodes, self._denials = 0, 0
                     backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
                     connection.record_reply()
                     self._logs_checked = False
-                    if self.start is not previous_start:
-                        yield None
+                    yield opening
                     async with aclosing(self._receive(connection, state)) as frames:
                         async for frame in frames:
-                            after = after if isinstance(frame, Idle) else frame.sequence
                             yield frame
                 if not connection.closed.is_set():
                     await asyncio.sleep(next(backoff))  # the server must not be able to cause a busy loop
@@ -216,14 +179,6 @@ class RoomReader:
             except (NatsError, OSError, TimeoutError, BrokerUnavailableError, StorageUnavailableError):
                 self._connections.report_timeout(connection)
                 await asyncio.sleep(next(backoff))
-
-    def _report_discontinuities(self, state: DeliveryState) -> None:
-        """Report each restore or data loss ahead of the reader, once, if it resumes from an earlier position."""
-        resumed = self.started_after is not None or (isinstance(self._since, Position) and self._since != START)
-        for _, number in state.numbering.discontinuities:
-            if resumed and number > max(state.last_sequence, self._last_discontinuity):
-                self._report_loss(number + 1, "the bus was restored from a backup or lost data")
-            self._last_discontinuity = max(self._last_discontinuity, number)
 
     async def _handle_denial(self, connection: BrokerConnection) -> None:
         """Check a denied delivery against the room's log, and return if it is worth a retry.
@@ -248,8 +203,8 @@ class RoomReader:
         await self._connections.fail_over(connection)
 
     async def _open_delivery(
-        self, connection: BrokerConnection, after: int | None, inbox: Inbox, stack: AsyncExitStack
-    ) -> DeliveryState:
+        self, connection: BrokerConnection, inbox: Inbox, stack: AsyncExitStack
+    ) -> tuple[Opening, DeliveryState]:
         """Open a delivery that closes with `stack`.
 
         This is not an `asynccontextmanager`, because a stopping event loop closes async generators in arbitrary order.
@@ -260,58 +215,22 @@ class RoomReader:
         subscription = await connection.nats.listen(delivery(self._context.user, token), inbox.put)
         stack.push_async_callback(_unsubscribe, subscription)
         inbox.watch_transfer(partial(connection.nats.partial_bytes, subscription))
-        request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._range(after)})
+        request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._cursor.request()})
         self._token = token
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
         reply = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
-        start, numbering, last, stored_at, self._log_sequence = reply
-        if stored_at is not None and self._checkpoint.sequence:
-            self._roll_back(start)
-        elif after is not None and start != after:
-            raise FrameMissingError(
-                f"the stream ends at frame {start}, before {after}: "
-                "frames are missing, or the position is from another bus"
-            )
-        if isinstance(self._since, RewindRange) and after is None and 0 < (self._since.after or 0) <= start:
-            raise VerificationError(
-                f"requested the messages before frame {self._since.after}, but the server did not rewind that far"
-            )
-        if self._end_sequence is None:
-            self._end_sequence = last
-        if stored_at is not None:
-            self._checkpoint = self._checkpoint.advance(start, stored_at)
-        if self.start is None:
-            position = self._since if isinstance(self._since, Position) else Position(start + 1, -1)
-            self.start = Bookmark(position, self._checkpoint)
-            self._validator.reject_repeats(self._checkpoint.before_rollback)
-        state = DeliveryState(start, numbering)
-        self._report_discontinuities(state)
-        if self.started_after is None:
-            self.started_after = start
-            self._validator.start(start)
-        return state
-
-    def _roll_back(self, start: int) -> None:
-        """Continue after frame `start`, because the server has lost the checkpoint's frame."""
-        self._checkpoint = self._checkpoint.roll_back()
-        self._since, self.start, self._end_sequence = Position(start + 1, -1), None, None
-        self._last_discontinuity = 0
-        self._report_loss(start + 1, "the bus went back in time, as when a disk snapshot is restored")
+        self._log_sequence = reply.log
+        is_first = self._cursor.start is None
+        opening = self._cursor.open(reply)
+        if opening.start is not None:
+            self._validator.reject_repeats(self._cursor.checkpoint.before_rollback)
+        if is_first:
+            self._validator.start(reply.start)
+        return opening, DeliveryState(reply.start, reply.numbering)
 
     def _report_loss(self, sequence: int, cause: str) -> None:
         message = f"{cause}, so some messages may be gone; all messages sent since then are delivered"
         self._on_rejected(RejectedFrame(self._room, sequence, None, BusRestoredError(message)))
-
-    def _range(self, after: int | None) -> dict[str, object]:
-        """Return the fields of a delivery request that select its frames."""
-        fields: dict[str, object] = {"after": after} if self._follow else {"after": after, "last": True}
-        if not isinstance(self._since, RewindRange):
-            fields["checkpoint"] = {"frame": self._checkpoint.sequence, "stored_at": self._checkpoint.stored_at}
-        if after is None and isinstance(self._since, RewindRange):
-            fields |= {"after": self._since.after, "rewind": {"frames": self._since.frames, "bytes": self._since.size}}
-        elif after is None and isinstance(self._since, datetime):
-            fields["time"] = max(0, int(self._since.timestamp() * 1000))
-        return fields
 
     async def _receive(
         self, connection: BrokerConnection, state: DeliveryState
@@ -319,7 +238,7 @@ class RoomReader:
         inbox = self._inbox
         watcher = asyncio.create_task(_end_on_disconnect(connection, inbox), name="delivery watch")
         try:
-            if self._end_sequence is not None and state.last_sequence >= self._end_sequence:
+            if self._cursor.is_at_end(state.last_sequence):
                 yield Idle(state.last_sequence)  # without waiting for a heartbeat
             while True:
                 started_at, action = self._clock(), None
@@ -348,17 +267,17 @@ class RoomReader:
         if self._validator.record_idle(idle_seconds, replica.rooms[self._room], replica.directory):
             self._context.flusher.mark_dirty()
 
-    async def _process_with_retry(self, frame: DeliveredFrame, first_offset: int) -> Iterable[Message]:
+    async def _process_with_retry(self, frame: DeliveredFrame) -> Iterable[Message]:
         backoff = backoff_delays()
         while True:
             try:
-                messages = await self._process(frame, first_offset)
+                messages = await self._process(frame, self._cursor.first_offset(frame.sequence))
             except UnavailableError as error:
                 if self._failure is not None:
                     raise copy(self._failure) from error
             else:
-                if self._checkpoint.sequence != frame.sequence:  # the frame had nothing for us
-                    self._checkpoint = self._checkpoint.advance(frame.sequence, frame.stored_at)
+                if self._cursor.checkpoint.sequence != frame.sequence:  # the frame had nothing for us
+                    self._cursor.advance(frame.sequence, frame.stored_at)
                 return messages
             # The control plane is temporarily unavailable. Retry instead of skipping the frame.
             await asyncio.sleep(next(backoff))
@@ -394,8 +313,8 @@ class RoomReader:
         try:
             self._decryptor.accept(envelope, content, frame.sequence)
             handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
-            self._checkpoint = self._checkpoint.advance(frame.sequence, frame.stored_at, content.sent_at)
-            info = FrameInfo(content.frame_id, envelope, self._checkpoint, len(content.messages))
+            self._cursor.advance(frame.sequence, frame.stored_at, content.sent_at)
+            info = FrameInfo(content.frame_id, envelope, self._cursor.checkpoint, len(content.messages))
             deleted = self._replica.rooms[self._room].deletions.offsets
             messages = self._iter_messages(
                 self._room, sender, handle, sent_at, info, content.messages, first_offset, self._source, deleted

@@ -103,8 +103,8 @@ async def test_old_frames_are_not_live_without_state(
     assert broker.frames
     room, rejections = await bob.room("plans"), list[RejectedFrame]()
     reader = RoomReader(context_of(bob), room.id, rejections.append, None, follow=False, clock=lambda: SIGNED_AT + age)
-    async with aclosing(reader.messages()) as frames:
-        assert [message.text async for messages in frames for message in messages] == received
+    async with aclosing(reader.batches()) as frames:
+        assert [message.text async for _, messages in frames for message in messages] == received
     assert [type(rejection.error) for rejection in rejections] == [FrameReplayedError] * (2 - len(received))
 
 
@@ -117,8 +117,8 @@ async def test_removed_member_cannot_send_live_frames(
     world.remove(room_id, "mallory")
     room, rejections = await bob.room("plans"), list[RejectedFrame]()
     reader = RoomReader(context_of(bob), room.id, rejections.append, None, follow=False, clock=lambda: SIGNED_AT + 3600)
-    async with aclosing(reader.messages()) as frames:
-        assert [message.text async for messages in frames for message in messages] == []
+    async with aclosing(reader.batches()) as frames:
+        assert [message.text async for _, messages in frames for message in messages] == []
     assert [type(rejection.error) for rejection in rejections] == [FrameInvalidError if delay else FrameReplayedError]
 
 
@@ -143,8 +143,8 @@ async def test_removal_is_enforced_in_idle_room(
     # Every wait takes the maximum time. The clock jumps back twice, once during a wait.
     clock = (tick * IDLE_TIMEOUT - 1e6 * ((tick > 20) + (tick > 23)) for tick in count()).__next__
     reader = RoomReader(context_of(bob), room.id, rejections.append, START, follow=True, clock=clock)
-    async with asyncio.timeout(10), aclosing(reader.messages()) as frames:
-        async for messages in frames:
+    async with asyncio.timeout(10), aclosing(reader.batches()) as frames:
+        async for _, messages in frames:
             received += [message.text for message in messages]
             if "bye" in received:
                 break

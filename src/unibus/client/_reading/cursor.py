@@ -1,0 +1,150 @@
+"""Tracks a reader's place in a room across deliveries: what to request, what was lost, and when to stop. No I/O."""
+
+from datetime import datetime
+from typing import NamedTuple
+
+from unibus.client._checkpoint import NO_CHECKPOINT
+from unibus.client._reading.delivery import DeliveredFrame, Idle
+from unibus.client.messages import START, Bookmark, Position
+from unibus.errors import FrameMissingError, VerificationError
+from unibus.model.numbering import Numbering
+
+ROLLED_BACK = "the bus went back in time, as when a disk snapshot is restored"
+RESTORED = "the bus was restored from a backup or lost data"
+
+
+class RewindRange(NamedTuple):
+    """Start about `frames` frames or `size` bytes before sequence `after`, and stop at `through`. None is the end."""
+
+    after: int | None
+    frames: int
+    size: int
+    through: int | None
+
+
+class DeliveryReply(NamedTuple):
+    """A delivery's start, the stream's numbering and the room's last frame.
+
+    `stored_at` is when frame `start` was stored. It is set only if the request's checkpoint was missing or lost.
+    `log` is the sequence of the room's last record, or 0.
+    """
+
+    start: int
+    numbering: Numbering
+    last: int | None
+    stored_at: int | None
+    log: int
+
+
+class Start(NamedTuple):
+    """Where reading began. A rollback replaces `bookmark`, but `after` stays the first delivery's start."""
+
+    bookmark: Bookmark
+    after: int
+
+
+class Opening(NamedTuple):
+    """What a new delivery revealed: the start if it changed, and each loss as (next sequence, cause)."""
+
+    start: Start | None
+    losses: list[tuple[int, str]]
+
+
+class ReadCursor:
+    """One reader's place. `RoomReader` describes the arguments."""
+
+    def __init__(self, since: Position | Bookmark | datetime | RewindRange | None, *, follow: bool) -> None:
+        self.start: Start | None = None
+        self._since, self.checkpoint = since if isinstance(since, Bookmark) else (since, NO_CHECKPOINT)
+        self._follow = follow
+        self._through = since.through if isinstance(since, RewindRange) else None
+        self._after = max(0, self._since.sequence - 1) if isinstance(self._since, Position) else None
+        self._moved = False  # whether the checkpoint has advanced since the start
+        self._end: int | None = None  # the room's last frame when reading began, if not following
+        self._remaining: int | None = None  # frames left of those that were stored when reading began
+        self._last_discontinuity = 0
+
+    @property
+    def bookmark(self) -> Bookmark | None:
+        """Where to resume after the frames that were returned so far, or None if reading has not begun."""
+        if self._moved:
+            return Bookmark(Position(self.checkpoint.sequence + 1, -1), self.checkpoint)
+        return self.start.bookmark if self.start else None
+
+    def request(self) -> dict[str, object]:
+        """Return the fields of a delivery request that select its frames."""
+        since, after = self._since, self._after
+        fields: dict[str, object] = {"after": after} if self._follow else {"after": after, "last": True}
+        if not isinstance(since, RewindRange):
+            fields["checkpoint"] = {"frame": self.checkpoint.sequence, "stored_at": self.checkpoint.stored_at}
+        if after is None and isinstance(since, RewindRange):
+            fields |= {"after": since.after, "rewind": {"frames": since.frames, "bytes": since.size}}
+        elif after is None and isinstance(since, datetime):
+            fields["time"] = max(0, int(since.timestamp() * 1000))
+        return fields
+
+    def open(self, reply: DeliveryReply) -> Opening:
+        """Continue with the delivery that answers `request`.
+
+        Raises:
+            FrameMissingError: The delivery starts elsewhere. The cursor is unchanged, so another node can be tried.
+            VerificationError: The server did not rewind.
+        """
+        losses = []
+        if rolled_back := reply.stored_at is not None and self.checkpoint.sequence > 0:
+            self._since, self.checkpoint = Position(reply.start + 1, -1), self.checkpoint.roll_back()
+            self._end, self._last_discontinuity = None, 0
+            losses.append((reply.start + 1, ROLLED_BACK))
+        else:
+            self._check_start(reply.start)
+        self._after = reply.start
+        self._end = reply.last if self._end is None else self._end
+        if reply.stored_at is not None:
+            self.advance(reply.start, reply.stored_at)
+        resumed = self.start is not None or (isinstance(self._since, Position) and self._since != START)
+        for _, number in reply.numbering.discontinuities:
+            if resumed and number > max(reply.start, self._last_discontinuity):
+                losses.append((number + 1, RESTORED))
+            self._last_discontinuity = max(self._last_discontinuity, number)
+        if self.start is not None and not rolled_back:
+            return Opening(None, losses)
+        position = self._since if isinstance(self._since, Position) else Position(reply.start + 1, -1)
+        self.start = Start(Bookmark(position, self.checkpoint), self.start.after if self.start else reply.start)
+        self._moved = False
+        return Opening(self.start, losses)
+
+    def _check_start(self, start: int) -> None:
+        if self._after is not None and start != self._after:
+            raise FrameMissingError(
+                f"the stream ends at frame {start}, before {self._after}: "
+                "frames are missing, or the position is from another bus"
+            )
+        if self._after is None and isinstance(self._since, RewindRange) and 0 < (self._since.after or 0) <= start:
+            raise VerificationError(
+                f"requested the messages before frame {self._since.after}, but the server did not rewind that far"
+            )
+
+    def is_at_end(self, sequence: int) -> bool:
+        """Return whether the room is known to have had no later frame when reading began."""
+        return self._end is not None and sequence >= self._end
+
+    def is_beyond_range(self, sequence: int) -> bool:
+        return self._through is not None and sequence > self._through
+
+    def first_offset(self, sequence: int) -> int:
+        """Return the offset of a frame's first unread message."""
+        return self._since.offset + 1 if isinstance(self._since, Position) and sequence == self._since.sequence else 0
+
+    def advance(self, sequence: int, stored_at: int, sent_at: int = 0) -> None:
+        """Move the checkpoint to a frame."""
+        self.checkpoint, self._moved = self.checkpoint.advance(sequence, stored_at, sent_at), True
+
+    def step(self, frame: DeliveredFrame | Idle) -> bool:
+        """Record that a frame was returned or the delivery is idle, and return whether reading is complete."""
+        if isinstance(frame, Idle):
+            self._remaining = 0
+        else:
+            self._after = frame.sequence
+            self._remaining = frame.pending if self._remaining is None else min(self._remaining - 1, frame.pending)
+        # A lagging replica reports nothing pending too early, so also wait for the leader's last frame.
+        return not self._follow and self._remaining <= 0 and frame.sequence >= (self._end or 0)

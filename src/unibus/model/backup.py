@@ -23,7 +23,7 @@ from unibus.crypto.encoding import b64u, dump_json, load_json
 from unibus.crypto.nkeys import DeviceId, SigningKey
 from unibus.errors import InvalidInputError, UpgradeRequiredError
 from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
-from unibus.model.bodies import DEFER_BUILD, Digest, StrictModel, UserText
+from unibus.model.bodies import Digest, StrictModel, UserText
 from unibus.model.numbering import Numbering
 
 FORMAT_VERSION: Final = 3
@@ -111,7 +111,7 @@ class LogHead(StrictModel):
 BackupPart = MessagesPart | BlobPart | RecordsPart
 ManifestLine = BackupHeader | BackupPart | LogHead
 _LINE: TypeAdapter[ManifestLine] = TypeAdapter(
-    Annotated[ManifestLine, Field(discriminator="kind")], config=ConfigDict(defer_build=DEFER_BUILD)
+    Annotated[ManifestLine, Field(discriminator="kind")], config=ConfigDict(defer_build=True)
 )
 
 

@@ -7,7 +7,7 @@ All models are strict: an unknown type or field is an error, and never ignored. 
 from collections.abc import Callable
 from typing import Annotated, Literal
 
-from pydantic import VERSION, AfterValidator, BaseModel, ConfigDict, Field
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
 from unibus.crypto.devices import MAX_LINK_BYTES
 from unibus.crypto.encoding import unb64u
@@ -55,14 +55,11 @@ SealedSeed = Annotated[str, _decodes_with(lambda text: unb64u(text, size=SEALED_
 DeviceKeys = Annotated[list[UserId], Field(min_length=1, max_length=MAX_DEVICES)]
 
 
-DEFER_BUILD = tuple(map(int, VERSION.split(".")[:2])) >= (2, 14)
-"""Building models on first use saves a command about 60 ms, but is not thread-safe before pydantic 2.14."""
-
-
 class StrictModel(BaseModel):
     """Base class for immutable, strictly validated wire models."""
 
-    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, defer_build=DEFER_BUILD)
+    # A CLI command uses few models, so building them lazily saves about 60 ms at startup.
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, defer_build=True)
 
 
 class BusCreate(StrictModel):

@@ -9,7 +9,7 @@ from pydantic_core import to_json
 from unibus.client.messages import Message
 from unibus.crypto.encoding import load_json
 from unibus.errors import InvalidInputError
-from unibus.model.bodies import DEFER_BUILD, StrictModel
+from unibus.model.bodies import StrictModel
 from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, add_headers
 from unibus.model.numbering import MAX_NUMBER
 
@@ -117,7 +117,7 @@ class RequestClaim(_Tolerant):
 
 QueueEvent = Update | Retry | Snapshot | RequestClaim
 _EVENT: TypeAdapter[QueueEvent] = TypeAdapter(
-    Annotated[QueueEvent, Field(discriminator="type")], config=ConfigDict(defer_build=DEFER_BUILD)
+    Annotated[QueueEvent, Field(discriminator="type")], config=ConfigDict(defer_build=True)
 )
 
 

@@ -12,7 +12,6 @@ from pydantic.json_schema import SkipJsonSchema
 
 from unibus.model.api.replicas import ReplicaStatus
 from unibus.model.api.response import Response, UnknownValue
-from unibus.model.bodies import DEFER_BUILD
 
 AuthMode = Literal["off", "enforce", "unknown"]
 
@@ -207,4 +206,4 @@ class BriefHealth(Response):
 class PublicHealth(RootModel[Annotated[BriefHealth | Health, Field(union_mode="left_to_right")]]):
     """The body of `/healthz`: brief through a proxy, otherwise the full report."""
 
-    model_config = ConfigDict(defer_build=DEFER_BUILD)
+    model_config = ConfigDict(defer_build=True)

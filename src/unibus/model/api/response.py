@@ -4,8 +4,6 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from unibus.model.bodies import DEFER_BUILD
-
 UnknownValue = Annotated[str, Field(pattern=r"^[a-z0-9._-]{1,64}$")]
 """An enum value of a newer node. It is safe to print. Compare with the good values, so that it never counts as one."""
 
@@ -13,4 +11,4 @@ UnknownValue = Annotated[str, Field(pattern=r"^[a-z0-9._-]{1,64}$")]
 class Response(BaseModel):
     """An immutable response body. Known members are validated strictly, and unknown ones are ignored."""
 
-    model_config = ConfigDict(extra="ignore", strict=True, frozen=True, defer_build=DEFER_BUILD)
+    model_config = ConfigDict(extra="ignore", strict=True, frozen=True, defer_build=True)

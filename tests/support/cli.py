@@ -10,6 +10,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
+from click import NoSuchOption
+
 from tests.support import forkserver
 
 UNIBUS = Path(sys.executable).parent / "unibus"
@@ -161,3 +163,8 @@ class CliDaemon:
         """Send SIGTERM and return the exit status."""
         self.process.terminate()
         return forkserver.wait(self.process, COMMAND_TIMEOUT)
+
+
+def no_such_option(name: str, *suggestions: str) -> str:
+    """Return the start of our error for an unknown option. The wording differs between click's releases."""
+    return "n" + NoSuchOption(name, possibilities=suggestions).format_message()[1:].removesuffix(".")

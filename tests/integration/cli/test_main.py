@@ -13,7 +13,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from tests.support.cli import DAEMON, CliUser
+from tests.support.cli import DAEMON, CliUser, no_such_option
 from tests.support.daemon import run_until_exit
 from tests.support.paths import ROOT
 from tests.support.processes import all_exited
@@ -21,6 +21,8 @@ from unibus._util.version import full_version
 from unibus.cli.demo import StepFailedError, demo_timeout
 from unibus.cli.main import PROGRAM, group
 from unibus.cli.output import with_global_options
+
+SUGGESTION = ". Did you mean 'health'? see unibus --help"  # only newer releases of click suggest commands
 
 README = ROOT / "README.md"
 
@@ -123,14 +125,14 @@ def test_usage_error_is_one_line_with_status_2(cli_user: CliUser, arguments: lis
     ("arguments", "status", "code", "message"),
     [
         (["nonsense"], 2, "usage", "no such command 'nonsense': see unibus --help"),
-        (["healht"], 2, "usage", "no such command 'healht'. Did you mean 'health'? see unibus --help"),
+        (["healht"], 2, "usage", "no such command 'healht'" + (SUGGESTION if hasattr(click, "NoSuchCommand") else ":")),
         (
             ["cluster", "scale"],
             2,
             "usage",
             "missing option '--replicas'. Choose from: 1, 3, 5: see unibus cluster scale --help",
         ),
-        (["--nonsense"], 2, "usage", "no such option '--nonsense': see unibus --help"),
+        (["--nonsense"], 2, "usage", f"{no_such_option('--nonsense')}: see unibus --help"),
         (["room"], 2, "usage", "missing command: see unibus room --help"),
         (["room", "list"], 1, "key-store", "there is no identity at "),
         (["--url", "http://127.0.0.1:1", "health"], 1, "unreachable", "cannot reach http://127.0.0.1:1: "),
@@ -153,7 +155,7 @@ def test_json_flag_after_double_dash_is_text(cli_user: CliUser) -> None:
 @pytest.mark.parametrize(
     ("arguments", "output"),
     [
-        (["--nonsense"], "no such option '--nonsense'. Did you mean '--node-name'? see unibus-membershipd --help"),
+        (["--nonsense"], f"{no_such_option('--nonsense', '--node-name')} see unibus-membershipd --help"),
         (
             ["--store", "x"],
             "invalid value for '--store': 'x' is not one of 'sqlite', 'kv': see unibus-membershipd --help",

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser, interrupt
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser, interrupt, no_such_option
 from tests.support.internals import context_of, directory_of, state_of
 from unibus import connect
 from unibus.client._config.identity_file import load_identity, state_path
@@ -38,8 +38,8 @@ def test_text_may_start_with_dash(ada: CliUser, room: str) -> None:
     assert ada.run_error("request", room, "zoe", "-5.2", "--timeout", "9").startswith("'zoe' is not in this room")
     messages = ada.run_json("tail", room, "--since", "start", "--no-follow")
     assert [message["text"] for message in messages] == [*texts, "--force"]
-    assert ada.run_error("send", room, "--force", status=2).startswith("no such option '--force'")
-    assert ada.run_error("send", room, "-m", "a text", status=2).startswith("no such option '-m'")
+    assert ada.run_error("send", room, "--force", status=2).startswith(no_such_option("--force"))
+    assert ada.run_error("send", room, "-m", "a text", status=2).startswith(no_such_option("-m"))
     assert "-1.0 is not in the range" in ada.run_error("request", room, "zoe", "hi", "--timeout", "-1", status=2)
     assert ada.run_ok("send", room, "-h").startswith("Usage: ")
 

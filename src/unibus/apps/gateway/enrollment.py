@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 
-from unibus import Client, Profile, Room, profiles
+from unibus import Client, Profile, Room, connect, profiles
 from unibus._facade import directory_of, load_identity, new_identity
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
@@ -26,7 +26,8 @@ async def enroll(client: Client, own: Profile, name: str, rooms: Iterable[str]) 
         raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
     if expected is None and client.find_user(client.user_id).role != "admin":
         raise ForbiddenError(
-            f"only an admin can create the gateway's user: ask for an invite, and run unibus --profile {name} join"
+            "only an admin can create the gateway's user: "
+            f"ask for an invite, and run unibus --profile {name} join TOKEN"
         )
     existing = {room: await _find_room(client, room, name) for room in rooms}
     opened = {room: target or await client.create_room(room) for room, target in existing.items()}
@@ -35,9 +36,16 @@ async def enroll(client: Client, own: Profile, name: str, rooms: Iterable[str]) 
     if expected is None:
         await client.admin.add_user(name, identity.card())
     for target in opened.values():
-        if name not in target.members:
-            await target.add(name)
+        await _add_gateway(target, name, profile)
     return profile, {room: target.id for room, target in opened.items()}
+
+
+async def _add_gateway(room: Room, handle: str, profile: Profile) -> None:
+    if handle not in room.members | room.invited:
+        await room.add(handle)
+    if handle in room.invited:  # only an admin adds users without their consent
+        async with connect(profile=profile) as gateway:
+            await gateway.accept(room.id)
 
 
 async def _find_room(client: Client, name: str, handle: str) -> Room | None:

@@ -79,7 +79,7 @@ async def test_append_is_idempotent(tmp_path: Path) -> None:
         responses.append(await harness.send(harness.change_room(rotation)))
         assert harness.snapshot() == first
         assert {(response.status, json.dumps(response.body)) for response in responses if response} == {
-            (201, json.dumps({"sequence": 4, "hash": harness.room.apply(rotation).head.hash}))
+            (201, json.dumps({"sequence": 4, "hash": harness.room.apply(rotation).head.hash, "unconfirmed": []}))
         }
 
 

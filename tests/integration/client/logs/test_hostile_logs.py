@@ -61,7 +61,7 @@ async def test_directory_attack_while_connected(
         attack.apply(server, room_id)
         with pytest.raises(UnibusError, match=attack.pattern) as exc_info:
             await client.users()
-        assert type(exc_info.value) is attack.error
+        assert exc_info.value.code == attack.error.code
         assert (snapshot(client, room_id), TrustStore(state).heads) == (before, stored_heads)
         server.world, server.handlers = world, {}
         assert len(await client.users()) == 3
@@ -78,7 +78,7 @@ async def test_room_attack_while_connected(
         attack.apply(server, room_id)
         with pytest.raises(UnibusError, match=attack.pattern) as exc_info:
             await context_of(client).replica.sync_room(room_id)
-        assert type(exc_info.value) is attack.error
+        assert exc_info.value.code == attack.error.code
         assert (room.head, room.roles, room.epochs, TrustStore(state).heads[f"room/{room_id}"]) == before
         if directory_of(client).head == world.directory.head:  # some room attacks also add valid directory records
             server.world, server.handlers = world, {}
@@ -95,7 +95,7 @@ async def test_directory_rewritten_between_runs(
     with pytest.raises(UnibusError, match=attack.pattern) as exc_info:
         async with connect(server.url, BOB, state=state):
             pytest.fail("connected to a server that lies")
-    assert type(exc_info.value) is attack.error
+    assert exc_info.value.code == attack.error.code
     assert TrustStore(state).heads == stored_heads
 
 

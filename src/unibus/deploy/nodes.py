@@ -35,23 +35,10 @@ _PLACEHOLDER = re.compile(r"<[^<>\s]*>")
 _DEFAULT_PORTS = {"HTTP_PORT": 8470, "NATS_PORT": 4250, "ROUTE_PORT": 6250}
 DAEMON_SETTINGS = frozenset(
     {
-        *(
-            "BLOB_MAX_SIZE",
-            "BLOB_QUOTA_PER_USER",
-            "BLOB_QUOTA_TOTAL",
-            "NATS_MAX_STORE",
-            "NATS_BLOB_PERCENT",
-            "ABANDONED_DAYS",
-        ),
-        *(
-            "HTTP_RATE_PER_USER",
-            "HTTP_RATE_PER_ADDRESS",
-            "WRITE_RATE_PER_USER",
-            "HTTP_MAX_CONNECTIONS",
-            "NATS_MAX_CONNECTIONS",
-        ),
-        *("RECORD_QUOTA_COUNT", "RECORD_QUOTA_SIZE", "DIRECTORY_QUOTA_SIZE", "SCRUB_INTERVAL", "TRUSTED_PROXY"),
-        "REQUIRE_RECOVERY_CODE",
+        *("BLOB_MAX_SIZE", "BLOB_QUOTA_PER_USER", "BLOB_QUOTA_TOTAL", "NATS_MAX_STORE", "NATS_BLOB_PERCENT"),
+        *("HTTP_RATE_PER_USER", "HTTP_RATE_PER_ADDRESS", "HTTP_MAX_CONNECTIONS", "NATS_MAX_CONNECTIONS"),
+        *("WRITE_RATE_PER_USER", "RECORD_QUOTA_COUNT", "RECORD_QUOTA_SIZE", "DIRECTORY_QUOTA_SIZE"),
+        *("ABANDONED_DAYS", "SCRUB_INTERVAL", "TRUSTED_PROXY", "REQUIRE_RECOVERY_CODE"),
     }
 )
 """Settings that every daemon gets as `UNIBUS_*` variables."""

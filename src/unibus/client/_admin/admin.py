@@ -169,9 +169,7 @@ class Admin:
             The user who used it, according to the verified directory.
 
         Raises:
-            AccessError: It expired first.
-            AccessError: It was withdrawn.
-            AccessError: There is no such invite.
+            AccessError: It expired first, was withdrawn, or does not exist.
         """
         entry = await wait_until_used(self._context, invite)
         return to_user(self._context.directory.users[str(entry.used_by)])
@@ -183,9 +181,7 @@ class Admin:
             invite: The token, or the invite's id.
 
         Raises:
-            AccessError: There is no such invite.
-            AccessError: It has been used.
-            AccessError: It has already been withdrawn.
+            AccessError: It does not exist, or has been used or withdrawn.
         """
         key = invite.id if isinstance(invite, InviteToken) else invite
 

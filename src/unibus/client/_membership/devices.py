@@ -149,8 +149,7 @@ class Devices:
 
         Raises:
             InvalidInputError: The digits are mistyped, or someone else has used the token.
-            AccessError: The invite has expired.
-            AccessError: It was withdrawn.
+            AccessError: The invite has expired or was withdrawn.
             UnibusError: As for `add`.
         """
         entry = await wait_until_used(self._context, invite)

@@ -129,7 +129,7 @@ async def join_profile(
         The profile and the new user.
 
     Raises:
-        UnibusError: The invite is unknown, used, expired or withdrawn; see the error's `code`.
+        AccessError: The invite is unknown, used, expired or withdrawn; see the error's `code`.
         ConstraintError: The handle is taken, or the identity has been on the bus.
         VerificationError: The directory is invalid.
     """

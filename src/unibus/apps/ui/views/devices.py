@@ -65,5 +65,5 @@ def device_token_view(token: InviteToken) -> DeviceTokenView:
     with suppress(segno.DataOverflowError):
         qr_code = segno.make_qr(token.text).svg_data_uri(light="white", omitsize=True)
     url = read_token(token.text).url
-    local_url = url if all(map(is_local, parse_urls(read_token(token.text).url))) else None
+    local_url = url if all(map(is_local, parse_urls(url))) else None
     return DeviceTokenView(token=token.text, qr_code=qr_code, local_url=local_url)

@@ -11,7 +11,6 @@ from unibus.apps.ui.rendering.characters import excerpt, reveal
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
 from unibus.apps.ui.views import View
 
-"""Lets a retry recognize a message that was stored although its acknowledgement was lost."""
 MAX_PREVIEW_BYTES = 10 * 2**20
 MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
 MAX_SUMMARY_CHARS = 140
@@ -169,7 +168,7 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
         mine=mine,
         incoming=incoming,
         mentions_me=incoming and mentions_user(message, directory_of(client).handle_of(client.user_id)),
-        revoked=not directory_of(client).is_active(message.sender_id),  # the handle may now belong to someone else
+        revoked=not directory_of(client).is_active(message.sender_id),
         bot=message.bot,
         at=message.sent_at.timestamp(),
         html=mark_mentions(body.html, handles),

@@ -26,7 +26,7 @@ class RoomSession:
         # Queue events get frames of their own, so they neither wait behind messages nor get deleted with them.
         self._queue_sealer = FrameSealer(context, self.log)
         self.queue_outbox = _open_outbox(context, room_id, self._queue_sealer, send_timeout)
-        self.sent_keys = SentKeys()
+        self.sent_keys = SentKeys(send_timeout)
         self.signals = RoomSignals(context, self.log)
 
     @property

@@ -4,7 +4,7 @@ import asyncio
 import re
 import time
 from collections import OrderedDict
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -41,8 +41,9 @@ class _Attempt(NamedTuple):
 
 @dataclass(slots=True)
 class SentKeys:
-    """What a client knows about its user's keys in one room."""
+    """What a client knows about its user's keys in one room. A send waits `timeout` seconds for them to be read."""
 
+    timeout: float
     attempts: OrderedDict[str, _Attempt] = field(default_factory=OrderedDict)
     locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     loader: asyncio.Task[None] | None = None
@@ -66,7 +67,7 @@ class IdempotentSender:
             task = self._keys.loader = asyncio.create_task(self._load(), name="load idempotency keys")
             task.add_done_callback(retrieve_exception)
         if not task.done():
-            await asyncio.wait([task])
+            await self._wait_for_read(asyncio.wait([task]))
         if task.cancelled():
             raise BrokerUnavailableError(CLOSED_MESSAGE)
         task.result()
@@ -83,7 +84,7 @@ class IdempotentSender:
             self._remember(key, await future, attempt.sent_at)
         except UnibusError:
             if not future.withdraw():  # it was published but never acknowledged, so only the room can tell
-                await self._read_since(attempt.sent_at)
+                await self._wait_for_read(self._read_since(attempt.sent_at))
         if (outcome := self._keys.attempts.get(key, attempt).outcome) is future:
             self.forget(key)
         return outcome if isinstance(outcome, Receipt) else None
@@ -114,6 +115,16 @@ class IdempotentSender:
         attempts.move_to_end(key)
         if len(attempts) > MAX_KEYS:
             attempts.popitem(last=False)
+
+    async def _wait_for_read(self, read: Awaitable[object]) -> None:
+        try:
+            async with asyncio.timeout(self._keys.timeout):  # a reader waits out any outage
+                await read
+        except TimeoutError:
+            raise BrokerUnavailableError(
+                f"cannot read the room within {self._keys.timeout:g} s to look for the idempotency key: "
+                "send the message again with the same key, or run `unibus doctor`"
+            ) from None
 
     async def _load(self) -> None:
         for message in await self._room.history(RECENT_MESSAGES):

@@ -67,6 +67,7 @@ class RoomHandler(logging.Handler):
             return
         try:
             data = self.format(record).encode(errors="backslashreplace")[:_MAX_RECORD_BYTES]
+            data = data.decode(errors="ignore").encode()  # the cut may have split a character
             if self._pid != os.getpid():  # the parent sends its own records
                 self._pid, self._pending, self._reported = os.getpid(), deque(), self._accepted
             number = self._accepted + 1

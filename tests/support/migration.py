@@ -114,6 +114,6 @@ async def assert_migrated(
     async with connect(url, identity("eve"), state=home / "eve", ca=ca) as eve:
         with pytest.raises(NotFoundError):
             await eve.room("hall")
-    with pytest.raises(UnibusError, match="not an active user"):
+    with pytest.raises(UnibusError, match="unknown to the bus or was revoked"):
         async with connect(url, identity("mal"), ca=ca):
             pass

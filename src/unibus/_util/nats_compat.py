@@ -248,7 +248,7 @@ class HardenedClient(Nats):
 
 
 def _unsupported(reason: str) -> StartupError:
-    return StartupError(f"cannot use nats-py {__version__}, because {reason}: reinstall unibus with its dependencies")
+    return StartupError(f"cannot use nats-py {__version__}, because {reason}: reinstall unibus and its dependencies")
 
 
 async def close(client: Nats) -> None:

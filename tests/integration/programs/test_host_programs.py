@@ -234,12 +234,12 @@ def test_room_handler_with_dict_config_fork_and_exit(run: Run, room: sync.Room) 
 def test_room_handler_reports_dropped_records(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     handler = RoomHandler(room.name, profile=bus.profile(handle), capacity=2, flush_timeout=30)
     with installed(handler):
-        for text in "\ud800", "x" * 2**21, "dropped", "dropped":  # faster than it connects
-            logging.getLogger("app").warning(text)
+        for text in "\ud800", "€" * 2**20, "dropped", "dropped":  # faster than it connects
+            handler.handle(logging.makeLogRecord({"msg": text}))  # pytest's own handler cannot report a surrogate
         handler.flush()
         logging.getLogger("app").warning("last")
     first, long, notice, last = texts(room)
-    assert (first, len(long), last) == ("\\ud800", 16384, "last")
+    assert (first, long, last) == ("\\ud800", "€" * (16384 // 3), "last")
     assert notice.startswith("2 log records were dropped")
 
 

@@ -331,7 +331,7 @@ REMOVED_CHECKS: dict[str, dict[str, object]] = {
         "unibus.client._logs.user_keys._sealing_keys": all_devices,
         "unibus.model.directory.device_rules._require_recipients": lambda *_: None,
     },
-    "seal the user key to no shared key": {"unibus.crypto.identity.Identity.device_key": lambda self: self.sealing},
+    "seal the user key to no shared key": {"unibus.crypto.identity.IdentityKeys.device_key": lambda self: self.sealing},
 }
 
 

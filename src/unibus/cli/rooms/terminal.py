@@ -4,12 +4,11 @@ A sender's text appears only to the right of a vertical rule. Long lines are wra
 continue them in the first column, where they could imitate another sender or a priority.
 """
 
-import os
 import shutil
 import sys
 import unicodedata
 from collections.abc import Iterator
-from functools import partial
+from functools import cache, partial
 
 import click
 
@@ -40,7 +39,15 @@ def print_columns(time: str, priority: int, sender: str, title: str, text: str) 
     if len(sender) > _SENDER_WIDTH:  # shortened, it could pass for another handle
         heading += f"\n{indent}"
     lines = (f"{indent if number else heading} {rule} {row}" for number, row in enumerate(rows))
-    click.echo("\n".join(lines), color=not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb")
+    click.echo("\n".join(lines), color=_use_color())
+
+
+@cache
+def _use_color() -> bool:
+    from rich.console import Console  # slow to import, and only a terminal needs it
+
+    console = Console()
+    return not (console.no_color or console.is_dumb_terminal)
 
 
 def _wrap(line: str, width: int) -> Iterator[str]:

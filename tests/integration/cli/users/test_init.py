@@ -60,9 +60,10 @@ def test_identity_cannot_create_second_bus(fresh_daemon: CliDaemon, ada: CliUser
         "--token-file",
         str(fresh_daemon.data_dir / "bootstrap-token"),
     )
+    ada.run_ok("whoami")  # pins the bus
     (bus_id,) = {line.split()[1] for line in ada.run_ok("identity", "show").splitlines() if line.startswith("bus")}
     assert ada.run_error(*arguments).startswith(
-        f"this identity already belongs to bus {bus_id[:12]}…; a second bus needs another identity"
+        f"this identity already belongs to bus {bus_id[:12]}…; for a new identity"
     )
 
 

@@ -183,7 +183,7 @@ async def test_first_contact_is_reported_once(server: FakeControlPlane, state: P
 
 async def test_inactive_user_cannot_connect(server: FakeControlPlane) -> None:
     for name in ("cyd", "nobody"):
-        with pytest.raises(UnibusError, match="not an active user"):
+        with pytest.raises(UnibusError, match="unknown to the bus or was revoked"):
             async with connect(server.url, identity(name)):
                 pytest.fail("connected")
 

@@ -86,7 +86,7 @@ async def test_new_device_rejects_being_linked_to_another_user() -> None:
     world = World()
     owner, accomplice, new = Machine.new_user(world, "owner"), Machine.new_user(world, "accomplice"), Machine(world)
     async with serve_control_plane(world) as server:
-        token = DecodedToken(world.bus, random_identity().signing, server.url, user=owner.user)
+        token = DecodedToken(world.bus, random_identity().signing, server.url, user=owner.user, handle="owner")
         accomplice.append(InviteCreate(invite=token.key.public, role="device", expires=SIGNED_AT + 60))
         request = new.signer.request_link(token, world.directory.head, new.card_for(accomplice.user))
         world.append(SignedChange(DIRECTORY, request, {}))

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from tests.integration.server.http.raw_server import RunningServer, serve
-from unibus._errors import UnreachableError, UploadConflictError
+from unibus._errors import UnreachableError, UnrecognizedError, UploadConflictError
 from unibus.client._http.progress import read_result
 from unibus.errors import UnibusError, VerificationError
 from unibus.model.api.damage import DamageReport
@@ -79,7 +79,7 @@ async def test_disconnect_cancels_the_work() -> None:
         (b'{"result_bytes":-1}\n', VerificationError),
         (b'{"result_bytes":99999999999}\n', VerificationError),
         (b'{"result_bytes":2}\n{}', VerificationError),
-        (b'{"error":{"type":"urn:unibus:problem:verification-failed"}}\n', UnibusError),
+        (b'{"error":{"type":"urn:unibus:problem:verification-failed"}}\n', UnrecognizedError),
         (b'{"error":{"limit":NaN}}\n', UnibusError),
     ],
     ids=range(9),

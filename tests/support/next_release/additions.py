@@ -63,10 +63,10 @@ def install_client() -> None:
     _install_common()
     _extend_output(BlobManifest, "model_dump_json")
 
-    def encode_next_message(data: Any, **options: Any) -> bytes:
+    def encode_next_message(data: Any, *marks: Any, **options: Any) -> bytes:
         if isinstance(data, MessageWithHeaders):
             return data
-        return with_headers(*_split_headers(encode_message_today(data, **options)))
+        return with_headers(*_split_headers(encode_message_today(data, *marks, **options)))
 
     def encode_next_event(*arguments: Any) -> bytes:
         headers, payload = _split_headers(encode_event_today(*arguments))

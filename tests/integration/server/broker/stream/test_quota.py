@@ -92,6 +92,14 @@ async def store(harness: BrokerHarness, member: Member, room: str, size: int) ->
             assert "seq" in await connection.publish(room, os.urandom(MESSAGE_BYTES))
 
 
+async def exceed_quota(harness: BrokerHarness, member: Member, room: str) -> None:
+    """Store a little over half of the space. A poll may notice that before the last frames, and refuse those."""
+    async with harness.connect(member) as connection:
+        for _ in range((STORE_BYTES // 2 + MIB) // MESSAGE_BYTES):
+            reply = await connection.publish(room, os.urandom(MESSAGE_BYTES))
+            assert "seq" in reply or "quota-exceeded" in str(reply)
+
+
 async def assert_over_quota(harness: BrokerHarness, member: Member) -> None:
     """Assert that the member can connect and send signals, but cannot store frames."""
     async with harness.connect(member) as connection:
@@ -136,11 +144,11 @@ async def test_deleted_frames_do_not_count(tmp_path: Path) -> None:
             for _ in range(1000):  # so that few of all frames are bob's
                 await connection.client.publish(carol.sender(OTHER_ROOM), os.urandom(8))
             await connection.publish(OTHER_ROOM)
-            await store(harness, bob, ROOM, STORE_BYTES // 2 + MIB)
+            await exceed_quota(harness, bob, ROOM)
             await harness.log.wait_for("limit exceeded", user=bob.user)
             await harness.broker.messages.purge_room(ROOM)
             await harness.log.wait_for("message quota no longer exceeded", user=bob.user)
-            await store(harness, mallory, OTHER_ROOM, STORE_BYTES // 2 + MIB)
+            await exceed_quota(harness, mallory, OTHER_ROOM)
             await harness.log.wait_for("limit exceeded", user=mallory.user)
         async with harness.connect(bob) as bob_conn:
             assert "seq" in await bob_conn.publish()
@@ -152,7 +160,7 @@ async def test_old_frames_do_not_count(tmp_path: Path) -> None:
     async with run_broker(tmp_path, policy, STORE_BYTES, clock) as harness:
         bob = harness.member(ROOM)
         async with harness.connect(harness.member(ROOM)):  # stay connected, or the daemon polls less often
-            await store(harness, bob, ROOM, STORE_BYTES // 2 + MIB)
+            await exceed_quota(harness, bob, ROOM)
             await harness.log.wait_for("limit exceeded", user=bob.user)
             clock.now = time.time() + USAGE_WINDOW
             await harness.log.wait_for("message quota no longer exceeded", user=bob.user)

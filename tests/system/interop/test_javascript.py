@@ -172,7 +172,7 @@ async def test_reads_members_who_link_and_revoke_devices(client: JsClient, endpo
             await bob.devices.set_recovery_code(old_code)
         async with connect(endpoint.url, phone) as on_phone:
             await (await on_phone.room("ops")).send("linked")
-            await on_phone.devices.revoke(*bob.devices.current.name, keep=["tablet"])
+            await on_phone.devices.revoke(bob.devices.current.name, keep=["tablet"])
             await on_phone.devices.set_recovery_code(new_recovery_code(), current=old_code)
             await (await on_phone.room("ops")).send("revoked")
         await ada.devices.lock("bob", keep=["tablet"])
@@ -194,7 +194,7 @@ async def test_works_as_a_linked_device(client: JsClient, endpoint: BusEndpoint,
         async with endpoint.connect_as("bob") as bob:
             await bob.devices.add("phone", phone)
         async with connect(endpoint.url, phone) as on_phone:
-            await on_phone.devices.revoke(*bob.devices.current.name)
+            await on_phone.devices.revoke(bob.devices.current.name)
             await (await on_phone.room("ops")).send("two")
             token = await on_phone.devices.invite("script")
             digits = (await client.call("request", file=str(jay), token=token.text))["digits"]

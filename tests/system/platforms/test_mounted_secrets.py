@@ -15,8 +15,8 @@ _PROGRAM = """
 import os, sys, platformdirs
 from pathlib import Path
 from unibus.client._config.identity_file import state_path
-from unibus import Identity
-Identity.from_secret(bytes(32))  # cryptography imports lazily
+from unibus.crypto.identity import IdentityKeys
+IdentityKeys.from_secret(bytes(32))  # cryptography imports lazily
 os.setgid(4321)
 os.setuid(int(sys.argv[1]))
 print(state_path(Path("secrets/identity")))

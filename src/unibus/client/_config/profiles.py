@@ -246,7 +246,8 @@ def note_options(arguments: Mapping[str, object]) -> Iterator[None]:
         yield
     except UnibusError as error:
         given = {name.replace("_", "-"): value for name, value in arguments.items() if isinstance(value, str | Path)}
-        if given and re.search(r"(?<!to) (run|see|with) `?unibus ", error.message):
+        is_noted = hasattr(error, "__notes__")  # by a client that was opened inside this one's block
+        if given and not is_noted and re.search(r"(?<!to) (run|see|with) `?unibus ", error.message):
             options = " ".join(f"--{name} {files.shell_quote(value)}" for name, value in given.items())
             error.add_note(f"To use this program's settings, add to the command: {options}")
         raise

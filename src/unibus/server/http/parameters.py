@@ -51,7 +51,10 @@ AFTER_ROOM = Parameter(
 )
 ROOM_NAME = Parameter("name", "query", "Return only the rooms with exactly this name", {"type": "string"})
 FORMER_ROOMS = Parameter(
-    "former", "query", "If 1, include the rooms that the caller was in. Ignored with `name`", {"enum": ["0", "1"]}
+    "former",
+    "query",
+    "If 1, include the rooms that the caller was in. Ignored with `name`",
+    {"type": "integer", "minimum": 0, "maximum": 1},
 )
 AFTER_BLOB = Parameter(
     "after", "query", "`next` of the previous page", {"type": "string", "pattern": f"^({_BLOB_ID_PATTERN})?$"}

@@ -310,7 +310,7 @@ class RecordsApi:
         after = request.query.get("after", "")
         if after:
             check_room_id(after)
-        name, former = request.query.get("name"), request.query.get("former") == "1"
+        name, former = request.query.get("name"), bool(query_int(request.query, "former", 0, 1))
         room_ids = await self._authorizer.list_rooms(caller.user, after, limit + 1, name, former=former)
         has_more = len(room_ids) > limit
         return json_response(RoomsPage(rooms=room_ids[:limit], next=room_ids[limit - 1] if has_more else None))

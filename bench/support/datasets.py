@@ -17,7 +17,7 @@ from unibus.model.bodies import RoomAdd, RoomRetention, UserAdmit
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
 from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir
-from unibus.server.services.room_index import member_index_key, name_index_key
+from unibus.server.services.room_index import joined_index_key, member_index_key, name_index_key
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.engine import SqliteStore
@@ -79,7 +79,8 @@ class RoomData:
             yield Append(log, head.sequence, raw)
 
     def _index_entries(self, user: str, role: bytes) -> dict[str, bytes]:
-        return {member_index_key(user, self.id): role, name_index_key(user, self.name, self.id): b""}
+        markers = joined_index_key(user, self.id), name_index_key(user, self.name, self.id)
+        return {member_index_key(user, self.id): role, **dict.fromkeys(markers, b"")}
 
     def _record(self, head: Head, body: RoomAdd | RoomRetention) -> bytes:
         directory = self.bus.directory

@@ -24,6 +24,7 @@ from cryptography import x509
 
 from tests.support.builders import identity
 from tests.support.cli import UNIBUS, CliDaemon, CliUser, CommandResult, interrupt
+from tests.support.cli_devices import link
 from tests.support.clients import BusEndpoint
 from tests.support.gateway import run_gateway
 from tests.support.internals import context_of, state_of
@@ -234,11 +235,14 @@ def run_queue_commands(ada: CliUser) -> None:
     assert "0 jobs" in ada.run_ok("queue", "retry", "ops", "--queue", "idle", "--all")
 
 
-def run_device_commands(ada: CliUser, bob: CliUser) -> None:
+def run_device_commands(ada: CliUser, bob: CliUser, tablet: CliUser) -> None:
     bob.run_ok("device", "add", "spare", "--file", "spare.nk")
     assert "spare" in bob.run_ok("device", "list")
     bob.run_ok("device", "revoke", "spare")
+    link(bob, tablet, "tablet")
+    bob.run_ok("device", "confirm", "tablet")
     assert bob.run("recovery", "new", "--file", "code").status == 0
+    bob.run_ok("recovery", "check", "--recovery-file", "code")
     ada.run_ok("user", "lock", "bob")
     assert bob.run("recovery", "use", "--recovery-file", "code").status == 0
 
@@ -291,7 +295,7 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     ada.run_ok("room", "add", "ops", "bob")
     run_user_commands(ada, cyd)
     run_room_commands(ada, cyd)
-    run_device_commands(ada, bob)
+    run_device_commands(ada, bob, site.user("tablet", site.url))
     exchange_message(ada, bob)
     exchange_file(ada, bob, PART_SIZE + 1000)
     assert "file" in bob.run_ok("blob", "list", "ops")

@@ -138,7 +138,7 @@ def test_join_request(machine: MachineFactory, stored: bool) -> None:
 
     async def run(token: str) -> CommandResult:
         async with CuttingProxy(old.environment["UNIBUS_URL"], 1, stored=stored) as proxy:
-            return await asyncio.to_thread(new.run, *LINK, token, "--public-url", proxy.url)
+            return await asyncio.to_thread(new.run, *LINK, token, "--url", proxy.url)
 
     with waiting(old, "token", "device", "add", "laptop") as (adding, token):
         assert asyncio.run(run(token)).status == 1

@@ -245,7 +245,7 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
             await room.send("", attachment=await room.put_blob(io.BytesIO(svg), name))
     page = await open_page(account_of("ada", node.bus.url, tmp_path))
     await page.get_by_role("button", name="from bob").click()
-    await check_screen(page, "invitation", "RoomInvitation from bob")
+    await check_screen(page, "invitation", "Invitation from bob")
     await submit(page, "Answer")
     await expect(page.get_by_role("heading", level=1)).to_have_text(INJECTION)
     await expect(page.locator(".quote")).to_contain_text(INJECTION)

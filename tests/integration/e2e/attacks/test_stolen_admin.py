@@ -7,6 +7,7 @@ import pytest
 
 from tests.support.builders import identity
 from tests.support.cli import CliUser
+from tests.support.cli_devices import fail
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import StartDaemon
 from unibus._errors import RecoveryCodeRequiredError
@@ -52,7 +53,7 @@ async def test_commands_ask_and_operator_lifts(start_daemon: StartDaemon, data_d
     await daemon.stop()
     cli.environment["UNIBUS_URL"] = (daemon := await start_daemon()).url
     for command in (("user", "lock", "eve"), ("room", "purge", room)):
-        assert "pass --recovery-file" in await asyncio.to_thread(cli.run_error, *command)
+        assert "pass --recovery-file" in await asyncio.to_thread(fail, cli, *command)
         result = await asyncio.to_thread(cli.run, *command, "--recovery-file", "-", stdin=code.encode())
         assert result.status == 0, result.err
     await daemon.stop()

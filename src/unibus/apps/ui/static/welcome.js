@@ -27,7 +27,7 @@ function Link() {
   const link = () => post("setup/link", { token: request.token, created_by_me: true });
   return html`
     <${Form} key="question" submit="Yes, I created it" action=${link} onCancel=${() => setRequest(null)}>
-      <p>This machine would become a device of <strong>${request.handle}</strong> at ${request.url}.</p>
+      <p>This machine would become a device of <strong>${request.handle}</strong> at <code class="address">${request.url}</code>.</p>
       <p class="notice warn">Whoever created the token could read all your messages. If someone sent it to you, cancel and ask for an invite.</p>
       <p><strong>Did you just create this token yourself, on another of your machines?</strong></p>
     <//>`;

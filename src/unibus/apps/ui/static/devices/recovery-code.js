@@ -31,7 +31,7 @@ async function showNewCode(me, current) {
     submit: "I have written it down",
     body: html`
     <${Code} code=${code} />
-    <p>Also write down the bus’s address: <code>${me.url}</code></p>
+    <p>Also write down the bus’s address: <code class="address">${me.url}</code></p>
     <p>Keep the code away from your devices. It is stored nowhere, and works only after you have typed it back.</p>`,
     action: () => confirmCode(code, current),
   });

@@ -130,13 +130,13 @@ class Message(unibus.Message):
     def __reduce__(self) -> tuple[object, ...]:
         return Message, unibus.Message.__reduce__(self)[1]
 
-    def reply(  # type: ignore[override]
+    def reply(  # type: ignore[override]  # it blocks
         self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[unibus.SendOptions]
     ) -> unibus.Receipt:
         """Send a message to the same room, with `reply_to` set to this message; see `unibus.Message.reply`."""
         return self._connected().run(unibus.Message.reply(self, data, idempotency_key=idempotency_key, **options))
 
-    def delete(self, *, whole_frame: bool = False) -> int:  # type: ignore[override]
+    def delete(self, *, whole_frame: bool = False) -> int:  # type: ignore[override]  # it blocks
         """Delete this message and its attachment for everyone; see `unibus.Message.delete`."""
         return self._connected().run(unibus.Message.delete(self, whole_frame=whole_frame))
 
@@ -152,11 +152,11 @@ class Request(unibus.Request):
 
     _thread: LoopThread = field(repr=False, compare=False)
 
-    def reply(self, data: str | bytes) -> None:  # type: ignore[override]
+    def reply(self, data: str | bytes) -> None:  # type: ignore[override]  # it blocks
         """Send a reply; see `unibus.Request.reply`."""
         self._thread.run(unibus.Request.reply(self, data))
 
-    def decline(self, reason: str = "") -> None:  # type: ignore[override]
+    def decline(self, reason: str = "") -> None:  # type: ignore[override]  # it blocks
         """Decline the request; see `unibus.Request.decline`."""
         self._thread.run(unibus.Request.decline(self, reason))
 

@@ -696,4 +696,5 @@ class Room:
 
 def idempotent_sender(room: Room) -> IdempotentSender:
     """Return the steps behind `idempotency_key`, for callers that must act between them."""
+    # A function, because a method would be public API.
     return IdempotentSender(room, room._context.user, room._session.sent_keys, room._enqueue)  # noqa: SLF001

@@ -110,7 +110,6 @@ lock: $(STAMP) ## regenerate requirements.lock from pyproject.toml
 
 check-ui: ## lint the web interface; needs npm
 	cd src/unibus/apps/ui && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings
-	cd src/unibus/apps/gateway/push && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings
 
 vendor-ui: ## refresh the web interface's pinned third-party files; needs npm
 	src/unibus/apps/ui/vendor.sh

@@ -11,13 +11,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 import unibus
 from tests.support.builders import identity
 from unibus import Position, Profile
-from unibus.apps.gateway.push.devices import DeviceStore, Subscription
 from unibus.apps.gateway.tokens import Token, TokenStore
 from unibus.apps.ui.instance import Instance
 from unibus.apps.ui.preferences import Preferences
@@ -28,17 +25,12 @@ from unibus.client._state.trust_store import TrustStore
 from unibus.client.bot import _record_first_run
 from unibus.client.messages import Bookmark
 from unibus.crypto import jws
-from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import CARD_TYP, IdentityKeys, check_card_version, read_card
 from unibus.crypto.invites import read_token
 from unibus.crypto.recovery import read_recovery_code
 from unibus.errors import InvalidInputError, KeyStoreError, UpgradeRequiredError
 
 Change = Callable[[], object]
-PUSH_KEY = (
-    ec.derive_private_key(1, ec.SECP256R1()).public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
-)
-SUBSCRIPTION = {"endpoint": "https://push", "keys": {"p256dh": b64u(PUSH_KEY), "auth": b64u(bytes(16))}}
 WORK = Profile("work", "https://work", Path("/work.nk"))
 
 
@@ -89,13 +81,6 @@ def use_tokens(home: Path, meanwhile: Change) -> None:
     store.add(Token(name=name))
 
 
-def use_devices(home: Path, meanwhile: Change) -> None:
-    store = DeviceStore(home / "devices")
-    name = f"phone-{len(store.devices())}"
-    meanwhile()
-    store.pair(store.add(name, {}, 1), Subscription.model_validate(SUBSCRIPTION), "")
-
-
 def use_preferences(home: Path, meanwhile: Change) -> None:
     preferences = Preferences.load(home / "ui")
     meanwhile()
@@ -122,18 +107,12 @@ class Format(NamedTuple):
         return path
 
 
-def device_entries(document: Any) -> list[Any]:
-    device = document["devices"]["phone-0"]
-    return [device, device["subscription"], device["subscription"]["keys"]]
-
-
 FORMATS = [
     Format(use_state, "state", lambda document: [document["replay_states"]["room"]]),
     Format(use_profile, "work.json"),
     Format(use_cursor, "room.name.json"),
     Format(use_first_run, "*.first-run"),
     Format(use_tokens, "tokens", lambda document: [next(iter(document["tokens"].values()))]),
-    Format(use_devices, "devices", device_entries),
     Format(use_preferences, "ui"),
     Format(use_address, "address.json"),
 ]
@@ -207,12 +186,6 @@ def test_running_gateway_accepts_no_token_of_a_newer_file(tmp_path: Path) -> Non
     for _ in range(2):  # the second lookup must not fall back on the cache
         with pytest.raises(UpgradeRequiredError):
             store.find(secret)
-
-
-def test_browser_cannot_add_members_to_the_device_file(tmp_path: Path) -> None:
-    store = DeviceStore(path := tmp_path / "devices")
-    store.pair(store.add("phone", {}, 1), Subscription.model_validate(SUBSCRIPTION | {"later": 1}), "")
-    assert read(path)["devices"]["phone"]["subscription"] == SUBSCRIPTION
 
 
 def test_newer_profile_affects_no_other(tmp_path: Path) -> None:

@@ -15,7 +15,6 @@ from tests.support.cli import CliDaemon, CliUser
 from tests.support.users import add_moved_user, create_test_bus
 from unibus import Profile, Room, connect
 from unibus.apps._web import serve
-from unibus.apps.gateway.push.devices import DeviceStore
 from unibus.apps.gateway.server import GatewayOptions, create_app
 from unibus.apps.gateway.tokens import TokenStore
 from unibus.client._config.identity_file import new_identity
@@ -67,10 +66,10 @@ async def serve_gateway(
 ) -> AsyncIterator[aiohttp.ClientSession]:
     """Run a gateway in this process, with the bus at `url`, and yield a session that uses `token`."""
     profile = Profile("app", url or bus.url, bus.app.identity)
-    stores = TokenStore(Path(f"{profile.state_path}.gateway-tokens")), DeviceStore(bus.app.home / "no-devices")
+    tokens = TokenStore(Path(f"{profile.state_path}.gateway-tokens"))
     open_client = partial(connect, profile=profile, send_timeout=send_timeout)
     async with (
-        serve(create_app(GatewayOptions(open_client, *stores, timeout, 2**20, 0, None, ()))) as address,
+        serve(create_app(GatewayOptions(open_client, tokens, timeout, 2**20, 0, None))) as address,
         aiohttp.ClientSession(address, headers={"Authorization": f"Bearer {token}"}) as session,
     ):
         yield session

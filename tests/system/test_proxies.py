@@ -249,7 +249,6 @@ def run_device_commands(ada: CliUser, bob: CliUser, tablet: CliUser) -> None:
 
 def run_apps(ada: CliUser) -> None:
     ada.run_json("gateway", "init", "--room", "ops")
-    ada.run_ok("gateway", "push", "add", "phone", "--read", "ops", "--public-url", "https://alerts.example")
     token = ada.run_ok("gateway", "token", "add", "cron", "--write", "ops").strip()
     with run_gateway(ada) as url:
         assert curl(f"{url}/ops", token, "--data", "from cron")

@@ -24,7 +24,7 @@ FOLLOWED_BY = {
     "test_direct_room_and_wrong_position": ["send", "tail"],
     "test_invitation_to_a_room": ["room accept", "room invitations", "room leave"],
     "test_reserved_handle": ["user invites", "user withdraw"],
-    "test_gateway_setup": ["gateway push list", "gateway token add", "gateway token list"],
+    "test_gateway_setup": ["gateway token add", "gateway token list"],
     "test_sqlite_node_is_converted_for_the_kv_store": ["migrate-to-kv"],
     "test_suggested_command_keeps_identity_option": ["identity new"],
     "test_advice_keeps_the_directory_and_ssh_config": ["cluster certs"],
@@ -50,7 +50,7 @@ NOT_FOLLOWED = {
         *("cluster bundle", "cluster remove", "cluster roll", "cluster scale", "cluster up"),
     ],
     "It is advised in a browser or another program, which knows neither the profile nor the arguments.": [
-        *("blob get", "gateway push add", "gateway token", "identity nats-seed", "signal", "ui", "user invite"),
+        *("blob get", "gateway token", "identity nats-seed", "signal", "ui", "user invite"),
     ],
     "It is another way to reach the goal, so the original action never succeeds.": ["blob put", "restore"],
     "Its output has to be installed in another program. test_external_nats.py does that.": ["nats-config"],

@@ -188,7 +188,6 @@ def test_gateway_setup(ada: CliUser, person: PersonFactory) -> None:
     bob.options = ("--profile", name)
     bob.succeed("send", "alerts", "hello")
     bob.follow(bob.fail("gateway", "token", "revoke", "typo"), "gateway token list")
-    bob.follow(bob.fail("gateway", "push", "revoke", "typo"), "gateway push list")
 
 
 @pytest.mark.system

@@ -30,5 +30,4 @@ def test_tokens_send_as_the_gateways_own_user(ada: CliUser, add_user: UserFactor
         "db.1": f"ntfy://alerts.example/{again['rooms']['db.1']}?display=db.1",
     }
     assert "▄" in admin.run_ok("gateway", "token", "add", "tablet", "--read", "alerts", "--qr")
-    assert "open https://alerts.example/ and enter" in admin.run_ok("gateway", "push", "add", "a", "--read", "alerts")
     ada.run_ok("user", "role", "gateway-admin", "member")

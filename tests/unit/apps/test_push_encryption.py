@@ -1,9 +1,8 @@
-"""Web Push encryption. The gateway's integration tests also decrypt with an independent implementation."""
+"""Web Push encryption. The integration tests also decrypt with an independent implementation."""
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from unibus.apps.gateway.push.devices import SubscriptionKeys, decode_key
-from unibus.apps.gateway.push.protocol import encrypt
+from unibus.apps.ui.push.protocol import SubscriptionKeys, decode_key, encrypt
 
 
 def test_example_of_rfc_8291() -> None:

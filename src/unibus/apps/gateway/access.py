@@ -86,11 +86,6 @@ class AccessControl:
         if delay := self._reads.acquire_or_delay(token.name, time.monotonic(), rooms):
             raise _too_many(f"token {token.name!r} polls too often: keep a subscription open instead", delay)
 
-    def charge_pairing(self, device: str) -> None:
-        """Count an attempt to pair, which makes the gateway post to a URL of the caller's choice."""
-        if delay := self._failures.acquire_or_delay(f"device {device}", time.monotonic()):
-            raise _too_many("too many attempts with this code", delay)
-
     async def read_body(self, request: web.Request, token: Token, limit: int) -> bytes:
         """Read until the body ends or exceeds `limit` bytes, no faster than the token's rate allows."""
         body = bytearray()

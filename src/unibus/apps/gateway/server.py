@@ -3,7 +3,7 @@
 import asyncio
 import json
 import ssl
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, aclosing
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -18,11 +18,7 @@ from unibus.apps.gateway.access import AccessControl
 from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.connections import Acceptor
 from unibus.apps.gateway.publisher import Publisher
-from unibus.apps.gateway.push.delivery import PushDelivery
-from unibus.apps.gateway.push.devices import DeviceStore
-from unibus.apps.gateway.push.protocol import PushSender
 from unibus.apps.gateway.routes.account import account_routes, explain_unsupported
-from unibus.apps.gateway.routes.pairing import PairingRoutes
 from unibus.apps.gateway.routes.publish import PublishRoutes
 from unibus.apps.gateway.routes.request import PUBLIC_URL
 from unibus.apps.gateway.routes.subscribe import SubscribeRoutes
@@ -39,17 +35,14 @@ class GatewayOptions:
         timeout: Seconds that a request waits for the bus.
         rate: Requests per second and token, or 0 for no limit.
         public_url: The URL that clients use, if requests do not show it.
-        push_services: The origins of push services that may have a private address or another port than 443.
     """
 
     connect: Callable[[], AbstractAsyncContextManager[Client]]
     tokens: TokenStore
-    devices: DeviceStore
     timeout: float
     max_upload_bytes: int
     rate: float
     public_url: URL | None
-    push_services: Collection[URL]
 
 
 async def run_gateway(
@@ -68,14 +61,10 @@ async def run_gateway(
 def create_app(options: GatewayOptions) -> web.Application:
     """Create the gateway. It starts even if the bus is unreachable."""
     bus, access = Bus(options.connect, options.timeout), AccessControl(options.tokens, options.rate)
-    publisher, sender = Publisher(bus), PushSender(options.devices, options.push_services)
+    publisher = Publisher(bus)
 
     async def lifespan(_app: web.Application) -> AsyncIterator[None]:
-        async with (
-            bus.running(),
-            sender.running(),
-            PushDelivery(bus, options.devices, sender).running(),
-        ):
+        async with bus.running():
             yield
 
     app = web.Application(middlewares=[_format_errors])
@@ -83,7 +72,6 @@ def create_app(options: GatewayOptions) -> web.Application:
         app[PUBLIC_URL] = options.public_url
     app.cleanup_ctx.append(lifespan)
     app.on_response_prepare.append(_allow_any_origin)
-    app.add_routes(PairingRoutes(access, options.devices, sender).routes())
     app.add_routes(account_routes(access))
     app.add_routes(PublishRoutes(access, publisher, options.max_upload_bytes).routes())
     app.add_routes(SubscribeRoutes(access, bus, options.max_upload_bytes).routes())

@@ -1,6 +1,5 @@
 """Gateway access tokens. The token file holds only their SHA-256 hashes."""
 
-import hashlib
 import secrets
 from pathlib import Path
 from typing import Literal
@@ -8,7 +7,7 @@ from typing import Literal
 from pydantic import BaseModel
 
 from unibus._util.versions import FileFormat
-from unibus.apps.gateway.json_file import JsonFile
+from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
 TOKEN_PREFIX = "tk_"  # noqa: S105 - ntfy clients recognize a token by this prefix
@@ -69,8 +68,3 @@ class TokenStore:
             if name not in hashes:
                 raise NotFoundError(f"there is no token called {name!r}: see unibus gateway token list")
             del content.tokens[hashes[name]]
-
-
-def hash_secret(secret: str) -> str:
-    """Return the form in which a secret is saved."""
-    return hashlib.sha256(secret.encode(errors="replace")).hexdigest()

@@ -1,4 +1,4 @@
-"""`unibus gateway`: publish to rooms over HTTP, and deliver them to phones."""
+"""`unibus gateway`: publish to rooms over HTTP, and subscribe to them."""
 
 import re
 from contextlib import suppress
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from yarl import URL
 
     from unibus import Client
-    from unibus.apps.gateway.push.devices import DeviceStore
     from unibus.apps.gateway.tokens import TokenStore
 
 DEFAULT_NAME = "gateway"  # of the user and the profile
@@ -30,9 +29,6 @@ DEFAULT_PORT = 8471
 FIRST_TOKEN = "default"  # noqa: S105 - a name
 _FILE = click.Path(path_type=Path, dir_okay=False)
 _NTFY_TOPIC = re.compile(r"[-_A-Za-z0-9]{1,64}")
-_phone_url_option = click.option(
-    "--public-url", "url", metavar="URL", help="The gateway's address for the phone.  [default: as it was last started]"
-)
 
 
 @click.group(
@@ -71,7 +67,6 @@ _phone_url_option = click.option(
     show_default=True,
     help="Requests per second for each token, in bursts of ten times as many. 0 is unlimited.",
 )
-@click.option("--push-service", metavar="URL", multiple=True, help="Allow a push service on a private network.")
 @pass_cli
 def command(
     cli: CliContext,
@@ -83,9 +78,8 @@ def command(
     timeout: float,
     max_upload: str,
     rate: float,
-    push_service: tuple[str, ...],
 ) -> None:
-    """Accept alerts from curl, webhooks, and ntfy and Gotify clients, and deliver them to phones.
+    """Accept alerts from curl, webhooks, and ntfy and Gotify clients, and deliver them to the ntfy app.
 
     The gateway has its own user, in the profile `gateway` unless you name another. It decrypts that user's rooms, so
     run it on a machine that you trust with plaintext.
@@ -98,12 +92,9 @@ def command(
     public = _parse_url(public_url, "--public-url") if public_url else None
     if tls and public and public.scheme == "http":
         raise click.UsageError(f"--public-url {public} cannot work, because the gateway serves only TLS: use https://")
-    services = [_parse_url(url, "--push-service", ("https",)) for url in push_service]
     _select_gateway(cli)
-    options = GatewayOptions(
-        cli.connect, _open_tokens(cli), _open_devices(cli), timeout, parse_size(max_upload), rate, public, services
-    )
-    if not (options.tokens.list() or options.devices.devices()):
+    options = GatewayOptions(cli.connect, _open_tokens(cli), timeout, parse_size(max_upload), rate, public)
+    if not options.tokens.list():
         print_note(with_global_options("there are no tokens yet: run unibus gateway token add NAME --write ROOM"))
     if tls is None and host not in {"127.0.0.1", "::1", "localhost"}:
         print_note(f"warning: tokens and messages sent to {host} are not encrypted: use --tls-cert and --tls-key")
@@ -153,7 +144,9 @@ def token_group() -> None:
 @click.option("--read", metavar="ROOM", multiple=True, help="A room that the token may subscribe to. Repeatable.")
 @click.option("--write", metavar="ROOM", multiple=True, help="A room that the token may publish to. Repeatable.")
 @click.option("--qr", is_flag=True, help="Also show QR codes for the ntfy Android app.")
-@_phone_url_option
+@click.option(
+    "--public-url", "url", metavar="URL", help="The gateway's address for the phone.  [default: as it was last started]"
+)
 @pass_cli
 def add_token(
     cli: CliContext, name: str, read: tuple[str, ...], write: tuple[str, ...], qr: bool, url: str | None
@@ -165,7 +158,8 @@ def add_token(
         raise click.UsageError("a token needs at least one --read ROOM or --write ROOM")
     if qr and not read:
         raise click.UsageError("--qr subscribes a phone, so it needs --read ROOM")
-    _check_name(name, "token")
+    if not (name and name.isprintable()):
+        raise click.UsageError(f"invalid token name {name!r}: use printable characters")
     _select_gateway(cli)
     address = _phone_url(cli, url) if qr else None
     if address is not None and address.path != "/":
@@ -206,70 +200,6 @@ def revoke_token(cli: CliContext, name: str) -> None:
     cli.print_result({"revoked": name}, f"revoked token {sanitize(name)}")
 
 
-@command.group("push")
-def push_group() -> None:
-    """Manage the phones and browsers that get Web Push notifications."""
-
-
-@push_group.command("add", epilog=examples("unibus gateway push add iphone --read ops --min-priority high"))
-@click.argument("name")
-@click.option("--read", metavar="ROOM", multiple=True, required=True, help="A room to push. Repeatable.")
-@click.option(
-    "--min-priority", metavar="PRIORITY", default="1", help="Push only from this priority: 1 to 5, or a name."
-)
-@_phone_url_option
-@pass_cli
-def add_device(cli: CliContext, name: str, read: tuple[str, ...], min_priority: str, url: str | None) -> None:
-    """Show a QR code and a one-time code that pair a device."""
-    from unibus.apps.gateway.push.devices import CODE_LIFETIME
-    from unibus.apps.notification import parse_priority
-
-    _check_name(name, "device")
-    priority = parse_priority(min_priority)
-    _select_gateway(cli)
-    page = str(_phone_url(cli, url)).rstrip("/") + "/"
-    code = _open_devices(cli).add(name, _resolve_rooms(cli, read), priority)
-    if not cli.json:
-        print_qr(f"{page}#{code}")
-    cli.print_result(
-        {"name": name, "url": f"{page}#{code}", "code": code, "seconds": CODE_LIFETIME},
-        f"scan the code, or open {page} and enter {code}",
-        f"it works once, within {CODE_LIFETIME // 60} minutes",
-    )
-
-
-@push_group.command("list", epilog=examples("unibus gateway push list"))
-@pass_cli
-def list_devices(cli: CliContext) -> None:
-    """List the devices. Each is waiting, active, failing or expired."""
-    _select_gateway(cli)
-    devices = _open_devices(cli).devices().items()
-    values = (
-        {"name": name, "state": device.state, **device.model_dump(include={"read", "min_priority", "problem"})}
-        for name, device in devices
-    )
-    rows = [
-        (
-            name,
-            ", ".join(device.read),
-            str(device.min_priority),
-            ": ".join(filter(None, (device.state, device.problem))),
-        )
-        for name, device in devices
-    ]
-    cli.print_table(values, ("NAME", "READ", "MIN PRIORITY", "STATE"), rows)
-
-
-@push_group.command("revoke", epilog=examples("unibus gateway push revoke iphone"))
-@click.argument("name")
-@pass_cli
-def revoke_device(cli: CliContext, name: str) -> None:
-    """Stop pushing to a device, or cancel its code."""
-    _select_gateway(cli)
-    _open_devices(cli).revoke(name)
-    cli.print_result({"revoked": name}, f"revoked device {sanitize(name)}")
-
-
 def _names_identity(cli: CliContext) -> bool:
     return bool(cli.profile_name or cli.overrides["identity"])
 
@@ -286,11 +216,6 @@ def _select_gateway(cli: CliContext) -> None:
         ) from error
 
 
-def _check_name(name: str, kind: str) -> None:
-    if not (name and name.isprintable()):
-        raise click.UsageError(f"invalid {kind} name {name!r}: use printable characters")
-
-
 def _resolve_rooms(cli: CliContext, rooms: "Iterable[str]") -> dict[str, str]:
     async def resolve(client: "Client") -> dict[str, str]:
         return {room: (await client.room(room)).id for room in rooms}
@@ -304,22 +229,16 @@ def _open_tokens(cli: CliContext) -> "TokenStore":
     return TokenStore(Path(f"{cli.state_path}.gateway-tokens"))
 
 
-def _open_devices(cli: CliContext) -> "DeviceStore":
-    from unibus.apps.gateway.push.devices import DeviceStore
-
-    return DeviceStore(Path(f"{cli.state_path}.gateway-devices"))
-
-
 def _url_path(cli: CliContext) -> Path:
     return Path(f"{cli.state_path}.gateway-url")
 
 
-def _parse_url(text: str, option: str, schemes: tuple[str, ...] = ("https", "http")) -> "URL":
+def _parse_url(text: str, option: str) -> "URL":
     from yarl import URL
 
     with suppress(ValueError):
         url = URL(text)
-        if url.scheme in schemes and url.host and not (url.user or url.query_string or url.fragment):
+        if url.scheme in {"https", "http"} and url.host and not (url.user or url.query_string or url.fragment):
             return url
     raise InvalidInputError(f"invalid {option} {text!r}: expected a URL such as https://alerts.example.com")
 

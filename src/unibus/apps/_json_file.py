@@ -1,5 +1,6 @@
-"""A private JSON file that the gateway reads and commands edit while it runs."""
+"""A private JSON file that a server reads and commands edit while it runs."""
 
+import hashlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -52,3 +53,8 @@ class JsonFile(Generic[T]):
                 self._format.save(self._path, content.model_dump(mode="json"))
         except OSError as error:
             raise KeyStoreError(f"cannot lock {self._path}: {describe_os_error(error)}") from error
+
+
+def hash_secret(secret: str) -> str:
+    """Return the form in which a secret is saved."""
+    return hashlib.sha256(secret.encode(errors="replace")).hexdigest()

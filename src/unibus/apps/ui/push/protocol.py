@@ -13,6 +13,7 @@ import time
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, suppress
 from ipaddress import IPv6Address, ip_address, ip_network
+from typing import Annotated
 
 import aiohttp
 from cryptography.hazmat.primitives import hashes
@@ -21,11 +22,10 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from pydantic import BaseModel, Field, field_validator
 from yarl import URL
 
 from unibus._errors import UnreachableError
-from unibus.apps.gateway.push.devices import DeviceStore, Subscription, SubscriptionKeys, decode_key
-from unibus.apps.gateway.push.notices import Notice
 from unibus.errors import InvalidInputError, NotFoundError
 
 TIMEOUT = 10.0  # seconds
@@ -38,13 +38,48 @@ _NAT64 = ip_network("64:ff9b::/96")
 _GLOBAL_UNICAST = ip_network("2000::/3")
 
 
+def decode_key(text: str) -> bytes:
+    """Decode base64url with or without padding."""
+    return base64.urlsafe_b64decode(text + "==")
+
+
+class SubscriptionKeys(BaseModel, frozen=True, extra="allow"):
+    """A browser's public key and authentication secret (RFC 8291), in base64url."""
+
+    p256dh: str
+    auth: str
+
+    @field_validator("p256dh")
+    @classmethod
+    def _check_public_key(cls, text: str) -> str:
+        ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), decode_key(text))
+        return text
+
+    @field_validator("auth")
+    @classmethod
+    def _check_secret(cls, text: str) -> str:
+        if len(decode_key(text)) != 16:
+            raise ValueError("expected 16 bytes")
+        return text
+
+
+class Subscription(BaseModel, frozen=True, extra="allow"):
+    """The result of `PushSubscription.toJSON()` in a browser."""
+
+    endpoint: Annotated[str, Field(max_length=2048)]
+    keys: SubscriptionKeys
+
+    def dump_known(self) -> bytes:
+        """Return JSON without unknown members, which are kept for a newer unibus and must not come from a browser."""
+        return self.model_dump_json(include={"endpoint": True, "keys": {"p256dh", "auth"}}).encode()
+
+
 class PushSender:
     """Posts to push services. Those whose origins are in `trusted` may have any address and port."""
 
     _sessions: dict[bool, aiohttp.ClientSession]  # by whether they may reach private addresses
 
-    def __init__(self, devices: DeviceStore, trusted: Collection[URL]) -> None:
-        self._devices = devices
+    def __init__(self, trusted: Collection[URL]) -> None:
         self._trusted = {url.origin() for url in trusted}
 
     @asynccontextmanager
@@ -54,8 +89,10 @@ class PushSender:
             self._sessions = {True: trusted, False: public}
             yield
 
-    async def send(self, subscription: Subscription, notice: Notice, page: str) -> None:
-        """Hand a notice to the subscription's push service. `page` is also the gateway's contact address.
+    async def send(
+        self, subscription: Subscription, data: bytes, priority: int, signer: ec.EllipticCurvePrivateKey, contact: str
+    ) -> None:
+        """Hand a message to the subscription's push service.
 
         Raises:
             InvalidInputError: The endpoint is not allowed.
@@ -64,12 +101,12 @@ class PushSender:
         """
         url = self._check_endpoint(subscription.endpoint)
         key, salt = ec.generate_private_key(ec.SECP256R1()), secrets.token_bytes(16)
-        body = encrypt(notice.encode(page), subscription.keys, key, salt)
+        body = encrypt(data, subscription.keys, key, salt)
         headers = {
-            "Authorization": _authorize(self._devices.vapid_key(), url, page),
+            "Authorization": _authorize(signer, url, contact),
             "Content-Encoding": "aes128gcm",
             "TTL": str(TIME_TO_LIVE),
-            "Urgency": _URGENCIES[notice.priority],
+            "Urgency": _URGENCIES[priority],
         }
         session = self._sessions[url.origin() in self._trusted]
         try:
@@ -144,8 +181,7 @@ def _open_session(socket_factory: aiohttp.SocketFactoryType | None) -> aiohttp.C
 
 def _not_allowed(endpoint: object) -> InvalidInputError:
     return InvalidInputError(
-        f"the push endpoint {endpoint} is not allowed: it needs HTTPS on port 443 of a public address, "
-        "unless the gateway runs with --push-service"
+        f"the push endpoint {endpoint} is not allowed: it needs HTTPS on port 443 of a public address"
     )
 
 

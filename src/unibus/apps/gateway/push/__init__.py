@@ -1,1 +1,0 @@
-"""Web Push: delivers the messages of rooms to paired browsers."""

@@ -1,0 +1,1 @@
+"""Web Push: delivers notifications to paired browsers."""

@@ -1,18 +1,26 @@
 """`unibus ui`: serve the web interface on loopback and open it."""
 
+import socket
 import sys
 import tempfile
 import threading
 import webbrowser
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
+from unibus import _facade
 from unibus._errors import StartupError
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note, with_global_options
+from unibus.errors import ConstraintError, InvalidInputError, UnavailableError
 
+if TYPE_CHECKING:
+    from unibus import Client
+
+DEFAULT_PUBLIC_PORT = 8472
 _IN_FOREGROUND = "unibus is running at this private link (Ctrl-C stops it):"
 _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops it):"
 
@@ -25,8 +33,27 @@ _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops
 @click.option("--background", is_flag=True, help="Keep running after this command and its terminal have ended.")
 @click.option("--stop", is_flag=True, help="Stop the running interface.")
 @click.option("--demo", is_flag=True, help="Use a temporary bus with sample rooms and a bot.")
+@click.option("--public-url", metavar="URL", help="Also serve paired phones, through a proxy at this https:// address.")
+@click.option(
+    "--public-port",
+    type=click.IntRange(1, 65535),
+    default=DEFAULT_PUBLIC_PORT,
+    show_default=True,
+    help="Port on 127.0.0.1 for that proxy.",
+)
+@click.option("--on-bus-host", is_flag=True, help="Allow --public-url on the machine that runs the bus.")
 @pass_cli
-def command(cli: CliContext, port: int | None, no_browser: bool, background: bool, stop: bool, demo: bool) -> None:
+def command(
+    cli: CliContext,
+    port: int | None,
+    no_browser: bool,
+    background: bool,
+    stop: bool,
+    demo: bool,
+    public_url: str | None,
+    public_port: int,  # noqa: ARG001
+    on_bus_host: bool,
+) -> None:
     """Chat and manage the bus in your browser.
 
     The page is served from this machine, and your keys never leave this process. If the interface is already running
@@ -35,12 +62,52 @@ def command(cli: CliContext, port: int | None, no_browser: bool, background: boo
     """
     if background + stop + demo > 1:
         raise click.UsageError("use only one of --background, --stop and --demo")
+    if public_url:
+        check_public_url(cli, public_url, on_bus_host=on_bus_host)
     if stop:
         run(_stop(cli))
     elif demo:
         run(_serve_demo(cli, port, browser=not no_browser))
     else:
         run(_open(cli, port, browser=not no_browser, background=background))
+
+
+def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
+    """Check that this profile may serve phones at a URL, and return its origin. Call this outside the event loop.
+
+    On the bus's host it asks for a confirmation, unless `on_bus_host` gives it.
+    """
+    from yarl import URL
+
+    origin = ""
+    with suppress(ValueError):
+        if (url := URL(text)).scheme == "https" and url.path_qs == "/" and not (url.user or url.fragment):
+            origin = str(url.origin())
+    if not origin:
+        raise InvalidInputError(
+            f"invalid public URL {text!r}: expected https://NAME or https://NAME:PORT, with no path"
+        )
+
+    async def check_recovery_code(client: "Client") -> None:
+        if _facade.directory_of(client).recovery_key(client.user_id) is None:
+            raise ConstraintError("whoever breaks into this machine could take over your user: run unibus recovery new")
+
+    with suppress(UnavailableError):  # it must start before the bus does, so the listener checks this too
+        cli.run_with_client(check_recovery_code)
+    if not on_bus_host and any(_is_this_machine(node.host or "") for node in _facade.parse_urls(cli.url)):
+        print_note("this machine also runs the bus: whoever controls it gets your keys, and can read all your rooms")
+        if not (sys.stdin.isatty() and click.confirm("Serve phones from it anyway?", err=True)):
+            raise InvalidInputError("nothing was started: use another machine, or pass --on-bus-host")
+    return origin
+
+
+def _is_this_machine(host: str) -> bool:
+    with suppress(OSError):
+        for family, kind, _, _, address in socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM):
+            with suppress(OSError), socket.socket(family, kind) as probe:
+                probe.bind(address)
+                return True
+    return Path("/opt/unibus/membershipd.env").exists()  # behind NAT, the bus's address is on no interface
 
 
 async def _open(cli: CliContext, port: int | None, *, browser: bool, background: bool) -> None:

@@ -178,6 +178,10 @@ class _SocketTransport(TcpTransport):
             if not self._client.is_closed:  # if its last flush fails, nats-py never runs the close callbacks
                 raise
 
+    async def wait_closed(self) -> None:
+        # All waiters share one future. nats-py cancels its reconnect task, which may be one, before it waits itself.
+        await asyncio.shield(super().wait_closed())  # type: ignore[no-untyped-call]  # untyped in nats-py
+
     def abort(self) -> None:
         if self._io_writer is not None:
             # Early Python 3.11 releases fail to abort a TLS transport that was closed twice.

@@ -84,9 +84,21 @@ class BackgroundTasks:
             self._on_error(task.get_name(), error)
 
     def _on_endless_done(self, task: asyncio.Task[None]) -> None:
-        self._on_done(task)
-        if not task.cancelled() and task.exception() is None:
-            self._on_error(task.get_name(), RuntimeError(f"background task {task.get_name()!r} exited unexpectedly"))
+        self._tasks.discard(task)
+        if error := endless_task_error(task):
+            self._on_error(task.get_name(), error)
+
+
+def endless_task_error(task: asyncio.Task[None]) -> Exception | None:
+    """Return why a task that should run until it is cancelled has ended, or None if it was told to end.
+
+    A task also ends as cancelled if only a future that it awaited was cancelled. That is a failure.
+    """
+    if task.cancelled() and task.cancelling():
+        return None
+    if task.cancelled() or (error := task.exception()) is None:
+        return RuntimeError(f"background task {task.get_name()!r} exited unexpectedly")
+    return error if isinstance(error, Exception) else None
 
 
 def log_errors(log: Callable[..., object]) -> Callable[[str, Exception], object]:

@@ -21,6 +21,12 @@ async def swallow_cancellations(times: int, cancellations: list[int]) -> None:
                 raise
 
 
+async def await_cancelled_future() -> None:
+    future = asyncio.get_running_loop().create_future()
+    future.cancel()
+    await future
+
+
 async def fail() -> None:
     raise RuntimeError
 
@@ -33,12 +39,13 @@ async def test_background_tasks_report_failures_and_run_until_closed() -> None:
         tasks.spawn(fail(), "fails", endless=True),
         tasks.spawn(asyncio.sleep(0), "returns"),
         tasks.spawn(asyncio.sleep(0), "returns too early", endless=True),
+        tasks.spawn(await_cancelled_future(), "leaks a cancellation", endless=True),
     ]
     await asyncio.wait(finishing)
     assert len(tasks) == 1
     await tasks.close()
     assert running.cancelled()
-    assert errors == [("fails", RuntimeError), ("returns too early", RuntimeError)]
+    assert dict(errors) == dict.fromkeys(["fails", "returns too early", "leaks a cancellation"], RuntimeError)
 
 
 async def test_swallowed_cancellation_is_repeated() -> None:

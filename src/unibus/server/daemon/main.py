@@ -131,7 +131,9 @@ async def run(options: Options, notifier: SystemdNotifier) -> int:
         log.info("stopping")
         notifier.notify(STOPPING="1", STATUS="stopping")
         await cancel_tasks(node_task, retry_interval=_SHUTDOWN_TIMEOUT)
-    return 0 if node_task.cancelled() else node_task.result()
+    if node_task.cancelled():
+        return 0 if stop_requested.is_set() else os.EX_SOFTWARE
+    return node_task.result()
 
 
 async def _serve(options: Options, reload_requested: asyncio.Event, notifier: SystemdNotifier) -> int:
@@ -156,7 +158,7 @@ async def _serve(options: Options, reload_requested: asyncio.Event, notifier: Sy
         if isinstance(error, UnibusError):
             raise error
         log.critical("node component failed", exc_info=error)
-    return 70
+    return os.EX_SOFTWARE
 
 
 def _print_lines(lines: list[str]) -> None:

@@ -5,7 +5,7 @@ import random
 import time
 
 from unibus._errors import BrokerUnavailableError, StartupError
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks, endless_task_error
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.backoff import RestartBackoff
 from unibus.server.broker.session.scope import SessionScope
@@ -130,7 +130,7 @@ class ServerSupervisor:
             raise scope.fatal
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
-        if not task.cancelled() and (error := task.exception()) is not None:
+        if error := endless_task_error(task):
             self.down_reason = "the broker supervisor failed: restart the daemon"
             if not self.failed.done():
                 self.failed.set_exception(error)

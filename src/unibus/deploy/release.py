@@ -1,0 +1,259 @@
+"""Builds immutable releases of unibus, and switches between them.
+
+`ROOT/releases/<id>` is a virtual environment whose id covers both the code and the interpreter. It counts only once
+it is complete and on disk. `ROOT/current` and `ROOT/previous` are links to complete releases, and each change to them
+is one rename, so a crash at any point leaves a release that runs. Hold `lock` while changing `ROOT`.
+
+This module needs only the standard library. `PYTHONPATH=src python3 -m unibus.deploy.release ROOT` builds a checkout's
+release and prints its path.
+"""
+
+import base64
+import contextlib
+import fcntl
+import json
+import os
+import re
+import shutil
+import sqlite3
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import tomllib
+import zipfile
+from collections.abc import Iterator, Mapping, Sequence
+from hashlib import sha256
+from pathlib import Path
+
+from unibus._util.files import replace, sync
+from unibus.deploy.pins import Pin, runtime_pins
+from unibus.errors import ConstraintError, InvalidInputError, UnibusError
+
+CURRENT, PREVIOUS = "current", "previous"
+_PACKAGE = Path(__file__).resolve().parents[1]
+_CARRIED = "unibus/_source/"
+SOURCE = _PACKAGE / "_source" if (_PACKAGE / "_source").is_dir() else _PACKAGE.parents[1]
+"""The checkout, or the installed copy of those of its files that pyproject.toml puts in the wheel."""
+_COMPLETE, _DATA_FORMATS = "complete", "data-formats.json"
+_MAX_REASON_LINES = 12
+
+
+def write_wheel(directory: Path, checkout: Path | None = None) -> Path:
+    """Pack the running unibus, or `checkout`, into a wheel in `directory`. This needs no build backend or index."""
+    package, source = (checkout / "src/unibus", checkout) if checkout else (_PACKAGE, SOURCE)
+    settings = tomllib.loads((source / "pyproject.toml").read_text("utf-8"))
+    target = settings["tool"]["hatch"]["build"]["targets"]["wheel"]
+    paths = {f"unibus/{path.relative_to(package)}": path for path in package.rglob("[!.]*") if path.is_file()}
+    carried = [*target["force-include"], *(name for name in target["only-include"] if name.startswith("deploy/"))]
+    paths |= {_CARRIED + name: source / name for name in carried}
+    files = {name: path.read_bytes() for name, path in sorted(paths.items()) if "/__pycache__/" not in name}
+    version = _read_version(files)
+    info = f"unibus-{version}.dist-info"
+    scripts = "".join(f"{name} = {function}\n" for name, function in settings["project"]["scripts"].items())
+    files[f"{info}/METADATA"] = f"Metadata-Version: 2.1\nName: unibus\nVersion: {version}\n".encode()
+    files[f"{info}/WHEEL"] = b"Wheel-Version: 1.0\nGenerator: unibus\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+    files[f"{info}/entry_points.txt"] = f"[console_scripts]\n{scripts}".encode()
+    record = (
+        f"{name},sha256={base64.urlsafe_b64encode(sha256(data).digest()).decode().rstrip('=')},{len(data)}\n"
+        for name, data in files.items()
+    )
+    files[f"{info}/RECORD"] = "".join([*record, f"{info}/RECORD,,\n"]).encode()
+    wheel = directory / f"unibus-{version}-py3-none-any.whl"
+    with zipfile.ZipFile(wheel, "w") as archive:
+        for name, data in files.items():
+            archive.writestr(zipfile.ZipInfo(name), data)  # a fixed date makes the wheel reproducible
+    return wheel
+
+
+def read_pins(wheel: Path) -> list[Pin]:
+    """Return the hashed runtime dependencies that a wheel carries. Raises InvalidInputError for another file."""
+    files = _read_package(wheel)
+    project = tomllib.loads(files[f"{_CARRIED}pyproject.toml"].decode())["project"]
+    return runtime_pins(files[f"{_CARRIED}requirements.lock"].decode(), project["dependencies"])
+
+
+def release_id(wheel: Path) -> str:
+    """Return VERSION-CODE-INTERPRETER for `wheel` on this interpreter. Repacking a wheel does not change it."""
+    files = _read_package(wheel)
+    code = sha256(repr(sorted((name, sha256(data).digest()) for name, data in files.items())).encode())
+    python = sha256(os.fsencode(f"{_base_python()} {sysconfig.get_config_var('SOABI')}"))
+    return f"{_read_version(files)}-{code.hexdigest()[:12]}-{python.hexdigest()[:6]}"
+
+
+@contextlib.contextmanager
+def lock(root: Path) -> Iterator[None]:
+    """Create `root` if needed and lock it. Raises ConstraintError if another process holds the lock."""
+    root.mkdir(parents=True, exist_ok=True)
+    with (root / ".lock").open("w") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise ConstraintError(f"another process is changing {root}: wait for it to finish") from error
+        yield
+
+
+def build(root: Path, wheel: Path) -> Path:
+    """Build the release of `wheel` for this interpreter unless it is complete, and return its directory.
+
+    Dependencies come from the index that pip is configured for, and must match the wheel's pins.
+
+    Raises:
+        InvalidInputError: The wheel is invalid, pip failed, or the result does not run.
+    """
+    pins = [pin.to_requirement() for pin in read_pins(wheel)]
+    own = f"{wheel.resolve().as_uri()} --hash=sha256:{sha256(wheel.read_bytes()).hexdigest()}"
+    return build_from(root / "releases" / release_id(wheel), [*pins, own])
+
+
+def build_from(release: Path, requirements: Sequence[str], programs: Sequence[Path] = ()) -> Path:
+    """Like `build`, from the lines of a hashed requirements file. `programs` are copied into the release's `bin`."""
+    if (release / _COMPLETE).exists():
+        return release
+    shutil.rmtree(release, ignore_errors=True)
+    python = release / "bin/python"
+    try:
+        run_step("creating a virtual environment", [_base_python(), "-I", "-m", "venv", release])
+        (release / "requirements.txt").write_text("".join(f"{line}\n" for line in requirements))
+        options = ["--no-deps", "--only-binary", ":all:", "--require-hashes"]
+        run_pip(python, "install", *options, "--requirement", release / "requirements.txt")
+        for program in programs:
+            shutil.copyfile(program, release / "bin" / program.name).chmod(0o755)
+        run_step("running the new release", [python, "-I", "-m", "unibus.server.daemon", "--version"])
+    except BaseException:
+        shutil.rmtree(release, ignore_errors=True)
+        raise
+    os.sync()  # much faster than syncing thousands of files one by one
+    replace(release / _COMPLETE, b"")
+    return release
+
+
+def find(root: Path, link: str = CURRENT) -> Path | None:
+    """Return the release that `link`, such as `CURRENT` or `PREVIOUS`, points to, or None if there is none."""
+    release = root / (root / link).readlink() if (root / link).is_symlink() else None
+    return release if release and (release / _COMPLETE).exists() else None
+
+
+def set_link(root: Path, link: str, release: Path) -> None:
+    """Point `link` at `release`, atomically and durably."""
+    partial = root / f".new-{link}"
+    partial.unlink(missing_ok=True)
+    partial.symlink_to(f"releases/{release.name}")
+    partial.replace(root / link)
+    sync(root)
+
+
+def switch(root: Path, release: Path, data_dir: Path | None = None) -> bool:
+    """Make `release` current, and the current one previous. Return False if it is current already.
+
+    Pass the node's `data_dir` if there is one, so that `switch_back` can tell whether it has been migrated since.
+    """
+    current = find(root)
+    if current == release:
+        return False
+    if current:
+        replace(current / _DATA_FORMATS, json.dumps(read_data_formats(data_dir) if data_dir else {}).encode())
+        set_link(root, PREVIOUS, current)
+    set_link(root, CURRENT, release)
+    return True
+
+
+def switch_back(root: Path, data_dir: Path | None = None) -> Path:
+    """Make the previous release current again, and return it. No data is changed. Stop the node first.
+
+    Raises:
+        ConstraintError: There is no previous release, it no longer runs, or it cannot read the data in `data_dir`.
+    """
+    previous = check_previous(root, data_dir)
+    (root / PREVIOUS).replace(root / CURRENT)
+    sync(root)
+    return previous
+
+
+def check_previous(root: Path, data_dir: Path | None = None) -> Path:
+    """Return the release that `switch_back` would make current, or raise as it would."""
+    previous = find(root, PREVIOUS)
+    if previous is None or previous == find(root):
+        raise ConstraintError("there is no previous release to go back to")
+    try:
+        run_step("running it", [previous / "bin/python", "-I", "-c", "import unibus"])
+    except InvalidInputError as error:
+        raise ConstraintError(f"cannot go back to {previous.name}: its Python has been replaced") from error
+    before = json.loads((previous / _DATA_FORMATS).read_bytes())
+    for name, version in read_data_formats(data_dir).items() if data_dir else ():
+        if version > before.get(name, version):
+            raise ConstraintError(
+                f"cannot go back to {previous.name}: the {name} was migrated from format {before[name]} to {version}, "
+                "which that release cannot read, and an older copy would lack the writes since then. "
+                "install a newer release instead"
+            )
+    return previous
+
+
+def read_data_formats(data_dir: Path) -> dict[str, int]:
+    """Return the versions of what a node has stored, by the markers in docs/reference/compatibility.md."""
+    streams = b"".join(path.read_bytes() for path in data_dir.glob("nats/jetstream/*/streams/KV_*/meta.inf"))
+    markers = {
+        "data directory": re.findall(r"format-(\d+)", " ".join(path.name for path in data_dir.glob("format-*"))),
+        "KV bucket": re.findall(rb'"unibus-format":"(\d+)"', streams),
+    }
+    if (store := data_dir / "unibus.sqlite3").exists():
+        uri = f"{store.resolve().as_uri()}?mode=ro"
+        with contextlib.suppress(sqlite3.Error), contextlib.closing(sqlite3.connect(uri, uri=True)) as db:
+            markers["SQLite store"] = db.execute("PRAGMA user_version").fetchone()
+    return {name: max(map(int, versions)) for name, versions in markers.items() if versions}
+
+
+def prune(root: Path) -> None:
+    """Delete the releases that no link in `root` points to. Call it when nothing runs from them any more."""
+    linked = {find(root, path.name) for path in root.iterdir()}
+    for release in set(root.glob("releases/*")) - linked:
+        (release / _COMPLETE).unlink(missing_ok=True)
+        sync(release)
+        shutil.rmtree(release)
+
+
+def run_pip(python: str | Path, command: str, *arguments: str | Path) -> None:
+    """Run a pip command. Raises InvalidInputError with pip's reason if it fails."""
+    run_step(f"pip {command}", [python, "-I", "-m", "pip", "-q", "--disable-pip-version-check", command, *arguments])
+
+
+def run_step(description: str, command: Sequence[str | Path]) -> None:
+    """Run a command. Raises InvalidInputError with the end of its output if it fails."""
+    try:
+        subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=True)  # noqa: S603 - no shell
+    except OSError as error:
+        raise InvalidInputError(f"{description} failed: {error}") from error
+    except subprocess.CalledProcessError as error:
+        lines = [line.strip() for line in error.output.decode(errors="replace").splitlines() if line.strip()]
+        reason = "; ".join(lines[-_MAX_REASON_LINES:]) or f"status {error.returncode}"
+        if "(from versions: none)" in reason:  # pip blames the package
+            reason += "; check the connection to the package index"
+        raise InvalidInputError(f"{description} failed: {reason}") from error
+
+
+def _base_python() -> Path:
+    """Resolve the interpreter, so that a release keeps working if `python3` is pointed at another version."""
+    return Path(getattr(sys, "_base_executable", sys.executable)).resolve()
+
+
+def _read_package(wheel: Path) -> dict[str, bytes]:
+    try:
+        with zipfile.ZipFile(wheel) as archive:
+            archive.getinfo(f"{_CARRIED}requirements.lock")
+            return {name: archive.read(name) for name in archive.namelist() if name.startswith("unibus/")}
+    except (zipfile.BadZipFile, KeyError) as error:
+        raise InvalidInputError(f"{wheel} is not a wheel of unibus") from error
+
+
+def _read_version(files: Mapping[str, bytes]) -> str:
+    return str(re.findall(r'__version__ = "([\w.+]+)"', files["unibus/_util/version.py"].decode())[0])
+
+
+if __name__ == "__main__":
+    _root = Path(sys.argv[1]).absolute()
+    try:
+        with lock(_root), tempfile.TemporaryDirectory() as _scratch:
+            sys.stdout.write(f"{build(_root, write_wheel(Path(_scratch)))}\n")
+    except (UnibusError, OSError) as _error:
+        sys.exit(f"cannot build the release: {_error}")

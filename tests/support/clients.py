@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from yarl import URL
 
@@ -13,7 +14,11 @@ from tests.support.directories import read_tree
 from tests.support.internals import context_of
 from tests.support.users import add_users, create_test_bus
 from unibus import Client, Message, Room, connect
+from unibus.client._http.tls import resolve_tls_context
 from unibus.client.messages import Position, RejectedFrame, StartPosition
+from unibus.client.setup.join import redeem_token
+from unibus.crypto.identity import IdentityKeys
+from unibus.crypto.invites import InviteToken
 
 TIMEOUT = 30.0  # seconds
 
@@ -116,3 +121,12 @@ async def tail(room: Room, since: StartPosition = "start") -> AsyncIterator[Tail
         yield reader
     finally:
         await reader.close()
+
+
+async def join_bus(
+    token: InviteToken, keys: IdentityKeys, handle: str | None, *, ca: Path | None = None, **options: Any
+) -> str:
+    """Join with an invite, without saving a profile, and return the handle."""
+    tls = resolve_tls_context(options.pop("tls", None), ca)
+    directory = await redeem_token(token, keys, handle, tls=tls, **options)
+    return directory.handle_of(directory.user_of(keys.device))

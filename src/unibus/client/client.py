@@ -260,7 +260,7 @@ async def connect(
         state: A file for the pinned bus id, verified log heads and replay state. Defaults to a file next to the
             identity file. An `Identity` object has no default: rollbacks and replays are then detected only within
             this connection.
-        timeout: Seconds per control plane call, including retries.
+        timeout: Seconds per control plane call, including retries, and for which `history` waits during an outage.
         send_timeout: Seconds before a message fails while the bus stores nothing. A published frame is retried for at
             most five minutes.
         on_first_contact: Called with the bus id when it is trusted on first use.

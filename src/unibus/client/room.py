@@ -224,6 +224,7 @@ class Room:
             VerificationError: The server's logs are invalid.
             KeyStoreError: The state file or the cursor cannot be written.
             CursorInUseError: Another reader is using the cursor `durable`.
+            UnavailableError: `follow` is false, and an outage has lasted for the client's `timeout`.
         """
         if limit is not None and limit < 1:
             raise InvalidInputError(f"limit must be at least 1, got {limit}")
@@ -272,7 +273,7 @@ class Room:
         *,
         on_rejected: Callable[[RejectedFrame], None] | None = None,
     ) -> list[Message]:
-        """Fetch the latest messages, with the same verification and errors as `messages`.
+        """Fetch the latest messages, with the same verification and errors as `messages` with `follow=False`.
 
         Args:
             limit: How many messages to return.

@@ -80,7 +80,7 @@ class ControlApi:
     ) -> None:
         self.nodes = NodePool(parse_urls(url))
         self.tls = tls
-        self._timeout = timeout
+        self.timeout = timeout
         self._session = SignedSession(key, clock, timeout, tls)
         self._bus_by_node: dict[URL, str] = {}
         self._audit_node: URL | None = None
@@ -109,7 +109,7 @@ class ControlApi:
     @asynccontextmanager
     async def signing_with(self, key: SigningKey) -> AsyncIterator["ControlApi"]:
         """Open another session with the same nodes, whose requests `key` signs."""
-        api = ControlApi(str(self.url), key, time.time, self._timeout, self.tls)
+        api = ControlApi(str(self.url), key, time.time, self.timeout, self.tls)
         api.nodes, api.bus = self.nodes, self.bus
         await api.open()
         try:
@@ -311,7 +311,7 @@ class ControlApi:
         nodes = self.nodes if pinned_node is None else NodePool([pinned_node])
         retries = RetryState(nodes)
         try:
-            async with asyncio.timeout(self._timeout) as deadline:
+            async with asyncio.timeout(self.timeout) as deadline:
                 while True:
                     self._session.require_open()
                     node, timeout = nodes.current, None
@@ -330,12 +330,12 @@ class ControlApi:
                             raise (retries.best_error or error) from None
                         if nodes.can_fail_over:
                             log.info("request to %s failed: %s (%s)", node, error.message, error.code)
-                            if delay and self._timeout - remaining + delay > WAIT_NOTICE_DELAY:
+                            if delay and self.timeout - remaining + delay > WAIT_NOTICE_DELAY:
                                 wait_log.info("%s", (retries.best_error or error).message)
                     await asyncio.sleep(delay)
         except TimeoutError:
             raise retries.best_error or UnreachableError(
-                f"request to {nodes.current} timed out after {self._timeout:g} s; "
+                f"request to {nodes.current} timed out after {self.timeout:g} s; "
                 "check the network connection and `unibus health`"
             ) from None
 

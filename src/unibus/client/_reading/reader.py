@@ -75,7 +75,7 @@ class RoomReader:
         room: The room id.
         on_rejected: Called for rejected and missing frames.
         since: Read after this position or bookmark, from this time or distance, or only new messages if None.
-        follow: Keep waiting for messages after those that are already stored.
+        follow: Keep waiting for messages after those that are already stored, and wait out any outage.
         source: The room through which the messages are replied to and deleted.
         queue_events: Also return the claims and other events of queue groups.
         clock: Returns Unix seconds.
@@ -94,6 +94,7 @@ class RoomReader:
         clock: Callable[[], float] = time.time,
     ) -> None:
         self._cursor = ReadCursor(since, follow=follow)
+        self._follow = follow
         self._source = source
         self._iter_messages = partial(iter_frame_messages, queue_events=queue_events)
         self._clock = clock
@@ -150,15 +151,17 @@ class RoomReader:
     async def _events(self) -> AsyncGenerator[Opening | DeliveredFrame | Idle, None]:
         """Yield each delivery's opening, frames and idle notices, and open another when it ends."""
         backoff, lagging_nodes = backoff_delays(cap=MAX_REOPEN_DELAY), 0
+        deadline = None
         while True:
-            connection = await self._connections.acquire()
+            deadline = deadline or self._outage_deadline()
+            connection = await self._acquire(deadline)
             self._inbox = Inbox(IDLE_TIMEOUT)
             if self._failure is not None:
                 raise copy(self._failure)
             try:
                 async with AsyncExitStack() as stack:
                     opening, state = await self._open_delivery(connection, self._inbox, stack)
-                    lagging_nodes, self._denials = 0, 0
+                    lagging_nodes, self._denials, deadline = 0, 0, None
                     backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
                     connection.record_reply()
                     self._logs_checked = False
@@ -179,6 +182,19 @@ class RoomReader:
             except (NatsError, OSError, TimeoutError, BrokerUnavailableError, StorageUnavailableError):
                 self._connections.report_timeout(connection)
                 await asyncio.sleep(next(backoff))
+
+    def _outage_deadline(self) -> float | None:
+        """Return the loop time at which to give up if an outage starts now. A follower never does."""
+        return None if self._follow else asyncio.get_running_loop().time() + self._context.api.timeout
+
+    async def _acquire(self, deadline: float | None) -> BrokerConnection:
+        if not _has_passed(deadline):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline):
+                    return await self._connections.acquire()
+        raise BrokerUnavailableError(
+            f"the room could not be read for {self._context.api.timeout:g} s; {self._connections.diagnosis}"
+        )
 
     async def _handle_denial(self, connection: BrokerConnection) -> None:
         """Check a denied delivery against the room's log, and return if it is worth a retry.
@@ -268,13 +284,15 @@ class RoomReader:
             self._context.flusher.mark_dirty()
 
     async def _process_with_retry(self, frame: DeliveredFrame) -> Iterable[Message]:
-        backoff = backoff_delays()
+        backoff, deadline = backoff_delays(), self._outage_deadline()
         while True:
             try:
                 messages = await self._process(frame, self._cursor.first_offset(frame.sequence))
             except UnavailableError as error:
                 if self._failure is not None:
                     raise copy(self._failure) from error
+                if _has_passed(deadline):
+                    raise
             else:
                 if self._cursor.checkpoint.sequence != frame.sequence:  # the frame had nothing for us
                     self._cursor.advance(frame.sequence, frame.stored_at)
@@ -343,6 +361,10 @@ class RoomReader:
         handle = self._replica.directory.handle_of(sender)
         error = FrameMissingError(f"{missing} of {handle}'s frames before this one were stored but not delivered")
         self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, error))
+
+
+def _has_passed(deadline: float | None) -> bool:
+    return deadline is not None and asyncio.get_running_loop().time() >= deadline
 
 
 async def _unsubscribe(subscription: Subscription) -> None:

@@ -118,7 +118,7 @@ class IdempotentSender:
 
     async def _wait_for_read(self, read: Awaitable[object]) -> None:
         try:
-            async with asyncio.timeout(self._keys.timeout):  # a reader waits out any outage
+            async with asyncio.timeout(self._keys.timeout):  # this is part of a send, which has its own timeout
                 await read
         except TimeoutError:
             raise BrokerUnavailableError(

@@ -13,7 +13,7 @@ from pathlib import Path
 from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUsedError
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.nodes import format_url
-from unibus.client._http.tls import create_tls_context, resolve_tls_context
+from unibus.client._http.tls import create_tls_context
 from unibus.client._internals import directory_of
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._logs.conflicts import retry_on_conflict
@@ -31,47 +31,6 @@ from unibus.model.directory.rules import DEVICE_INVITE_TTL
 from unibus.model.directory.state import DirectoryState
 
 
-async def join_bus(
-    token: InviteToken,
-    identity: IdentityKeys,
-    handle: str | None,
-    *,
-    url: str | None = None,
-    state: Path | str | None = None,
-    timeout: float = DEFAULT_TIMEOUT,
-    tls: ssl.SSLContext | None = None,
-    ca: Path | str | None = None,
-) -> str:
-    """Join a bus with an invite. Repeating the call with the same identity is safe.
-
-    Args:
-        token: The invite.
-        identity: The identity of the new user or device.
-        handle: The requested handle. It can be None if the invite specifies one.
-        url: Overrides the node URLs in the token.
-        state: The state file in which to pin the bus id.
-        timeout: Seconds per request, including retries.
-        tls: A custom TLS context; see `connect`.
-        ca: PEM file with the only CAs to trust. Defaults to those in the invite, if it has any.
-
-    Returns:
-        The user's handle.
-
-    Raises:
-        InviteUnknownError: The bus has no such invite.
-        InviteUsedError: Another identity has used it.
-        InviteExpiredError: It has expired.
-        InviteRevokedError: It was withdrawn.
-        InvalidInputError: `handle` is missing or differs from the invite's, or `token` is a link token.
-        ConstraintError: The handle is taken, or the identity has been on the bus.
-        WrongBusError: The node serves another bus.
-        VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
-    """
-    context = resolve_tls_context(tls, ca)
-    directory = await redeem_token(token, identity, handle, url=url, state=state, timeout=timeout, tls=context)
-    return directory.handle_of(directory.user_of(identity.device))
-
-
 async def redeem_token(
     token: InviteToken,
     identity: IdentityKeys,
@@ -83,7 +42,21 @@ async def redeem_token(
     tls: ssl.SSLContext | None = None,
     on_digits: Callable[[str], None] | None = None,
 ) -> DirectoryState:
-    """Join with an invite, or if `on_digits` is given, link with a link token. Return the verified directory."""
+    """Join with an invite, or if `on_digits` is given, link with a link token. Return the verified directory.
+
+    Repeating the call with the same identity is safe. `handle` can be None if the invite specifies one. `url` overrides
+    the token's addresses, and `tls` its CAs. The bus id is pinned in the file `state`.
+
+    Raises:
+        InviteUnknownError: The bus has no such invite.
+        InviteUsedError: Another identity has used it.
+        InviteExpiredError: It has expired.
+        InviteRevokedError: It was withdrawn.
+        InvalidInputError: `handle` is missing or differs from the invite's, or `token` is of the other kind.
+        ConstraintError: The handle is taken, or the identity has been on the bus.
+        WrongBusError: The node serves another bus.
+        VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
+    """
     token = read_token(token.text)
     token.check_kind(link=on_digits is not None)
     tls_context = tls or (create_tls_context(b"".join(token.ca)) if token.ca else None)

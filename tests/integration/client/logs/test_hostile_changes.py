@@ -10,10 +10,10 @@ from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, Handler, json_response, respond_with
 from tests.support.builders import SIGNED_AT, identity, user, user_key
+from tests.support.clients import join_bus
 from unibus import connect
 from unibus.client._logs.changes import SignedChange
 from unibus.client.room import Room
-from unibus.client.setup.join import join_bus
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.invites import DecodedToken
 from unibus.crypto.nkeys import SigningKey

@@ -3,9 +3,8 @@
 import pytest
 
 from tests.support.builders import first_identity, identity, user
-from tests.support.clients import BusEndpoint
+from tests.support.clients import BusEndpoint, join_bus
 from tests.support.internals import state_of
-from unibus.client.setup.join import join_bus
 from unibus.errors import ConstraintError, NotFoundError
 
 

@@ -17,7 +17,7 @@ from yarl import URL
 
 from tests.support.archives import tar_members
 from tests.support.builders import identity, user, with_flipped_bit
-from tests.support.clients import BusEndpoint, tail
+from tests.support.clients import BusEndpoint, join_bus, tail
 from tests.support.internals import context_of
 from tests.support.load import assert_delivered_once_in_order, send_numbered
 from tests.support.node_options import StartDaemon, StartNode, node_options
@@ -36,7 +36,6 @@ from unibus._errors import (
 from unibus.client._admin.backup import fetch_backup
 from unibus.client._http.progress import read_progress
 from unibus.client.setup.bootstrap import create_bus
-from unibus.client.setup.join import join_bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import read_token

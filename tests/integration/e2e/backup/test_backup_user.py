@@ -7,12 +7,11 @@ import pytest
 from tests.integration.e2e.backup.test_backup import ignore_progress
 from tests.support.broker.harness import Member, login_of, try_login
 from tests.support.builders import first_identity, identity
-from tests.support.clients import BusEndpoint, nats_url
+from tests.support.clients import BusEndpoint, join_bus, nats_url
 from tests.support.restore import restore_backdated
 from unibus import connect
 from unibus._errors import RecoveryCodeRequiredError
 from unibus.admin import new_recovery_code
-from unibus.client.setup.join import join_bus
 from unibus.errors import ConstraintError, ForbiddenError, UnknownUserError
 from unibus.server.backup.verify_file import verify_backup
 

@@ -17,7 +17,7 @@ import pytest
 from nats.aio.client import Client as Nats
 
 from tests.support.builders import identity, user
-from tests.support.clients import TIMEOUT, tail
+from tests.support.clients import TIMEOUT, join_bus, tail
 from tests.support.daemon import Daemon, run_until_exit, spawn
 from tests.support.directories import read_tree
 from tests.support.node_options import StartDaemon
@@ -30,7 +30,6 @@ from unibus._util import nats_compat
 from unibus.client._http.health import fetch_health
 from unibus.client._http.tls import create_tls_context
 from unibus.client.setup.bootstrap import create_bus
-from unibus.client.setup.join import join_bus
 from unibus.errors import CertificateRejectedError, InvalidInputError
 from unibus.model.subjects import inbox_prefix
 

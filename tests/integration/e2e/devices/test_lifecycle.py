@@ -7,10 +7,10 @@ import pytest
 
 import unibus
 from tests.support.builders import first_identity
-from tests.support.clients import BusEndpoint, tail
+from tests.support.clients import BusEndpoint, join_bus, tail
 from tests.support.internals import directory_of
 from unibus._errors import RecoveryCodeRequiredError
-from unibus.client.setup.join import join_bus, redeem_token
+from unibus.client.setup.join import redeem_token
 from unibus.crypto.invites import read_token
 from unibus.errors import InvalidInputError, UnknownUserError
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from yarl import URL
 
-from tests.support.clients import TIMEOUT, BusEndpoint
+from tests.support.clients import TIMEOUT, BusEndpoint, join_bus
 from tests.support.devices import SharedBus, Theft, before_each_append, race_recovery, random_identity, stage_theft
 from tests.support.internals import context_of, directory_of
 from tests.support.node_options import node_options
@@ -17,7 +17,7 @@ from unibus._errors import InviteRevokedError, InviteUsedError, RecoveryCodeRequ
 from unibus.admin import InviteToken, new_recovery_code
 from unibus.client._http.api import JSON_HEADERS
 from unibus.client._membership.devices import recover
-from unibus.client.setup.join import join_bus, redeem_token
+from unibus.client.setup.join import redeem_token
 from unibus.crypto.devices import create_device_card
 from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import IdentityKeys

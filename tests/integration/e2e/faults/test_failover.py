@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
-from tests.support.clients import BusEndpoint, tail
+from tests.support.clients import BusEndpoint, join_bus, tail
 from tests.support.daemon import Daemon
 from tests.support.internals import context_of, directory_of
 from tests.support.node_options import StartDaemon
@@ -20,7 +20,6 @@ from tests.support.proxies import ProxiedNode, ProxyState, proxied_nodes
 from unibus import connect
 from unibus._errors import UnreachableError
 from unibus.client._blobs.source import PART_SIZE
-from unibus.client.setup.join import join_bus
 from unibus.crypto.invites import read_token
 
 pytestmark = pytest.mark.slow

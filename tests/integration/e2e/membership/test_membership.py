@@ -11,12 +11,11 @@ import nats.errors
 import pytest
 
 from tests.support.builders import MOVE_ACTIONS, first_identity, identity, user
-from tests.support.clients import TIMEOUT, BusEndpoint, tail
+from tests.support.clients import TIMEOUT, BusEndpoint, join_bus, tail
 from tests.support.internals import context_of, directory_of, state_of
 from tests.support.node_options import StartDaemon
 from unibus import connect
 from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUnknownError, InviteUsedError, WrongBusError
-from unibus.client.setup.join import join_bus
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import DecodedToken, InviteToken, read_token
 from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError, UnibusError

@@ -9,13 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import RECORDS_PER_USER, identity
-from tests.support.clients import BusEndpoint
+from tests.support.clients import BusEndpoint, join_bus
 from tests.support.internals import context_of, directory_of
 from unibus import connect
 from unibus._errors import InviteUnknownError
 from unibus.client._config.identity_file import load_identity, new_identity
 from unibus.client.messages import Message, Receipt
-from unibus.client.setup.join import join_bus
 from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, NoRespondersError, ReplyTimeoutError
 from unibus.server.daemon.node import Node
 

@@ -1,4 +1,4 @@
-"""A send with an idempotency key fails during an outage like any other, although it must read the room."""
+"""Calls that must read a room fail during an outage instead of waiting forever."""
 
 import asyncio
 
@@ -37,3 +37,26 @@ async def test_send_fails_and_can_be_repeated(endpoint: BusEndpoint, *, outcome_
         await proxy.set_state(ProxyState.OPEN)
         await retry_outages(lambda: room.send("alert", idempotency_key="k"))
         assert [message.text for message in await room.history()] == ["alert"]
+
+
+@pytest.mark.system
+async def test_history_gives_up_but_following_does_not(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap()
+    async with endpoint.connect_as("ada") as ada:
+        await (await ada.create_room("ops")).send("alert")
+        nats_port = (await nats_url(ada)).port or 0
+    async with (
+        intercept_frames(URL(endpoint.url).port or 0, nats_port, lambda _: "pass") as (url, proxy),
+        connect(url, identity("ada"), timeout=3) as ada,
+        asyncio.timeout(TIMEOUT),
+    ):
+        room = await ada.room("ops")
+        await proxy.set_state(ProxyState.DISCONNECTED)
+        follower = asyncio.ensure_future(anext(room.messages("start", limit=1)))
+        for outcome in await asyncio.gather(
+            room.history(), anext(room.messages("start", follow=False)), return_exceptions=True
+        ):
+            assert isinstance(outcome, UnavailableError)
+            assert "could not be read for 3 s" in outcome.message
+        await proxy.set_state(ProxyState.OPEN)
+        assert (await follower).text == "alert"

@@ -1,4 +1,4 @@
-"""Limits open connections, in total and per address, and chooses which to evict. No I/O.
+"""Limits open connections, in total and per address, and their memory, and chooses which to evict. No I/O.
 
 Idle keep-alive connections and connections that never send a request must not lock others out, so they are evicted for
 new ones. If none can be evicted, the new connection may send one request and gets an error response, unless there are
@@ -14,6 +14,10 @@ from typing import Protocol
 
 GRACE_SECONDS = 5.0
 """For this long, a new or sending connection is evicted only for an address with fewer connections."""
+FREE_BYTES = 16 * 1024
+"""Memory that any connection may hold, which is enough for an ordinary request."""
+BUDGET_BYTES, MAX_BYTES = 24 * 2**20, 32 * 2**20
+"""Memory that the other connections may hold together, without and with those that are being closed."""
 
 
 class Closable(Protocol):
@@ -142,6 +146,38 @@ class ConnectionLimiter:
             for candidate, evictable_at in idle.items()
             if evictable_at <= now
         )
+
+
+class MemoryBudget:
+    """Limits the memory of connections. It evicts the oldest, because a user's request is soon authenticated."""
+
+    def __init__(self) -> None:
+        self._open: dict[Closable, int] = {}
+        self._closing: dict[Closable, int] = {}
+        self._open_bytes = self._closing_bytes = 0
+
+    def has_room(self, size: int) -> bool:
+        """Return whether a connection may take `size` more bytes. Evicted ones free theirs only a moment later."""
+        return size <= FREE_BYTES or self._open_bytes + self._closing_bytes <= MAX_BYTES
+
+    def charge(self, connection: Closable, size: int) -> None:
+        """Record that an open connection now holds `size` bytes, and evict connections as needed."""
+        if size <= FREE_BYTES:
+            self.release(connection)
+            return
+        self._open_bytes += size - self._open.get(connection, 0)
+        self._open[connection] = size
+        while self._open_bytes > BUDGET_BYTES:
+            victim = next(iter(self._open))
+            freed = self._closing[victim] = self._open.pop(victim)
+            self._open_bytes -= freed
+            self._closing_bytes += freed
+            victim.force_close()
+
+    def release(self, connection: Closable) -> None:
+        """Stop counting a connection. Idempotent."""
+        self._open_bytes -= self._open.pop(connection, 0)
+        self._closing_bytes -= self._closing.pop(connection, 0)
 
 
 def _longest_idle(idle: Iterable[tuple[Closable, float]]) -> Closable | None:

@@ -7,10 +7,8 @@ import signal
 import ssl
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
-from typing import cast
 from weakref import WeakSet
 
 from aiohttp import web
@@ -19,48 +17,43 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus._errors import StartupError, describe_errno, http_status
+from unibus._util.http_listener import ConnectionLimits, Listener
+from unibus._util.http_listener import mark_authenticated as mark_authenticated  # noqa: PLC0414 - a re-export
 from unibus.errors import InvalidInputError, RollbackError, UnavailableError, UnibusError
 
 KEEPALIVE_INTERVAL = 15.0  # seconds
 SHUTDOWN_TIMEOUT = 5.0  # seconds that requests in flight get to finish
+# ntfy clients send whole messages in the query or in a header.
+LIMITS = ConnectionLimits(max_target_bytes=8190, max_header_bytes=8190, max_headers=64, linger_seconds=10)
 _STREAM_TASKS = web.AppKey("stream_tasks", WeakSet[asyncio.Task[object]])
 _log = logging.getLogger(__name__)
 
 
 @asynccontextmanager
 async def serve(
-    app: web.Application,
-    host: str = "127.0.0.1",
-    port: int = 0,
-    *,
-    tls: ssl.SSLContext | None = None,
-    protocol: Callable[[web.Server], asyncio.Protocol] | None = None,
+    app: web.Application, host: str = "127.0.0.1", port: int = 0, *, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[URL]:
     """Serve `app` for the duration of the block and yield its URL. Port 0 picks a free port.
 
-    A handler is cancelled when its client disconnects. There is no access log, because URLs may contain tokens.
-    `protocol` creates connections in place of aiohttp, and then also performs their TLS handshakes.
+    A flood can evict any request for which `app` has not called `mark_authenticated`. A handler is cancelled when its
+    client disconnects. There is no access log, because URLs may contain tokens.
 
     Raises:
         StartupError: The address cannot be bound.
     """
     app[_STREAM_TASKS] = WeakSet()
     app.on_shutdown.append(_cancel_streams)
-    runner = web.AppRunner(app, access_log=None, handler_cancellation=True, shutdown_timeout=SHUTDOWN_TIMEOUT)
-    await runner.setup()
-    try:
-        server = cast("web.Server", runner.server)
-        factory, context = (server, tls) if protocol is None else (partial(protocol, server), None)
+    listening = Listener(app, LIMITS, tls, strangers_only=True).listen(
+        host, port, SHUTDOWN_TIMEOUT, handler_cancellation=True
+    )
+    async with AsyncExitStack() as stack:
         try:
-            listener = await asyncio.get_running_loop().create_server(factory, host, port, ssl=context, backlog=128)
+            port = await stack.enter_async_context(listening)
         except OSError as error:
             raise StartupError(
                 f"cannot listen on {host} port {port}: {describe_errno(error)}; choose another address or --port"
             ) from error
-        with closing(listener):
-            yield URL.build(scheme="https" if tls else "http", host=host, port=listener.sockets[0].getsockname()[1])
-    finally:
-        await runner.cleanup()
+        yield URL.build(scheme="https" if tls else "http", host=host, port=port)
 
 
 def cancel_on_shutdown(request: web.Request) -> None:

@@ -23,7 +23,7 @@ from tests.support.daemon import Daemon, fork
 from tests.support.gateway import AppBus, populate, run_gateway
 from tests.support.pki import LocalCA
 from unibus import Room, connect
-from unibus.apps.gateway.connections import MAX_CONNECTIONS
+from unibus.apps._web import LIMITS
 
 
 @dataclass(frozen=True)
@@ -98,7 +98,7 @@ async def test_idle_connections_are_evicted_but_subscribers_are_not(
         ):
             assert (await read_event(stream))["event"] == "open"
             address = ("127.0.0.1", URL(url).port or 0)
-            idle = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(MAX_CONNECTIONS + 1)]
+            idle = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(LIMITS.connections + 1)]
             assert idle[0].recv(1) == b""
             idle[-1].sendall(b"GET / HTTP/1.1 malformed\r\n\r\n")  # `run_gateway` checks that this is not logged
             assert (await post(http, "/ops", data="during a flood"))[0] == 200

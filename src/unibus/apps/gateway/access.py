@@ -13,7 +13,7 @@ from aiohttp.typedefs import Handler
 
 from unibus._errors import RequestTimeoutError
 from unibus._util.rate_limit import TokenBuckets, address_key
-from unibus.apps.gateway.connections import prevent_eviction
+from unibus.apps._web import mark_authenticated
 from unibus.apps.gateway.tokens import Token, TokenStore
 
 BURST_SECONDS = 10
@@ -46,7 +46,8 @@ class AccessControl:
                 raise _too_many(f"token {token.name!r} exceeds the gateway's --rate", delay)
             if request.headers.get(hdrs.CONTENT_ENCODING, "identity") != "identity":
                 raise web.HTTPUnsupportedMediaType(text="Content-Encoding is not supported: send the body unencoded")
-            with self.reserve(token, 1), prevent_eviction(request):
+            with self.reserve(token, 1):
+                mark_authenticated(request)
                 return await handler(request, token)
 
         return protected

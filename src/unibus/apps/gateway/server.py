@@ -4,7 +4,7 @@ import asyncio
 import json
 import ssl
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, aclosing
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from http import HTTPStatus
 
@@ -16,7 +16,6 @@ from unibus import Client
 from unibus.apps._web import error_middleware, serve, wait_for_stop
 from unibus.apps.gateway.access import AccessControl
 from unibus.apps.gateway.bus import Bus
-from unibus.apps.gateway.connections import Acceptor
 from unibus.apps.gateway.publisher import Publisher
 from unibus.apps.gateway.routes.account import account_routes, explain_unsupported
 from unibus.apps.gateway.routes.publish import PublishRoutes
@@ -49,10 +48,7 @@ async def run_gateway(
     options: GatewayOptions, host: str, port: int, tls: ssl.SSLContext | None, on_ready: Callable[[str], None]
 ) -> None:
     """Serve until SIGTERM or SIGINT. `on_ready` is called with the URL that the gateway listens on."""
-    async with (
-        aclosing(Acceptor(tls)) as acceptor,
-        serve(create_app(options), host, port, tls=tls, protocol=acceptor.create_protocol) as url,
-    ):
+    async with serve(create_app(options), host, port, tls=tls) as url:
         # Deferred until the signal handlers are installed.
         asyncio.get_running_loop().call_soon(on_ready, str(url))
         await wait_for_stop()

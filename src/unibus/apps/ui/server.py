@@ -17,7 +17,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from unibus._util import files
 from unibus._util.tasks import cancel_tasks
-from unibus.apps._web import error_middleware, serve
+from unibus.apps._web import error_middleware, mark_authenticated, serve
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.launch import Launch, new_secret
 from unibus.apps.ui.routes import routes
@@ -106,7 +106,9 @@ def _guard(token: str) -> Middleware:
         if request.headers.get("Host") != host or request.headers.get("Origin", origin) != origin:
             raise web.HTTPForbidden(text=f"this server answers only its own page at {origin}")
         credentials = request.headers.get("Authorization", "").encode(errors="replace")
-        if not _is_public(request) and not secrets.compare_digest(credentials, expected):
+        if secrets.compare_digest(credentials, expected):
+            mark_authenticated(request)
+        elif not _is_public(request):
             raise web.HTTPUnauthorized(text="open the link that unibus ui printed")
         return await handler(request)
 

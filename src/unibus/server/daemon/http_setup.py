@@ -45,6 +45,8 @@ from unibus.server.services.cluster_admin import ClusterAdminService
 from unibus.server.services.membership import MembershipService
 from unibus.server.services.queries import QueryService
 
+SHUTDOWN_TIMEOUT = 5.0  # seconds that requests in progress get to finish
+
 
 @dataclass(frozen=True, slots=True)
 class HttpDependencies:
@@ -97,7 +99,7 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
     deps.metrics.http_connections.set_function(lambda: len(listener.connections))
     host, port = state.options.http_host, state.options.http_port
     try:
-        return await stack.enter_async_context(listener.listen(host, port))
+        return await stack.enter_async_context(listener.listen(host, port, SHUTDOWN_TIMEOUT))
     except OSError as error:
         reason = describe_errno(error)
         hint = "stop the process using it, or " if error.errno == errno.EADDRINUSE else ""

@@ -34,6 +34,7 @@ from unibus._errors import (
     SignatureStaleError,
     WrongBusError,
 )
+from unibus._util.http_listener import mark_authenticated
 from unibus.crypto import httpsig
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError, RateLimitedError, UnibusError, UnknownUserError
@@ -204,6 +205,7 @@ class Authenticator:
         if self._charge is not None:
             self._charge(signed.signer)  # after verification, so that nobody can use up another user's rate
         ACTOR.set(user)
+        mark_authenticated(request)
         return signed
 
     async def _read_signed_body(self, request: web.BaseRequest, limit: int, signed: httpsig.RequestSignature) -> bytes:

@@ -6,6 +6,8 @@ the protocol.
 
 from dataclasses import dataclass
 
+from unibus._util.http_listener import ConnectionLimits
+
 BURST_SECONDS = 10
 """A rate limit allows a burst of this many seconds' worth of requests."""
 BODY_TIMEOUT = 30.0
@@ -15,20 +17,13 @@ MAX_IN_FLIGHT_BYTES = 64 * 2**20
 
 
 @dataclass(frozen=True, slots=True)
-class HttpLimits:
+class HttpLimits(ConnectionLimits):
     """Sizes in bytes, times in seconds, rates in requests per second. A rate of 0 means no limit."""
 
-    max_target_bytes: int = 4096  # path and query
-    # Any connection can hold twice the product of these two in memory before it authenticates: 240 KiB.
-    max_header_bytes: int = 3072  # a header's name or value
-    max_headers: int = 40
     record_body: int = 131_072
     in_flight_bytes: int = MAX_IN_FLIGHT_BYTES
     body_timeout: float = BODY_TIMEOUT
     request_timeout: float = 60.0  # from headers to response, except blob transfers
-    idle_timeout: float = 75.0  # to send the next request's headers, or to read any of a response
-    linger_seconds: float = 2.0  # time spent draining a rejected body, so that the client sees the response
-    connections: int = 500  # fits a limit of 1024 file descriptors
     rate_per_user: int = 200
     appends_per_user: int = 10  # low, because records are stored permanently
     append_burst: int = 2000

@@ -107,8 +107,8 @@ async def serve(
     middleware = error_middleware(log, incident or (lambda: f"n{next(numbers)}"), *observers, clock=clock)
     app = create_app(routes, middleware, nonces or ServerNonces(os.urandom, time.monotonic))
     options = ListenerOptions(
-        limits or HttpLimits(), charge, tls=tls, draining=draining, clock=clock, connection_key=key, shutdown_timeout=1
+        limits or HttpLimits(), charge, tls=tls, draining=draining, clock=clock, connection_key=key
     )
     listener = Listener(app, options, log)
-    async with listener.listen("127.0.0.1", 0) as port:
+    async with listener.listen("127.0.0.1", 0, shutdown_timeout=1) as port:
         yield RunningServer(port, capture.entries, lambda: len(listener.connections))  # type: ignore[arg-type]  # they are dicts

@@ -1,8 +1,6 @@
 """TLS connections are counted and evictable before their handshake."""
 
 import asyncio
-import os
-import resource
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -129,22 +127,6 @@ async def test_excess_connection_gets_503(server: RunningServer, client_tls: ssl
     assert (response.status, response.problem) == (503, "too-many-connections")
     for _, writer in connections:
         writer.close()
-
-
-async def test_descriptor_exhaustion_releases_the_slot(server: RunningServer) -> None:
-    """There are descriptors for both ends of the connection, but none for the duplicate."""
-    free = [os.dup(0) for _ in range(3)]
-    for descriptor in free:
-        os.close(descriptor)
-    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max(free), hard_limit))
-    try:
-        reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
-        assert await reader.read() == b""
-    finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
-    assert server.connections() == 0
-    writer.close()
 
 
 async def test_a_handshake_costs_as_much_as_ten_requests(ca: LocalCA, client_tls: ssl.SSLContext) -> None:

@@ -18,7 +18,7 @@ from unibus.deploy.pins import Pin, runtime_pins
 from unibus.errors import InvalidInputError
 
 PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
-_PLATFORMS = ("manylinux_2_28_x86_64", "manylinux_2_17_x86_64", "manylinux2014_x86_64")
+PLATFORMS = ("manylinux_2_28_x86_64", "manylinux_2_17_x86_64", "manylinux2014_x86_64")
 SUMS, REQUIREMENTS, SOURCE, WHEELS = "SHA256SUMS", "requirements.txt", "source", "wheels"
 _SOURCE_DATE_EPOCH = "1577836800"  # any fixed timestamp makes the wheels reproducible
 _ID_LENGTH = 16
@@ -108,7 +108,7 @@ def _check_executable(path: Path) -> None:
 def _collect_wheels(checkout: Path, staging: Path, pins: list[Pin], report: ProgressReporter) -> None:
     pins_file, wheels = staging / "wanted.txt", staging / WHEELS
     pins_file.write_text("".join(pin.to_requirement() + "\n" for pin in pins))
-    platforms = [argument for name in _PLATFORMS for argument in ("--platform", name)]
+    platforms = [argument for name in PLATFORMS for argument in ("--platform", name)]
     for python in PYTHON_VERSIONS:
         report(f"fetching wheels for python {python}")
         selectors = ["--only-binary", ":all:", "--implementation", "cp", "--python-version", python, *platforms]

@@ -1,23 +1,15 @@
 #!/bin/sh
-# Boots a container with systemd, a journal and sshd on a copy-on-write overlay of this machine's root file system.
-# Usage: boot-host.sh NAME SSH SCRATCH, as the first process in a full set of new namespaces.
+# Boots a container with systemd, a journal and sshd on the root file system mounted at ROOT.
+# Usage: boot-host.sh NAME SSH ROOT, as the first process in a full set of new namespaces.
 #
-# SSH contains sshd's configuration and keys. All writes go to SCRATCH, a tmpfs, so the real machine is not modified.
-# Running this again with the same SCRATCH is a reboot.
+# SSH contains sshd's configuration and keys. Running this again with the same ROOT is a reboot.
 set -eu
-name=$1 ssh=$2 scratch=$3
+name=$1 ssh=$2 root=$3
 
-mkdir -p "$scratch/upper" "$scratch/work" "$scratch/root"
 mount --make-rprivate /
-mount -t overlay overlay -o "lowerdir=/,upperdir=$scratch/upper,workdir=$scratch/work" "$scratch/root"
-cd "$scratch/root"
-# Hide the real machine's state.
+cd "$root"
 for own in dev run tmp; do
 	mount -t tmpfs -o mode=755 tmpfs "$own"
-done
-for own in home opt root var/lib var/log; do
-	install -d "$scratch/disk/$own"
-	mount --bind "$scratch/disk/$own" "$own"
 done
 chmod 1777 tmp
 mount -t proc proc proc

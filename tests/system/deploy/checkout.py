@@ -1,7 +1,4 @@
-"""A simulated operator with a git clone of the project, on the test hosts' network.
-
-Commands run verbatim in a shell. Only the bundle is built outside, because that network has no package registry.
-"""
+"""An ordinary user with a git clone of the project, on a stock Debian 12 machine in the test hosts' network."""
 
 import os
 import shutil
@@ -14,13 +11,25 @@ from tests.support.paths import ROOT
 from tests.system.deploy.hosts import Hosts
 
 PROGRAMS = Path(sys.executable).parent
-BUNDLE = "deploy/cluster/build/bundle"
+HOME = "/home/ada"
 CLUSTER = ".venv/bin/unibus cluster"
 _FILES = (".gitignore", "LICENSE", "Makefile", "README.md", "pyproject.toml", "requirements.lock")
 _GENERATED = {
     "src": ("__pycache__", "*.egg-info"),
     "deploy": ("build", "nats-server", "nodes.local.env", "out", "secrets", "tls"),
 }
+_MOUNT_SCRIPT = f"""\
+mkdir -p "$0{HOME}"
+mount --mkdir --rbind -o ro "$0" "$0.ro"
+cd "$0.ro"
+mount -t tmpfs tmpfs tmp
+mount --rbind /dev dev
+mount --rbind /proc proc
+mount --bind "$1" ".{HOME}"
+mkdir -p "$0$1" ".$1"
+mount --bind "$1" ".$1"
+"""
+"""Makes the system read-only. The home is at `HOME`, so that it can be copied, and also where the test sees it."""
 
 
 def create_origin(path: Path) -> None:
@@ -46,36 +55,42 @@ def git(path: Path, *arguments: str | Path) -> None:
     subprocess.run(["git", *arguments], cwd=path, env=environment, check=True)  # noqa: S607 - found on PATH
 
 
-def build_bundle(checkout: Path) -> None:
-    """Build a clone's bundle. Needs the package registry."""
-    command: list[str | Path] = [PROGRAMS / "unibus", "cluster", "--dir", checkout / "deploy", "bundle"]
-    subprocess.run(command, check=True, capture_output=True, timeout=600)
+def prepare_home(home: Path) -> None:
+    """Create an operator's home, with the `origin` repository and an installed `checkout` that has built its bundle."""
+    create_origin(home / "origin")
+    with Hosts(home / "hosts", {}) as hosts:
+        operator = Operator(home, None, hosts)
+        operator.checkout.mkdir()
+        operator.run_ok(f"git clone --quiet ~/origin . && make install && {CLUSTER} bundle")
 
 
 class Operator:
-    """Runs commands in a fresh clone of a private copy of `origin`, with a prebuilt `bundle`."""
+    """Runs commands in a checkout. `home` starts as a copy of `prepared`, which comes from `prepare_home`."""
 
-    def __init__(self, home: Path, origin: Path, bundle: Path, hosts: Hosts) -> None:
+    def __init__(self, home: Path, prepared: Path | None, hosts: Hosts) -> None:
         self.home, self.origin, self.hosts = home, home / "origin", hosts
         self.checkout = home / "checkout"
         self.base = self.checkout / "deploy"
-        self.environment = {"HOME": str(home), "PATH": f"{home}/bin:{os.defpath}", "GIT_CONFIG_NOSYSTEM": "1"}
-        git(home, "clone", "--quiet", origin, self.origin)  # a test's commits must not outdate other modules' bundle
-        git(home, "clone", "--quiet", self.origin, self.checkout)
-        shutil.copytree(bundle, self.checkout / BUNDLE)
-        tools, user_bin = self.checkout / ".venv/bin", home / "bin"
-        for directory in (tools, user_bin):
-            directory.mkdir(parents=True)
-        (tools / "unibus").symlink_to(PROGRAMS / "unibus")
-        (tools.parent / ".runtime").touch()
-        (user_bin / "ssh").write_text(f'#!/bin/sh\nexec /usr/bin/ssh -F "{hosts.ssh_config}" "$@"\n')
-        (user_bin / "ssh").chmod(0o755)
+        self.environment = {"HOME": HOME, "PATH": f"{HOME}/bin:{os.defpath}", "LANG": "C.UTF-8"}
+        if prepared:
+            subprocess.run(["/bin/cp", "-a", prepared / "origin", prepared / "checkout", home], check=True)
+        (home / "bin").mkdir()
+        (home / "bin/ssh").write_text(f'#!/bin/sh\nexec /usr/bin/ssh -F "{hosts.ssh_config}" "$@"\n')
+        (home / "bin/ssh").chmod(0o755)
+        self._root = hosts.mount_image("operator")
+        self.run_as_root("useradd --uid 1000 ada && echo '127.0.0.1 localhost' >/etc/hosts")
+        hosts.run("sh", "-e", "-c", _MOUNT_SCRIPT, self._root, home).check_returncode()
+
+    def run_as_root(self, script: str) -> None:
+        """Change the operator's system."""
+        self.hosts.run("chroot", self._root, "sh", "-c", script).check_returncode()
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
         """Run a shell command in the clone."""
         environment = [f"{name}={value}" for name, value in self.environment.items()]
-        shell = ["env", "-i", "-C", str(self.checkout), *environment, "bash", "-u", "-o", "pipefail", "-c", command]
-        return self.hosts.run(*shell)
+        # In a user namespace, the user has no privileges but owns the files that a test writes.
+        user = ["unshare", "--map-user=1000", "--map-group=1000", f"--root={self._root}.ro", f"--wd={HOME}/checkout"]
+        return self.hosts.run(*user, "/usr/bin/env", "-i", *environment, "bash", "-u", "-o", "pipefail", "-c", command)
 
     def run_ok(self, command: str) -> subprocess.CompletedProcess[str]:
         """Run a command and assert that it succeeds."""

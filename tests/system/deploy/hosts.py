@@ -1,7 +1,7 @@
-"""Containers on a private network, each with systemd as PID 1, a journal and sshd. Needs root.
+"""Stock Debian 12 containers on a private network, each with systemd as PID 1, a journal and sshd. Needs root.
 
 All namespaces belong to one process and disappear with it. The real machine is not modified. There is no outside
-network, which proves that installation needs none.
+network: pip finds its packages in a directory (see `image.py`).
 """
 
 import os
@@ -15,6 +15,7 @@ from typing import NamedTuple, Self
 
 from tests.support.cgroups import cgroup_root, remove_cgroup
 from tests.support.user_manager import wait_until
+from tests.system.deploy.image import mount_script
 
 COMMAND_TIMEOUT = 60.0  # seconds
 
@@ -83,6 +84,7 @@ class Hosts:
         try:
             wait_until(lambda: self._read_log("world") == "ready\n", "the network namespace", COMMAND_TIMEOUT)
             for name in self.addresses:
+                self.mount_image(name)
                 self._boot(name)
             for name in self.addresses:
                 wait_until(partial(self._is_up, name), f"the host {name}", COMMAND_TIMEOUT)
@@ -99,6 +101,13 @@ class Hosts:
         """The names of the hosts that have not been destroyed."""
         return list(self._hosts)
 
+    def mount_image(self, name: str) -> Path:
+        """Mount a private copy of the image, and return its path, which only commands given to `run` can see."""
+        root = self.home / "scratch" / name
+        result = self.run("sh", "-e", "-c", mount_script(str(root)))
+        assert result.returncode == 0, result.stderr
+        return root
+
     def destroy(self, name: str) -> None:
         """Kill a host and remove its network link."""
         (self._cgroup / name / "cgroup.kill").write_text("1")
@@ -106,18 +115,21 @@ class Hosts:
         self._hosts.pop(name).wait()
         remove_cgroup(self._cgroup / name)
 
-    def reboot(self, name: str) -> None:
-        """Shut a host down, and boot it again from the same disk."""
-        self._ssh(name, "systemctl --no-block poweroff")
+    def reboot(self, name: str, *, power_cut: bool = False) -> None:
+        """Shut a host down or kill all its processes, and boot it again from the same disk."""
+        if power_cut:
+            (self._cgroup / name / "cgroup.kill").write_text("1")
+        else:
+            self._ssh(name, "systemctl --no-block poweroff")
         self._hosts[name].wait(COMMAND_TIMEOUT * 2)
         remove_cgroup(self._cgroup / name)
         self._boot(name)
         wait_until(partial(self._is_up, name), f"the host {name}", COMMAND_TIMEOUT)
 
     def run(self, *command: str | Path) -> subprocess.CompletedProcess[str]:
-        """Run a command on the hosts' network, as the operator's machine."""
+        """Run a command on the hosts' network, as root and with this machine's programs."""
         arguments = self._in_namespace([str(word) for word in command])
-        return subprocess.run(arguments, capture_output=True, text=True, timeout=COMMAND_TIMEOUT * 5, check=False)
+        return subprocess.run(arguments, capture_output=True, text=True, timeout=COMMAND_TIMEOUT * 15, check=False)
 
     def run_on(self, name: str, script: str) -> str:
         """Run a shell script on a host, assert that it succeeds and return its output."""

@@ -42,7 +42,7 @@ def daemon_pid(operator: Operator, name: str) -> int:
 def operator(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
     home = tmp_path_factory.mktemp("operator")
     with Hosts(home / "hosts", ADDRESSES) as hosts:
-        operator = Operator(home, source / "origin", source / "bundle", hosts)
+        operator = Operator(home, source, hosts)
         hosts.run_on(
             "datardos",
             "useradd --create-home --password '*' carol && echo 'carol ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/carol",

@@ -33,7 +33,7 @@ def test_port_443_no_wireguard_and_an_operator_key(source: Path, tmp_path: Path)
     key = SigningKey.from_seed(os.urandom(32))
     settings = ("HTTP_PORT=443", "KV_REPLICAS=1", f"NATS_OPERATOR={key.public}")
     with Hosts(tmp_path / "hosts", addresses) as hosts:
-        operator = Operator(tmp_path, source / "origin", source / "bundle", hosts)
+        operator = Operator(tmp_path, source, hosts)
         operator.generate_files(*settings)
         operator.deploy_and_roll()
         operator.create_bus("n1", "https://10.88.0.1")
@@ -53,7 +53,7 @@ def test_two_ipv6_nodes(source: Path, tmp_path: Path) -> None:
     """Two is the smallest number of nodes that `nodes.env` accepts."""
     addresses = {"n1": HostAddresses("fd88::1", "fd99::1"), "n2": HostAddresses("fd88::2", "fd99::2")}
     with Hosts(tmp_path / "hosts", addresses) as hosts:
-        operator = Operator(tmp_path, source / "origin", source / "bundle", hosts)
+        operator = Operator(tmp_path, source, hosts)
         operator.generate_files()
         operator.deploy_and_roll()
         operator.create_bus("n1", "https://[fd88::1]:8470")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
-from tests.system.deploy.checkout import CLUSTER, PROGRAMS, Operator, build_bundle
+from tests.system.deploy.checkout import CLUSTER, PROGRAMS, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
 from unibus.deploy.bundle import build
 from unibus.errors import InvalidInputError
@@ -30,10 +30,9 @@ def test_archive_is_rejected(tmp_path: Path) -> None:
 @pytest.mark.timeout(900)
 def test_nodes_run_the_binary_and_reject_an_unusable_one(source: Path, tmp_path: Path) -> None:
     with Hosts(tmp_path / "hosts", ADDRESSES) as hosts:
-        operator = Operator(tmp_path, source / "origin", source / "bundle", hosts)
+        operator = Operator(tmp_path, source, hosts)
         operator.generate_files()
         shutil.copy(BINARY, operator.base / "cluster/nats-server")
-        build_bundle(operator.checkout)
         operator.deploy_and_roll()
         operator.create_bus("magnus", "https://10.88.0.1:8470")
         assert "hello" in operator.read_first_message("https://10.88.0.2:8470")
@@ -46,6 +45,5 @@ def test_nodes_run_the_binary_and_reject_an_unusable_one(source: Path, tmp_path:
 
         release = hosts.run_on("magnus", "readlink /opt/unibus/current")
         shutil.copy("/bin/true", operator.base / "cluster/nats-server")
-        build_bundle(operator.checkout)
         assert "is not a nats-server" in operator.run_error(f"{CLUSTER} deploy --yes")
         assert hosts.run_on("magnus", "readlink /opt/unibus/current") == release

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from tests.support.user_manager import wait_until
-from tests.system.deploy.checkout import Operator, build_bundle, commit
+from tests.system.deploy.checkout import Operator, commit
 from tests.system.deploy.hosts import HostAddresses, Hosts
 from tests.system.deploy.runbook import parse_commands
 
@@ -60,7 +60,7 @@ class SectionRunner:
 def operator(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
     home = tmp_path_factory.mktemp("operator")
     with Hosts(home / "hosts", ADDRESSES) as hosts:
-        yield Operator(home, source / "origin", source / "bundle", hosts)
+        yield Operator(home, source, hosts)
 
 
 @contextmanager
@@ -142,7 +142,6 @@ def test_upgrade(operator: Operator) -> None:
     commit(operator.origin, "newer")
     with section(operator, "Upgrade, or change a setting") as run:
         run("git pull && make install")
-        build_bundle(operator.checkout)
         assert host_steps(run("unibus cluster up --yes"))[9:] == [f"{name} restart" for name in NAMES]
     for name in NAMES:
         pid = operator.hosts.run_on(name, "systemctl show membershipd-cluster --value --property MainPID").strip()

@@ -28,7 +28,7 @@ UNIBUS, UP = ".venv/bin/unibus", f"{CLUSTER} up --yes"
 def operator(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
     home = tmp_path_factory.mktemp("operator")
     with Hosts(home / "hosts", ADDRESSES) as hosts:
-        yield Operator(home, source / "origin", source / "bundle", hosts)
+        yield Operator(home, source, hosts)
 
 
 def issue_certificates(operator: Operator, *, days_left: int) -> None:

@@ -1,0 +1,99 @@
+"""The test hosts' root file system: stock Debian 12, with a directory of wheels in place of a package index.
+
+Both are downloaded once and cached. Delete `CACHE` to get Debian's latest packages.
+"""
+
+import shutil
+import subprocess
+import sys
+import tomllib
+from collections.abc import Callable
+from functools import cache
+from hashlib import sha256
+from pathlib import Path
+
+from filelock import FileLock
+from platformdirs import user_cache_path
+
+from tests.support.paths import ROOT
+from unibus.deploy.bundle import PLATFORMS, PYTHON_VERSIONS
+from unibus.deploy.pins import runtime_pins
+
+CACHE = user_cache_path("unibus-tests")
+MOUNT = "/var/cache/downloads"
+"""Where the hosts see `CACHE`."""
+PACKAGES = (
+    "age,ca-certificates,caddy,curl,dbus,dbus-user-session,git,iproute2,libpam-systemd,make,openssh-client,"
+    "openssh-server,openssl,pebble,pipx,procps,python3-venv,rsync,sudo,systemd,systemd-sysv"
+)
+
+
+@cache
+def get_root() -> Path:
+    """Return the root file system, which must not be modified."""
+
+    def create(root: Path) -> None:
+        command = ["/usr/sbin/debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", str(root)]
+        subprocess.run(command, check=True)
+        shutil.rmtree(root / "var/cache/apt/archives")
+
+    return _get_cached("root", PACKAGES, create)
+
+
+@cache
+def get_wheels() -> Path:
+    """Return a directory with the runtime dependencies for every supported Python, and the build backend."""
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    pins = runtime_pins((ROOT / "requirements.lock").read_text(), settings["project"]["dependencies"])
+    requirements = "\n".join(pin.to_requirement() for pin in pins)
+
+    def create(wheels: Path) -> None:
+        download = [sys.executable, "-m", "pip", "download", "--quiet", "--dest", str(wheels)]
+        for python in PYTHON_VERSIONS:
+            target = ["--only-binary=:all:", f"--python-version={python}", *(f"--platform={p}" for p in PLATFORMS)]
+            subprocess.run(
+                [*download, *target, "--no-deps", "-r", "/dev/stdin"], input=requirements.encode(), check=True
+            )
+        subprocess.run(
+            [*download, *settings["build-system"]["requires"], "editables", "setuptools", "wheel"], check=True
+        )
+
+    return _get_cached("wheels", requirements, create)
+
+
+def replace_python_script() -> str:
+    """Return a script that replaces a host's Python 3.11 with 3.13, as an upgrade of the distribution does.
+
+    Debian 12 has only one Python, so the new one is conda-forge's. Needs micromamba.
+    """
+
+    def create(prefix: Path) -> None:
+        prefix.rmdir()
+        command = ["micromamba", "create", "--quiet", "--yes", "-c", "conda-forge", "-p", str(prefix), "python=3.13"]
+        subprocess.run(command, check=True)
+
+    python = f"{MOUNT}/{_get_cached('python', '3.13', create).name}/bin/python3.13"
+    return f"rm /usr/bin/python3.11 && ln -s -f {python} /usr/bin/python3"
+
+
+def mount_script(root: str) -> str:
+    """Return a script that mounts a copy-on-write copy of the image at `root`, with its changes in `root`.upper."""
+    return f"""\
+mkdir -p "{root}" "{root}.upper" "{root}.work"
+mount -t overlay overlay -o "lowerdir={get_root()},upperdir={root}.upper,workdir={root}.work" "{root}"
+mount --mkdir --bind -o ro "{CACHE}" "{root}{MOUNT}"
+printf '[global]\\nno-index = yes\\nfind-links = {MOUNT}/{get_wheels().name}\\n' >"{root}/etc/pip.conf"
+"""
+
+
+def _get_cached(kind: str, key: str, create: Callable[[Path], None]) -> Path:
+    path = CACHE / f"{kind}-{sha256(key.encode()).hexdigest()[:12]}"
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with FileLock(CACHE / f"{kind}.lock"):
+        if not path.exists():
+            partial = path.with_suffix(".part")
+            shutil.rmtree(partial, ignore_errors=True)
+            partial.mkdir(mode=0o755)
+            create(partial)
+            partial.rename(path)
+    return path

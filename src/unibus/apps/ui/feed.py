@@ -3,14 +3,16 @@
 import asyncio
 import math
 import secrets
+import sys
+import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, RoomRole, UnibusError
 from unibus._facade import START, directory_of, idempotent_sender, state_of
 from unibus._util.tasks import cancel_tasks, retrieve_exception
-from unibus.apps.ui.notifications import NotificationQueue
+from unibus.apps.ui.notifications.unread import Unread
 from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.messages import is_incoming, plain_text
@@ -23,6 +25,7 @@ RECENT_MESSAGES = 100
 SEARCH_PAGE_SIZE = 250
 MAX_SEARCHED = 5_000  # messages per request
 MAX_REMEMBERED_DELETIONS = 100
+SCAN_PAUSE_FACTOR = 4  # the scan of unread history pauses this many times as long as it works
 
 
 class RoomFeed:
@@ -32,7 +35,9 @@ class RoomFeed:
         self, client: Client, room: Room, preferences: Preferences, warnings: Warnings, on_change: Callable[[], None]
     ) -> None:
         self.room = room
-        self.notifications = NotificationQueue(room, directory_of(client).handle_of(client.user_id), preferences)
+        self.unread = Unread(client, room, preferences)
+        self.watched_until = 0.0  # on the monotonic clock
+        self.error: str | None = None
         self.last_upload: Blob | None = None
         self._client = client
         self._warnings = warnings
@@ -44,12 +49,12 @@ class RoomFeed:
         self._sends: set[asyncio.Task[Position]] = set()
         self._loaded = False
         self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
-        self._error: str | None = None
-        self._task = asyncio.create_task(self._run(), name=f"feed {room.id}")
+        self._scanned_from: Position | None = None  # `unread` has been given every message from here on
+        self._tasks = [asyncio.create_task(self._run(), name=f"feed {room.id}")]
 
     async def close(self) -> None:
         """Stop reading and sending."""
-        await cancel_tasks(self._task, *self._sends)
+        await cancel_tasks(*self._tasks, *self._sends)
 
     @property
     def role(self) -> RoomRole | None:
@@ -57,7 +62,13 @@ class RoomFeed:
         return state_of(self.room).role(self._client.user_id, directory_of(self._client))
 
     @property
-    def _last(self) -> Position:
+    def is_watched(self) -> bool:
+        """Whether someone is at a tab that shows this room's new messages. Notifications wait meanwhile."""
+        return time.monotonic() < self.watched_until
+
+    @property
+    def last(self) -> Position:
+        """The position of the latest message."""
         return self._recent[-1].position if self._recent else START
 
     async def _run(self) -> None:
@@ -69,37 +80,58 @@ class RoomFeed:
                 return  # a revocation is permanent
             except UnibusError as error:
                 self._warnings.report(error, self.room.name)
-                self._error = error.message if self.role else None
+                self.error = error.message if self.role else None
                 self._on_change()
             await asyncio.sleep(RETRY_INTERVAL)
 
     async def _follow(self) -> None:
         if not self._loaded:
-            for message in await self.history(RECENT_MESSAGES + 1):
+            page = await self.history(RECENT_MESSAGES + 1)
+            for message in page:
                 self._remember(message)
-        self._loaded, self._error = True, None
+            self.unread.rewind(self.last)
+            self._add_history(page, RECENT_MESSAGES + 1)
+            self._tasks.append(asyncio.create_task(self._scan(), name=f"scan {self.room.id}"))
+        self._loaded, self.error = True, None
         self._on_change()
         start = self._recent[-1] if self._recent else START
         async with aclosing(self.room.messages(start, on_rejected=self._on_rejected)) as messages:
             async for message in messages:
                 self._remember(message)
+                self.unread.add(message)
                 self._on_change()
+
+    async def _scan(self) -> None:
+        """Read the unread history backwards, to find mentions and urgent alerts. Pages go first."""
+        pause = RETRY_INTERVAL
+        while not self.unread.complete and self.role:
+            await asyncio.sleep(pause)
+            started_at, pause = time.monotonic(), RETRY_INTERVAL
+            if self.unread.level != "none":
+                with suppress(UnibusError):  # `_run` meets and reports the same error
+                    self._add_history(await self.history(SEARCH_PAGE_SIZE, self._scanned_from), SEARCH_PAGE_SIZE)
+                    pause = min(pause, SCAN_PAUSE_FACTOR * (time.monotonic() - started_at))
+
+    def _add_history(self, page: list[Message], limit: int) -> None:
+        for message in reversed(page):
+            self.unread.add(message, older=True)
+            self._scanned_from = message.position
+        if len(page) < limit or page[0].position <= self.unread.read:
+            self.unread.end_history()
 
     def _remember(self, message: Message) -> None:
         if len(self._recent) == RECENT_MESSAGES:
             self._recent_after = self._recent[0].position
         self._recent.append(message)
-        if is_incoming(message, self._client.user_id):
-            self.notifications.add(message, live=self._loaded)
 
     def _on_rejected(self, rejection: RejectedFrame) -> None:
         self._warnings.report(rejection.error, self.room.name)
         if isinstance(rejection.error, BusRestoredError):  # new messages may get the positions of the lost ones
-            while self._recent and self._last.sequence >= rejection.sequence:
+            while self._recent and self.last.sequence >= rejection.sequence:
                 self._recent.pop()
                 self._timeline = secrets.token_hex(8)
             self._recent_after = min(self._recent_after, Position(rejection.sequence, 0))
-            self.notifications.discard_from(rejection.sequence)
+            self.unread.rewind(Position(rejection.sequence - 1, sys.maxsize))
         self._on_change()
 
     def on_deleted(self, event: Event) -> None:
@@ -110,32 +142,29 @@ class RoomFeed:
         if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
             self._deleted, self._timeline = [], secrets.token_hex(8)
 
-    def clamp(self, position: Position) -> Position:
-        """Return `position`, or the room's last one if the bus has gone back to before it."""
-        return min(position, self._last) if self._loaded else position
-
-    def view(self, read: Position) -> RoomView:
-        """Describe the room for a user who has read up to `read`."""
+    def view(self) -> RoomView:
+        """Describe the room."""
         state, user = state_of(self.room), self._client.user_id
+        read, important = self.unread.read, self.unread.count_important()
+        unread = sum(message.position > read and is_incoming(message, user) for message in self._recent)
         return RoomView(
             id=state.id,
             name=self.room.name,
-            label=self.room.name,
+            label=self.unread.label,
             direct=state.is_direct,
             role=self.role,
             archived=bool(state.archived),
             head=state.head.sequence,
             members=len(state.members(directory_of(self._client))),
             loaded=self._loaded or not self.role,
-            error=self._error,
+            error=self.error,
             timeline=self._timeline,
             deleted=self._deleted,
-            last=str(self._last),
+            last=str(self.last),
             read=str(read),
-            unread=sum(message.position > read and is_incoming(message, user) for message in self._recent),
-            important=self.notifications.count_important(),
-            level=self.notifications.level,
-            notifications=self.notifications.latest,
+            unread=max(unread, important),
+            important=important,
+            level=self.unread.level,
         )
 
     def is_recent(self, position: Position) -> bool:

@@ -12,17 +12,25 @@ from unibus.errors import UnibusError
 
 Theme = Literal["system", "light", "dark"]
 NotificationLevel = Literal["all", "mentions", "none"]
+LOCAL_OUTLET = "local"
 _FORMAT = FileFormat("preferences file", "settings, read marks and the list of compared fingerprints start empty")
 _log = logging.getLogger(__name__)
 
 
 class Preferences(BaseModel):
-    """The theme, the last room used, the compared fingerprints, and room settings."""
+    """The theme, the last room used, the compared fingerprints, and room settings.
+
+    Attributes:
+        notify_after: By room, the end of the history that was already old when the room was first followed.
+        notified: By outlet, and then by room and kind of message, the position up to which all were delivered.
+    """
 
     theme: Theme = "system"
     last_room: str | None = None
     read: dict[str, Position] = {}
     notification_levels: dict[str, NotificationLevel] = {}
+    notify_after: dict[str, Position] = {}
+    notified: dict[str, dict[str, Position]] = {LOCAL_OUTLET: {}}
     verified: set[str] = set()
 
     @classmethod

@@ -1,6 +1,7 @@
 """Keeps the user connected, follows their rooms, and publishes the state that every open page shows."""
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress
@@ -9,15 +10,17 @@ from pathlib import Path
 
 from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
-from unibus._facade import START, directory_of
+from unibus._facade import directory_of
 from unibus._util.tasks import cancel_tasks
 from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
-from unibus.apps.ui.preferences import Preferences
+from unibus.apps.ui.notifications.notice import Notice, describe_device, describe_invitation, describe_outage
+from unibus.apps.ui.notifications.outlet import Outlet
+from unibus.apps.ui.preferences import LOCAL_OUTLET, Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.devices import device_view
-from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, RoomView, StateView
+from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, StateView
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError
 
 # In seconds.
@@ -25,6 +28,8 @@ MIN_UPDATE_INTERVAL = 0.15
 MAX_UPDATE_INTERVAL = 1.0  # some changes, such as a key rotation, have no event
 PROBE_TIMEOUT = 4.0
 REQUEST_TIMEOUT = 15.0
+MAX_SILENT_OUTAGE = 180.0
+LOCAL_MERGE_INTERVAL = 3.0
 
 
 class Session:
@@ -33,6 +38,8 @@ class Session:
     Attributes:
         feeds: By room id. A room that the user has left stays, so that the page can say so.
         node_names: The last name reported at each URL, to label nodes that are down.
+        local_outlet: Shared by this machine's tabs and its desktop.
+        tab_notified: Set whenever a tab takes notices.
     """
 
     def __init__(self, account: Account) -> None:
@@ -42,6 +49,9 @@ class Session:
         self.feeds: dict[str, RoomFeed] = {}
         self.invitations: list[RoomInvitation] = []
         self.node_names: dict[str, str] = {}
+        self.local_outlet = Outlet(self, LOCAL_OUTLET, LOCAL_MERGE_INTERVAL)
+        self.tab_notified = False
+        self._failing_since: float | None = None
         self._client: Client | None = None
         self._error: UnibusError | None = None
         self._version = full_version()
@@ -155,6 +165,10 @@ class Session:
         for room in rooms:
             if room.id not in self.feeds:
                 self.feeds[room.id] = RoomFeed(self.client, room, self.preferences, self.warnings, self.notify)
+        names = Counter(feed.room.name for feed in self.feeds.values())
+        for feed in self.feeds.values():
+            if names[feed.room.name] > 1:  # an admin can add this user to a second room with the same name
+                feed.unread.label = f"{feed.room.name} ({feed.room.id[:8]})"
         self.notify()
 
     @contextmanager
@@ -176,16 +190,41 @@ class Session:
         for watcher in self._watchers:
             watcher.set()
 
+    def status_notices(self) -> list[Notice]:
+        """Return the notices that are not about messages, for as long as each applies."""
+        devices = self._client.devices.unconfirmed if self._client else []
+        notices = [self._outage(), *map(describe_device, devices), *map(describe_invitation, self.invitations)]
+        return [notice for notice in notices if notice]
+
+    def _outage(self) -> Notice | None:
+        if self.account.rejected:
+            return describe_outage("This device was revoked" if self._was_enrolled else "You do not have access")
+        rooms = [feed.unread.label for feed in self.feeds.values() if feed.error and feed.unread.level != "none"]
+        if not self._error and not rooms:
+            self._failing_since = None
+            return None
+        self._failing_since = self._failing_since or time.monotonic()
+        if time.monotonic() - self._failing_since < MAX_SILENT_OUTAGE:
+            return None
+        return describe_outage("Not connected to the bus" if self._error else f"Cannot read {rooms[0]}")
+
     async def states(self) -> AsyncGenerator[StateView, None]:
         """Yield the state whenever it changes. A slow page skips states, so nothing queues up."""
-        changed, previous = asyncio.Event(), None
+        previous = None
+        async with aclosing(self.changes()) as changes:
+            async for _ in changes:
+                if (state := self._view()) != previous:
+                    previous = state
+                    yield state
+
+    async def changes(self) -> AsyncGenerator[None, None]:
+        """Yield at once, and then whenever something may have changed."""
+        changed = asyncio.Event()
         self._watchers.add(changed)
         try:
             while True:
                 changed.clear()
-                if (state := self._view()) != previous:
-                    previous = state
-                    yield state
+                yield
                 await asyncio.sleep(MIN_UPDATE_INTERVAL)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(MAX_UPDATE_INTERVAL):
@@ -194,6 +233,7 @@ class Session:
             self._watchers.discard(changed)
 
     def _view(self) -> StateView:
+        outage, due = self._outage(), self.local_outlet.peek()
         state = StateView(
             phase="connecting" if self.account.profile else "setup",
             version=self._version,
@@ -201,6 +241,9 @@ class Session:
             error=self._error.message if self._error else None,
             warnings=list(self.warnings.active.values()),
             linking=self.account.linking,
+            outage=outage.title if outage else None,
+            next_notice=due.notice.id if due else None,
+            withdrawn_notices=self.local_outlet.withdrawn(),
         )
         if self.account.rejected:
             state.phase = "revoked" if self._was_enrolled else "unknown"
@@ -222,7 +265,10 @@ class Session:
             directory=directory.head.sequence,
             verified=len(self.preferences.verified),
             transfers=self._transfers,
-            rooms=self._room_views(),
+            rooms=sorted(
+                (feed.view() for feed in self.feeds.values()),
+                key=lambda room: (room.direct, room.archived or not room.role, room.label.casefold()),
+            ),
             new_devices=[device_view(self._client, device) for device in self._client.devices.unconfirmed],
             invitations=[
                 InvitationView(
@@ -235,13 +281,3 @@ class Session:
                 for item in self.invitations
             ],
         )
-
-    def _room_views(self) -> list[RoomView]:
-        read = self.preferences.read
-        read |= {room_id: feed.clamp(read[room_id]) for room_id, feed in self.feeds.items() if room_id in read}
-        rooms = [feed.view(read.get(room_id, START)) for room_id, feed in self.feeds.items()]
-        names = Counter(room.name for room in rooms)
-        for room in rooms:
-            if names[room.name] > 1:  # an admin can add this user to a second room with the same name
-                room.label = f"{room.name} ({room.id[:8]})"
-        return sorted(rooms, key=lambda room: (room.direct, room.archived or not room.role, room.label.casefold()))

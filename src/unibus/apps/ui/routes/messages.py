@@ -8,7 +8,6 @@ from typing import TypeVar
 from aiohttp import web
 
 from unibus import Message, Position
-from unibus._facade import START
 from unibus.apps.notification import MARKDOWN
 from unibus.apps.ui.feed import PAGE_SIZE
 from unibus.apps.ui.rendering.body import choose_content_type
@@ -124,8 +123,7 @@ async def _search(call: Call, params: _Search) -> SearchView:
 
 @routes.post("/api/rooms/{room}/read")
 async def _mark_read(call: Call, params: _Position) -> None:
-    read = call.session.preferences.read
-    read[call.room.id] = max(read.get(call.room.id, START), params.position)
+    call.session.preferences.read[call.room.id] = max(call.feed.unread.read, min(params.position, call.feed.last))
 
 
 class _Reference(Params):

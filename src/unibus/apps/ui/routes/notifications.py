@@ -1,15 +1,16 @@
-"""A room's notifications."""
+"""Notifications in a tab, and each room's level."""
 
+from unibus.apps.ui.notifications.notice import Notice
 from unibus.apps.ui.preferences import NotificationLevel
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
-from unibus.apps.ui.views.notifications import NotificationView
 
 routes = RouteTable()
 
 
-@routes.post("/api/rooms/{room}/notifications/take")
-async def _take(call: Call) -> list[NotificationView]:
-    return call.feed.notifications.take()
+@routes.post("/api/notifications/take")
+async def _take(call: Call) -> list[Notice]:
+    call.session.tab_notified = True
+    return call.session.local_outlet.take()
 
 
 class _Level(Params):

@@ -1,5 +1,7 @@
 """Rooms, their members and their settings. The bus enforces the permissions."""
 
+import time
+
 from unibus import History, RoomInvitation, RoomRole
 from unibus.apps.ui.rendering.characters import reveal
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
@@ -7,6 +9,7 @@ from unibus.apps.ui.views.people import user_views
 from unibus.apps.ui.views.rooms import ChangeView, RoomDetailsView, change_views, room_details_view
 from unibus.errors import NotFoundError
 
+WATCH_SECONDS = 35.0  # a tab renews this while someone uses it: see attention.js
 routes = RouteTable()
 
 
@@ -46,9 +49,16 @@ async def _get_room(call: Call) -> RoomDetailsView:
     return room_details_view(call.room, user_views(call.client, call.session.preferences.verified))
 
 
+class _Visit(Params):
+    watching: bool | None = None
+
+
 @routes.post("/api/rooms/{room}/visit")
-async def _visit(call: Call) -> None:
-    call.session.preferences.last_room = call.room.id
+async def _visit(call: Call, params: _Visit) -> None:
+    if params.watching is None:
+        call.session.preferences.last_room = call.room.id
+    else:
+        call.feed.watched_until = time.monotonic() + WATCH_SECONDS if params.watching else 0
 
 
 @routes.get("/api/rooms/{room}/changes")

@@ -42,12 +42,13 @@ const NoRoom = () => html`
 
 function Workspace({ state }) {
   const { rooms } = state;
-  const [route, setRoute] = useState(location.hash.slice(2));
+  const [path, setPath] = useState(location.hash.slice(2));
+  const [route, position, id] = path.split("/");
   const index = rooms.findIndex((room) => room.id === route);
   const View = index >= 0 ? Chat : (PAGES[route]?.view ?? NoRoom);
   const main = useRef();
   const online = !state.error && !state.stopped;
-  useWindowEvent("hashchange", () => setRoute(location.hash.slice(2)));
+  useWindowEvent("hashchange", () => setPath(location.hash.slice(2)));
   useWindowEvent("keydown", (event) => {
     const step = event.altKey && { ArrowUp: -1, ArrowDown: 1 }[event.key];
     if (document.querySelector("dialog")) return;
@@ -61,19 +62,21 @@ function Workspace({ state }) {
     if (!route && room) location.replace(`#/${room.id}`);
   }, [route, rooms.length]);
   useEffect(() => setOnline(online), [online]);
-  useNotifications(state);
   return html`
     <div class="workspace ${route === "menu" ? "menu-open" : ""}">
       <button class="sr-only" onClick=${() => main.current.focus()}>Skip to content</button>
       <${Sidebar} state=${state} route=${route} online=${online} />
       <main tabindex="-1" ref=${main}>
-        <${RevokedDevicesProvider} state=${state}><${View} key=${route} state=${state} room=${rooms[index]} /><//>
+        <${RevokedDevicesProvider} state=${state}>
+          <${View} key=${route} state=${state} room=${rooms[index]} target=${id && { id, position }} />
+        <//>
       </main>
     </div>`;
 }
 
 function App() {
   const state = useServerState();
+  useNotifications(state);
   useLayoutEffect(() => {
     const { dataset } = document.documentElement;
     if (["light", "dark"].includes(state.theme)) dataset.theme = state.theme;

@@ -1,5 +1,4 @@
 // Cooperation between the tabs of one browser, which allows only six connections to a server for all of them.
-import { useEffect } from "preact/hooks";
 
 /**
  * Follow a stream that all tabs share. One tab, the leader, reads it and relays it to the others. When that tab is
@@ -37,20 +36,4 @@ export async function followShared(name, open, onValue) {
   } finally {
     channel.close();
   }
-}
-
-/** Let the other tabs know that the user is looking at a room, for as long as `watching` is true. */
-export function useWatching(roomId, watching) {
-  useEffect(() => {
-    if (!watching) return;
-    const { promise, resolve } = Promise.withResolvers();
-    navigator.locks.request(`watching ${roomId}`, { mode: "shared" }, () => promise);
-    return resolve;
-  }, [roomId, watching]);
-}
-
-/** Return whether the user is looking at a room in any tab. */
-export async function isWatched(roomId) {
-  const { held } = await navigator.locks.query();
-  return held.some((lock) => lock.name === `watching ${roomId}`);
 }

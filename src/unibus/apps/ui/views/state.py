@@ -37,7 +37,6 @@ class RoomView(View):
         read: The position up to which the user has read.
         unread: Counted among the latest `RECENT_MESSAGES` only.
         important: The number of unread mentions and urgent alerts.
-        notifications: Set while notifications wait to be taken, and changes with each new one.
     """
 
     id: str
@@ -57,7 +56,6 @@ class RoomView(View):
     unread: int
     important: int
     level: NotificationLevel
-    notifications: str | None
 
 
 class InvitationView(View):
@@ -88,7 +86,13 @@ class LinkingView(View):
 
 
 class StateView(View):
-    """What the page knows in every phase. The bus rejects both a `revoked` identity and one that is `unknown`."""
+    """What the page knows in every phase. The bus rejects both a `revoked` identity and one that is `unknown`.
+
+    Attributes:
+        outage: Why alerts cannot arrive, for the title.
+        next_notice: The id of a notice that waits for a tab to take it.
+        withdrawn_notices: The ids of the notices that tabs should close.
+    """
 
     phase: Literal["setup", "connecting", "ready", "revoked", "unknown"]
     version: str
@@ -96,6 +100,9 @@ class StateView(View):
     error: str | None
     warnings: list[WarningView]
     linking: LinkingView | None
+    outage: str | None
+    next_notice: str | None
+    withdrawn_notices: list[str]
 
 
 class ReadyView(StateView):

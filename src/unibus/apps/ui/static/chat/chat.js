@@ -5,7 +5,6 @@ import { Empty, Header, html, Icon, IconButton, Panel, useFocused, useWindowEven
 import { plural } from "../format.js";
 import { LevelButton } from "../notifications/settings.js";
 import { RoomDetails } from "../room.js";
-import { useWatching } from "../tabs.js";
 import { Composer } from "./composer.js";
 import { send } from "./outbox.js";
 import { Search } from "./search.js";
@@ -23,8 +22,9 @@ function readOnlyReason(room) {
 const Subtitle = ({ room, topic }) =>
   html`${plural(room.members, "member")} · End-to-end encrypted${topic && html` · Topic: <bdi>${topic}</bdi>`}`;
 
-export function Chat({ state, room }) {
-  const store = useMessageStore(room);
+/** `target` is the message that a notification leads to. */
+export function Chat({ state, room, target }) {
+  const store = useMessageStore(room, target);
   const focused = useFocused();
   const [panel, setPanel] = useState();
   const [replyTarget, setReply] = useState();
@@ -54,7 +54,6 @@ export function Chat({ state, room }) {
     },
     [store],
   );
-  useWatching(room.id, focused);
   useEffect(() => {
     if (focused) post(`rooms/${room.id}/visit`).catch(console.warn);
   }, [focused]);
@@ -75,7 +74,7 @@ export function Chat({ state, room }) {
           }
         <//>
         <${Timeline} key=${room.timeline} state=${state} room=${room} changes=${changes.data ?? []}
-          store=${store} watching=${focused} onReply=${!readOnly && setReply} onReveal=${onReveal} />
+          store=${store} onReply=${!readOnly && setReply} onReveal=${onReveal} />
         ${
           readOnly
             ? html`<p class="row notice ${room.role ? "" : "warn"}" role="status"><${Icon} icon="lock" />${readOnly}</p>`

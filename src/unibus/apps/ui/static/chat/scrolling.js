@@ -1,5 +1,6 @@
 // The timeline's scroll position: where it starts, how it stays put, and what it lets the user see.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { isAttended, useInput } from "./attention.js";
 
 // In pixels.
 const BOTTOM_TOLERANCE = 8;
@@ -46,7 +47,7 @@ function useScrollToTarget(scroller, target) {
   useLayoutEffect(() => {
     if (!target) return;
     if (target.id) {
-      const message = scroller.current.querySelector(`[data-id="${target.id}"]`);
+      const message = scroller.current.querySelector(`[data-id="${CSS.escape(target.id)}"]`);
       const fits = message?.offsetHeight < scroller.current.clientHeight;
       message?.scrollIntoView({ block: fits ? "center" : "start" });
       message?.focus({ preventScroll: true });
@@ -62,16 +63,15 @@ function useScrollToTarget(scroller, target) {
  * Scroll as the store asks, load more near either end, and mark as read what the user sees.
  * @param {{current: HTMLElement}} scroller
  * @param {import("./store.js").MessageStore} store
- * @param {boolean} watching Whether the user is looking at this tab.
  * @returns {{onScroll: () => void, unreadAbove: boolean}}
  */
-export function useScrolling(scroller, store, watching) {
+export function useScrolling(scroller, store) {
   const previousTop = useRef(0);
   const [unreadAbove, setUnreadAbove] = useState(false);
 
   function checkView() {
     const element = scroller.current;
-    if (!store.loaded || !element.clientHeight) return;
+    if (!store.loaded || !element?.clientHeight) return;
     if (!store.following) {
       if (distanceToBottom(element) < BOTTOM_TOLERANCE && !store.hasNewer) store.setFollowing(true);
       if (distanceToBottom(element) < PRELOAD_DISTANCE) store.loadNewer();
@@ -82,7 +82,7 @@ export function useScrolling(scroller, store, watching) {
     // One position records what was read, so it must not pass a message that was skipped.
     const skipped = store.hasUnreadBefore(visible[0]);
     setUnreadAbove(skipped);
-    if (watching && !skipped) store.markRead(visible.at(-1).position);
+    if (isAttended() && !skipped) store.markSeen(visible.at(-1).position);
   }
 
   function onScroll() {
@@ -93,6 +93,7 @@ export function useScrolling(scroller, store, watching) {
     checkView();
   }
 
+  useInput(() => store.confirmPresence() && requestAnimationFrame(checkView));
   useStickToBottom(scroller, store.following, previousTop);
   useScrollAnchor(scroller, store.following);
   useScrollToTarget(scroller, store.target);

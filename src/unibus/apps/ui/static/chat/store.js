@@ -2,6 +2,7 @@
 import { useEffect, useLayoutEffect, useMemo, useReducer } from "preact/hooks";
 import { get, post, sleep } from "../api.js";
 import { comparePositions } from "../format.js";
+import { isAttended } from "./attention.js";
 
 const MAX_WINDOW = 250;
 const PAUSE_MS_PER_MESSAGE = 10;
@@ -9,6 +10,7 @@ const RETRY_MS = 2000;
 const SAVE_READ_MS = 200;
 
 const isAfter = (position, other) => comparePositions(position, other) > 0;
+const isImportant = (message) => message.mentions_me || message.alert?.priority === 5;
 const latestOf = (position, other) => (isAfter(position, other) ? position : other);
 
 /**
@@ -43,6 +45,10 @@ export class MessageStore {
   /** @type {?AbortController} Of the request that is changing the window. */
   #loading = null;
   #saveTimer = null;
+  /** @type {?string} The room's last position when the user last did something. */
+  #presentAt = null;
+  /** The id of the message that the page's address last led to. */
+  #linked = null;
 
   constructor(onChange) {
     this.#onChange = onChange;
@@ -53,6 +59,7 @@ export class MessageStore {
     const hasDeletions = room.deleted.length !== this.#room?.deleted.length;
     this.#room = room;
     this.read = latestOf(this.read, room.unread ? room.read : room.last);
+    if (room.loaded) this.#presentAt ??= isAttended() ? room.last : "0.0";
     if (hasDeletions) this.#prune();
   }
 
@@ -81,10 +88,13 @@ export class MessageStore {
 
   // Moving the window
 
-  /** Start the request that is due, if any: for the first page, or for new messages while following. */
-  refresh() {
+  /** Start the request that is due, if any: for a link, for the first page, or for new messages while following. */
+  refresh(link) {
     if (this.#loading || !this.#room.loaded) return;
-    if (this.loaded) {
+    const isNewLink = link && link.id !== this.#linked;
+    this.#linked = link?.id;
+    if (isNewLink) this.reveal(link);
+    else if (this.loaded) {
       if (this.following) this.loadNewer();
     } else if (this.#room.unread) this.showUnread();
     else this.showLatest();
@@ -186,6 +196,21 @@ export class MessageStore {
     return Boolean(unread) && isAfter(position, unread.position);
   }
 
+  /** Record that the user has done something. Returns whether that may mark more as read. */
+  confirmPresence() {
+    if (this.#room.loaded) this.#presentAt = this.#room.last;
+    return isAfter(this.end, this.read);
+  }
+
+  /** Mark what is in view as read. A mention or an urgent alert needs a sign of the user after it arrived. */
+  markSeen(position) {
+    const since = latestOf(this.read, this.#presentAt);
+    const { messages } = this;
+    const index = messages.findIndex((message) => isImportant(message) && isAfter(message.position, since));
+    const limit = index < 0 ? position : (messages[index - 1]?.position ?? this.read);
+    this.markRead(isAfter(position, limit) ? limit : position);
+  }
+
   markRead(position = this.#room.last) {
     if (!isAfter(position, this.read)) return;
     this.read = position;
@@ -273,11 +298,11 @@ export class MessageStore {
 }
 
 /** Return the store for a room, and render the component again whenever it changes. */
-export function useMessageStore(room) {
+export function useMessageStore(room, link) {
   const [, onChange] = useReducer((count) => count + 1, 0);
   const store = useMemo(() => new MessageStore(onChange), [room.id, room.timeline]);
   store.setRoom(room);
-  useLayoutEffect(() => store.refresh());
+  useLayoutEffect(() => store.refresh(link));
   useEffect(() => () => store.close(), [store]);
   return store;
 }

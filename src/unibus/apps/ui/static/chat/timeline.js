@@ -2,6 +2,7 @@
 import { useEffect, useRef } from "preact/hooks";
 import { ErrorText, html, Icon, Loading } from "../components.js";
 import { comparePositions, formatDay, formatTime, formatUnread } from "../format.js";
+import { useWatching } from "./attention.js";
 import { Message, PendingMessage } from "./message.js";
 import { useArrowKeys } from "./navigation.js";
 import { discard, useOutbox } from "./outbox.js";
@@ -21,11 +22,23 @@ function interleave({ messages, hasOlder, hasNewer, following }, changes) {
   return hasOlder ? items : [...remaining, ...items];
 }
 
-function Item({ item, previous, firstUnread, ...props }) {
-  const day = (entry) => new Date(entry.at * 1000).toDateString();
-  const newDay = !previous || day(previous) !== day(item);
-  const sameByline = previous?.device === item.device && previous?.bot === item.bot;
-  const continued = !newDay && !firstUnread && sameByline && item.at - previous.at < GROUP_SECONDS;
+const dayOf = (item) => new Date(item.at * 1000).toDateString();
+
+/** Return the messages that are shown under an earlier one's sender and time. An alert always has its own. */
+function findContinued(items) {
+  const isChat = (item) => item?.position && !item.alert;
+  let first;
+  return items.filter((item) => {
+    const sameByline = isChat(first) && isChat(item) && first.device === item.device && first.bot === item.bot;
+    if (sameByline && Math.abs(item.at - first.at) < GROUP_SECONDS) return true;
+    first = item;
+    return false;
+  });
+}
+
+function Item({ item, previous, firstUnread, grouped, ...props }) {
+  const newDay = !previous || dayOf(previous) !== dayOf(item);
+  const continued = grouped && !newDay && !firstUnread;
   return html`
     ${newDay && html`<div class="divider">${formatDay(item.at)}</div>`}
     ${firstUnread && html`<div class="divider new">New</div>`}
@@ -60,17 +73,19 @@ function usePending(room, store) {
   return outbox.filter((entry) => !arrived(entry));
 }
 
-export function Timeline({ state, room, store, changes, watching, onReply, onReveal }) {
+export function Timeline({ state, room, store, changes, onReply, onReveal }) {
   const scroller = useRef();
-  const { onScroll, unreadAbove } = useScrolling(scroller, store, watching);
+  const { onScroll, unreadAbove } = useScrolling(scroller, store);
+  useWatching(room.id, store.following && !unreadAbove);
   useArrowKeys(scroller);
   const pending = usePending(room, store);
   const items = store.loaded ? interleave(store, changes) : [];
+  const continued = new Set(findContinued(items));
   const firstUnread = store.newAfter && store.firstIncomingAfter(store.newAfter);
   const error = store.error ?? (room.error && { message: room.error });
 
   function jumpToLatest() {
-    store.markRead();
+    if (!room.important) store.markRead(); // a mention or an urgent alert stays flagged until it is seen
     store.follow();
   }
   return html`
@@ -83,7 +98,8 @@ export function Timeline({ state, room, store, changes, watching, onReply, onRev
         ${items.map(
           (item, index) => html`
           <${Item} key=${item.id ?? `change-${item.sequence}`} item=${item} previous=${items[index - 1]} room=${room.id}
-            store=${store} firstUnread=${item === firstUnread} onReply=${onReply} onReveal=${onReveal}
+            store=${store} firstUnread=${item === firstUnread} grouped=${continued.has(item)}
+            onReply=${onReply} onReveal=${onReveal}
             canDelete=${room.role === "owner" || (room.role && item.mine)} transfers=${state.transfers} />`,
         )}
         ${pending.map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}

@@ -7,7 +7,7 @@ import { formatDateTime } from "../format.js";
 
 const RevokedDevices = createContext({});
 
-export const describeAddition = ({ name, recovery }) =>
+const describeAddition = ({ name, recovery }) =>
   recovery ? "A recovery code was created for your user" : `The device ${name} was added to your user`;
 
 function adviceFor({ recovery, revoked_at }) {

@@ -1,66 +1,87 @@
-// Takes notifications from the server, which hands out each one once, and keeps the unread count in the title.
-import { useEffect, useRef } from "preact/hooks";
+// Shows the notices that the server hands out, and keeps the title up to date. The server decides what notifies.
+import { useEffect, useState } from "preact/hooks";
 import { post } from "../api.js";
-import { isWatched } from "../tabs.js";
-import { closeRead, isAllowed, showInvitation, showMessages, showNewDevice } from "./desktop.js";
+import { formatDateTime } from "../format.js";
 
-const IMPORTANT = ["urgent", "mention"];
+const LATE_SECONDS = 60;
+const MAX_SILENT_STOP_MS = 180_000;
+const STOPPED = {
+  title: "unibus ui has stopped",
+  body: "Alerts cannot arrive until you start it again.",
+  tag: "stopped",
+  priority: 5,
+};
 
-/** `opening` means that the user has just opened the page, whose sidebar shows the ordinary messages that waited. */
-async function deliver(room, opening) {
-  const notifications = await post(`rooms/${room.id}/notifications/take`);
-  const watched = await isWatched(room.id);
-  for (const notification of notifications) {
-    if (opening && !IMPORTANT.includes(notification.kind)) continue;
-    // A focused window does not prove that anyone is at the screen.
-    if (!watched || notification.kind === "urgent") showMessages(room, notification);
-  }
+/** @type {Map<string, {id: string, notification: Notification}>} By tag. */
+const shown = new Map();
+
+function close(tag) {
+  shown.get(tag)?.notification.close();
+  shown.delete(tag);
 }
 
-/** Deliver each room's new notifications. One request at a time leaves the browser's other connections free. */
-function useRoomNotifications(rooms, enabled) {
-  const versions = useRef(new Map());
-  const queued = useRef(new Set());
-  const opening = useRef(true);
+/** Show a `Notice`: see notifications/notice.py. */
+function show({ id, title, body, tag, route, priority, at }) {
+  const isLate = Date.now() / 1000 - at > LATE_SECONDS;
+  const notification = new Notification(title, {
+    body: isLate ? `${formatDateTime(at)}\n${body}` : body,
+    tag,
+    renotify: true,
+    silent: priority <= 2,
+    requireInteraction: priority === 5,
+  });
+  shown.set(tag, { id, notification });
+  notification.onclose = () => {
+    if (shown.get(tag)?.notification === notification) shown.delete(tag); // and not when it is replaced
+  };
+  notification.onclick = () => {
+    window.focus();
+    if (route) location.hash = route;
+    close(tag);
+  };
+}
 
-  function enqueue(room, isOpening) {
-    queued.current.add(room.id);
-    navigator.locks.request("notifications", () => {
-      queued.current.delete(room.id);
-      // After a failure, the next state leads to another attempt.
-      return deliver(room, isOpening).catch(() => versions.current.delete(room.id));
-    });
-  }
+/** One request at a time leaves the browser's other connections free. */
+function useNotices(next, enabled) {
+  const [busy, setBusy] = useState(false);
+  const [taken, setTaken] = useState();
   useEffect(() => {
-    for (const room of enabled ? rooms : []) {
-      if (room.notifications === versions.current.get(room.id)) continue;
-      versions.current.set(room.id, room.notifications);
-      if (room.notifications && !queued.current.has(room.id)) enqueue(room, opening.current);
-    }
-    opening.current = false;
-    closeRead(rooms);
-  }, [rooms, enabled]);
+    if (!next) setTaken(null);
+    if (!next || !enabled || busy || next === taken) return;
+    setBusy(true);
+    setTaken(next);
+    post("notifications/take")
+      .then((notices) => notices.forEach(show), console.warn)
+      .finally(() => setBusy(false));
+  }, [next, enabled, busy]);
 }
 
-/** Call `show` for each item that appears while the page is open. */
-function useItemNotifications(items, show, enabled) {
-  const previous = useRef(items);
+/** This is the one notice that the server cannot give. */
+function useStoppedNotice(stopped) {
   useEffect(() => {
-    const isNew = (item) => !previous.current.some(({ id }) => id === item.id);
-    if (enabled) items.filter(isNew).forEach(show);
-    previous.current = items;
-  }, [items]);
+    if (!stopped) return close(STOPPED.tag);
+    const timer = setTimeout(() => show(STOPPED), MAX_SILENT_STOP_MS);
+    return () => clearTimeout(timer);
+  }, [stopped]);
 }
 
-/** Only the leading tab notifies: see tabs.js. */
-export function useNotifications({ rooms, invitations, new_devices, leader }) {
-  const enabled = leader && isAllowed();
+function titleOf({ phase, stopped, outage, rooms = [], invitations = [] }) {
   const audible = rooms.filter((room) => room.level !== "none");
-  const unread = audible.reduce((sum, room) => sum + room.unread, 0);
-  useRoomNotifications(rooms, enabled);
-  useItemNotifications(invitations, showInvitation, enabled);
-  useItemNotifications(new_devices, showNewDevice, enabled);
+  const unread = audible.reduce((sum, room) => sum + room.unread, invitations.length);
+  const problem = ["locked", "impostor"].includes(phase) ? "Locked" : stopped ? "Stopped" : outage;
+  return `${unread ? `(${unread}) ` : ""}${problem ? `${problem} · ` : ""}unibus`;
+}
+
+/** Only the leading tab notifies: see tabs.js. What no tab takes, the server shows on the desktop itself. */
+export function useNotifications(state) {
+  const enabled = state.leader && window.Notification?.permission === "granted";
+  const title = titleOf(state);
+  useNotices(state.next_notice, enabled && !state.stopped);
+  useStoppedNotice(enabled && state.stopped);
   useEffect(() => {
-    document.title = unread ? `(${unread}) unibus` : "unibus";
-  }, [unread]);
+    for (const [tag, { id }] of shown) if (state.withdrawn_notices?.includes(id)) close(tag);
+  });
+  useEffect(() => {
+    document.title = title;
+  }, [title]);
 }

@@ -1,0 +1,79 @@
+"""What a notification says."""
+
+import time
+from dataclasses import dataclass, field
+from typing import Literal
+
+from unibus import Device, Message, RoomInvitation
+from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, read_priority
+from unibus.apps.ui.views.messages import summarize
+
+Kind = Literal["urgent", "mention", "high", "normal", "low"]
+MAX_COUNT = 100  # shown as "99+"
+MAX_LINES = 4  # about as many as a desktop shows
+_PLURALS: dict[Kind, str] = {
+    "urgent": "urgent alerts",
+    "mention": "mentions",
+    "high": "high-priority alerts",
+    "normal": "messages",
+    "low": "low-priority alerts",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Notice:
+    """A notification.
+
+    Attributes:
+        id: Distinguishes it from the notices that it replaces.
+        title: The room and the verified sender, or a count. It contains nothing that a message says.
+        body: Plain text. Each line of merged messages starts with its verified sender.
+        tag: It replaces an earlier notice with the same tag, so a repeated one shows once.
+        route: The fragment of the page's URL that shows the message, or the first of several.
+        priority: From 1 to 5. Up to 2 makes no sound, and 5 stays until it is dismissed.
+        at: When the latest message was sent, in Unix seconds.
+    """
+
+    id: str
+    title: str
+    body: str
+    tag: str
+    route: str = "#/"
+    priority: int = DEFAULT_PRIORITY
+    at: float = field(default_factory=time.time)
+
+
+def describe(room: str, kind: Kind, messages: list[Message], tag: str, *, direct: bool) -> Notice:
+    """Describe messages of one kind, given oldest first."""
+    first, last, count = messages[0], messages[-1], len(messages)
+    if count == 1:
+        source = first.handle if direct else f"{first.handle} in {room}"
+        title, body = f"Urgent: {source}" if kind == "urgent" else source, _one_line(first)
+    else:
+        title = f"{count if count < MAX_COUNT else '99+'} {_PLURALS[kind]} {'from' if direct else 'in'} {room}"
+        body = "\n".join(f"{message.handle}: {_one_line(message)}" for message in reversed(messages[-MAX_LINES:]))
+    priority = max(read_priority(last.headers), DEFAULT_PRIORITY if kind == "mention" else 1)
+    route = f"#/{first.room_id}/{first.position}/{first.id}"
+    return Notice(f"{tag} {last.id}", title, body, tag, route, priority, last.sent_at.timestamp())
+
+
+def describe_outage(cause: str) -> Notice:
+    """Say that alerts cannot arrive."""
+    return Notice(cause, cause, "Alerts cannot arrive. Open unibus for details.", "outage", priority=URGENT)
+
+
+def describe_device(device: Device) -> Notice:
+    """Describe a new device or recovery code of this user."""
+    what = "A recovery code was created for" if device.is_recovery else f"The device {device.name} was added to"
+    return Notice(device.id, f"{what} your user", f"By {device.added_by}", f"device {device.id}", "#/devices")
+
+
+def describe_invitation(item: RoomInvitation) -> Notice:
+    """Describe an invitation to a room, or a first direct message."""
+    what = "wants to message you" if item.name.startswith("@") else f"invites you to {item.name}"
+    return Notice(item.room_id, f"{item.inviter} {what}", "", f"invitation {item.inviter}", f"#/{item.room_id}")
+
+
+def _one_line(message: Message) -> str:
+    """Remove line breaks, with which a text could pose as another sender's line."""
+    return " ".join(summarize(message).split())

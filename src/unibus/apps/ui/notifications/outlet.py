@@ -1,0 +1,150 @@
+"""Decides which notice each destination gets next.
+
+Nothing is queued: a notice is built from the unread messages whenever an outlet asks. So a retry never shows a message
+that has been deleted, read or silenced meanwhile, and only positions are stored.
+"""
+
+import time
+from collections import defaultdict, deque
+from collections.abc import AsyncGenerator, Iterator, Mapping
+from contextlib import aclosing
+from typing import NamedTuple, Protocol
+
+from unibus import Position
+from unibus._facade import START
+from unibus.apps.ui.feed import RoomFeed
+from unibus.apps.ui.notifications.notice import MAX_COUNT, MAX_LINES, Kind, Notice, describe
+from unibus.apps.ui.notifications.unread import KINDS, Entry, Unread
+from unibus.apps.ui.preferences import Preferences
+
+MAX_SINGLE = 10  # in `RATE_PERIOD`, for each room and kind
+RATE_PERIOD = 60.0  # seconds
+
+
+class Source(Protocol):
+    """What an outlet needs from the session."""
+
+    preferences: Preferences
+
+    @property
+    def feeds(self) -> Mapping[str, RoomFeed]:
+        """By room id."""
+
+    def status_notices(self) -> list[Notice]:
+        """Return the notices that are not about messages, for as long as each applies."""
+
+    def changes(self) -> AsyncGenerator[None, None]:
+        """Yield at once, and then whenever something may have changed."""
+
+
+class Due(NamedTuple):
+    """A notice to deliver. The other fields are for the outlet."""
+
+    notice: Notice
+    lane: str = ""  # the room's id and the kind; also the tag of their merged notice
+    entries: tuple[Entry, ...] = ()
+
+
+class Outlet:
+    """A destination, such as this machine or one phone. Call `next`, deliver the notice, and then `acknowledge` it.
+
+    Args:
+        source: The session.
+        name: Identifies the cursors, which outlast the process. With a new name, only later messages notify.
+        merge_interval: The least number of seconds between two merged notices of one room and kind.
+    """
+
+    def __init__(self, source: Source, name: str, merge_interval: float = 5.0) -> None:
+        self._source = source
+        self._name = name
+        self._merge_interval = merge_interval
+        self._single_at: defaultdict[str, deque[float]] = defaultdict(lambda: deque(maxlen=MAX_SINGLE))
+        self._next_merge_at: dict[str, float] = {}
+        self._announced: set[str] = set()
+        self._delivered: deque[Due] = deque(maxlen=MAX_COUNT)
+
+    @property
+    def _cursors(self) -> dict[str, Position]:
+        notified = self._source.preferences.notified
+        if self._name not in notified:
+            feeds = self._source.feeds.items()
+            notified[self._name] = {f"{room} {kind}": feed.last for room, feed in feeds for kind in KINDS}
+        return notified[self._name]
+
+    def forget(self) -> None:
+        """Delete the cursors of a destination that is gone."""
+        self._source.preferences.notified.pop(self._name, None)
+
+    async def next(self) -> Due:
+        """Wait for the most important notice. After a failed delivery, call this again instead of reusing it."""
+        async with aclosing(self._source.changes()) as changes:
+            while (due := self.peek()) is None:
+                await anext(changes)
+        return due
+
+    def peek(self) -> Due | None:
+        """Return the most important notice that is due now."""
+        return next(self._list_due(), None)
+
+    def take(self) -> list[Notice]:
+        """Acknowledge and return all notices that are due now."""
+        taken = list(self._list_due())
+        for due in taken:
+            self.acknowledge(due)
+        return [due.notice for due in taken]
+
+    def acknowledge(self, due: Due) -> None:
+        """Record that a notice was delivered."""
+        if not due.entries:
+            self._announced.add(due.notice.id)
+        elif due.notice.tag == due.lane:
+            self._next_merge_at[due.lane] = time.monotonic() + self._merge_interval
+        else:
+            self._single_at[due.lane].append(time.monotonic())
+        for entry in due.entries:
+            entry.sent[self._name] = due.notice.tag
+        self._delivered.append(due._replace(entries=due.entries[-MAX_LINES:]))
+
+    def withdrawn(self) -> list[str]:
+        """Return the ids of recent notices that no longer apply, such as those of read or deleted messages."""
+        read = self._source.preferences.read
+
+        def applies(due: Due) -> bool:
+            if not due.entries:
+                return due.notice.id in self._announced
+            last = due.entries[-1].message
+            return last.position > read.get(last.room_id, START) and not any(e.message.deleted for e in due.entries)
+
+        return [due.notice.id for due in self._delivered if not applies(due)]
+
+    def _list_due(self) -> Iterator[Due]:
+        cursors, status = self._cursors, self._source.status_notices()
+        self._announced &= {notice.id for notice in status}
+        rooms = [(feed.unread, feed.unread.wanted()) for feed in self._source.feeds.values() if not feed.is_watched]
+        for kind in KINDS:
+            for unread, wanted in rooms:
+                if entries := wanted.get(kind):
+                    yield from self._list_lane(unread, kind, entries, cursors)
+            if kind == "urgent":
+                yield from (Due(notice) for notice in status if notice.id not in self._announced)
+
+    def _list_lane(self, room: Unread, kind: Kind, entries: list[Entry], cursors: dict[str, Position]) -> Iterator[Due]:
+        lane, now = f"{room.room.id} {kind}", time.monotonic()
+        cursor = cursors.get(lane, START)
+        pending = [entry for entry in entries if entry.message.position > cursor and self._name not in entry.sent]
+        if not pending and room.complete:  # until then, the cursor could pass an older message
+            cursors[lane] = max(cursor, entries[-1].message.position)
+
+        def due(group: list[Entry], tag: str) -> Due:
+            messages = [entry.message for entry in group]
+            return Due(describe(room.label, kind, messages, tag, direct=room.room.is_direct), lane, tuple(group))
+
+        allowed = MAX_SINGLE - sum(now - at < RATE_PERIOD for at in self._single_at[lane])
+        single = [entry for entry in pending if kind == "urgent" or entry.series][:allowed]
+        for entry in single:
+            yield due([entry], entry.series or f"{lane} {entry.message.id}")
+        if len(pending) > len(single) and now >= self._next_merge_at.get(lane, 0):
+            # It replaces the previous merged notice, so it counts that one's messages too.
+            yield due(
+                [item for item in entries if item not in single and item.sent.get(self._name, lane) == lane], lane
+            )

@@ -1,0 +1,114 @@
+"""A room's unread messages. Only the latest of each kind are kept, so that chat cannot bury an alert."""
+
+from collections import deque
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from typing import get_args
+
+from unibus import Client, Message, Position, Room
+from unibus._facade import START, directory_of
+from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, read_priority
+from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind
+from unibus.apps.ui.preferences import NotificationLevel, Preferences
+from unibus.apps.ui.views.messages import is_incoming, mentions_user
+
+KINDS: tuple[Kind, ...] = get_args(Kind)
+IMPORTANT: tuple[Kind, ...] = ("urgent", "mention")
+MAX_HISTORY_AGE = timedelta(days=1)  # in a room that is new to this interface, older messages do not notify
+
+
+def classify(priority: int, *, mentioned: bool) -> Kind:
+    """Return a message's kind. Only messages of one kind are merged."""
+    if priority == URGENT:
+        return "urgent"
+    if mentioned:
+        return "mention"
+    if priority == DEFAULT_PRIORITY:
+        return "normal"
+    return "high" if priority > DEFAULT_PRIORITY else "low"
+
+
+@dataclass(slots=True, eq=False)
+class Entry:
+    """A message. `series` is set if it has a sequence id, and `sent` has the tag with which each outlet notified it."""
+
+    message: Message
+    series: str | None
+    sent: dict[str, str] = field(default_factory=dict)
+
+
+class Unread:
+    """Collects a room's incoming messages, both as they arrive and backwards through its history.
+
+    Attributes:
+        label: The room's name, made unique among the user's rooms.
+        complete: The history has been read back to the read position.
+    """
+
+    def __init__(self, client: Client, room: Room, preferences: Preferences) -> None:
+        self.room = room
+        self.label = room.name
+        self.complete = False
+        self._user = client.user_id
+        self._handle = directory_of(client).handle_of(client.user_id)
+        self._preferences = preferences
+        self._entries: dict[Kind, deque[Entry]] = {kind: deque(maxlen=MAX_COUNT) for kind in KINDS}
+
+    @property
+    def level(self) -> NotificationLevel:
+        """What the user wants to be notified of. `mentions` includes urgent alerts."""
+        return self._preferences.notification_levels.get(self.room.id, "all")
+
+    @property
+    def read(self) -> Position:
+        """The position up to which the user has read, in any browser."""
+        return self._preferences.read.get(self.room.id, START)
+
+    def add(self, message: Message, *, older: bool = False) -> None:
+        """Add the next message, or the one before all others."""
+        if older and datetime.now(UTC) - message.sent_at > MAX_HISTORY_AGE:
+            self._preferences.notify_after.setdefault(self.room.id, message.position)
+        if not is_incoming(message, self._user):
+            return
+        headers = message.headers
+        entries = self._entries[classify(read_priority(headers), mentioned=mentions_user(message, self._handle))]
+        series = headers.get("sequence-id") and f"{self.room.id} {message.sender_id} {headers['sequence-id']}"
+        if not older:
+            entries.append(Entry(message, series))
+        elif len(entries) < MAX_COUNT:
+            entries.appendleft(Entry(message, series))
+
+    def end_history(self) -> None:
+        """Record that no older message is unread."""
+        self.complete = True
+        self._preferences.notify_after.setdefault(self.room.id, START)
+
+    def _list(self, kind: Kind) -> list[Entry]:
+        entries, read = self._entries[kind], self.read
+        while entries and entries[0].message.position <= read:
+            entries.popleft()
+        return [entry for entry in entries if not entry.message.deleted]
+
+    def count_important(self) -> int:
+        """Return the number of unread mentions and urgent alerts."""
+        return sum(len(self._list(kind)) for kind in IMPORTANT)
+
+    def wanted(self) -> dict[Kind, list[Entry]]:
+        """Return the messages that may notify, oldest first. Of those with one sequence id, that is the latest."""
+        start = self._preferences.notify_after.get(self.room.id, START)
+        kinds = {"all": KINDS, "mentions": IMPORTANT, "none": ()}[self.level]
+        found = {kind: [entry for entry in self._list(kind) if entry.message.position > start] for kind in kinds}
+        in_series = (entry for entries in found.values() for entry in entries if entry.series)
+        latest = {entry.series: entry for entry in sorted(in_series, key=lambda entry: entry.message.position)}
+        return {
+            kind: [item for item in items if latest.get(item.series, item) is item] for kind, items in found.items()
+        }
+
+    def rewind(self, end: Position) -> None:
+        """Forget what came after `end`. After a restore of the server, new messages may get those positions."""
+        for entries in self._entries.values():
+            while entries and entries[-1].message.position > end:
+                entries.pop()
+        preferences = self._preferences
+        for positions in (preferences.read, preferences.notify_after, *preferences.notified.values()):
+            positions |= {key: min(value, end) for key, value in positions.items() if key.startswith(self.room.id)}

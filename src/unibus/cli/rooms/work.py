@@ -1,40 +1,23 @@
 """`unibus work`: run a command for each job of a queue."""
 
 import asyncio
-import os
 import shutil
 import signal
-import sys
-from asyncio.subprocess import DEVNULL, PIPE, Process
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
-from pathlib import Path
-from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING
 
 import click
 
 import unibus
-from unibus._errors import describe_os_error
-from unibus._facade import windows_file_name
-from unibus._util.platforms import WINDOWS
-from unibus._util.tasks import cancel_tasks
+from unibus._util.sd_notify import extend_stop_timeout
 from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples, print_note, sanitize
+from unibus.cli.output import examples, print_note
+from unibus.cli.rooms.job_process import run_job
 from unibus.cli.rooms.queue import queue_options
 from unibus.cli.rooms.tail import parse_since
-from unibus.errors import InvalidInputError, JobError, NotFoundError
-
-if TYPE_CHECKING:
-    from unibus import Message, Room
-
-MAX_OUTPUT_BYTES = 1_000_000
-SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
-_READ_BYTES = 64 * 1024
-_KILL_SCRIPT = 'read -r _ || kill -s KILL -- "-$1"'  # another worker will run the job
-_REMOVE_SCRIPT = 'read -r _; rm -rf -- "$1"'
+from unibus.errors import InvalidInputError
 
 
 @click.command(
@@ -64,7 +47,18 @@ _REMOVE_SCRIPT = 'read -r _; rm -rf -- "$1"'
     show_default=True,
     help="Seconds until another worker takes over if this one dies.",
 )
-@click.option("--timeout", type=click.FloatRange(min=0, min_open=True), help="Seconds until COMMAND is killed.")
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0, min_open=True),
+    help="Seconds until COMMAND is stopped and the attempt fails. By default there is no limit.",
+)
+@click.option(
+    "--shutdown-timeout",
+    type=click.FloatRange(0, 604_800),
+    default=300.0,
+    show_default=True,
+    help="Seconds that running jobs get to finish after Ctrl-C or SIGTERM.",
+)
 @click.option(
     "--since",
     help="Where a new queue begins, as for `unibus tail`. Defaults to start if no job is more than an hour old.",
@@ -85,6 +79,7 @@ def command(
     backoff: float,
     lease: float,
     timeout: float | None,
+    shutdown_timeout: float,
     since: str | None,
     allow: tuple[str, ...],
 ) -> None:
@@ -95,7 +90,8 @@ def command(
 
     If the message has an attachment, UNIBUS_JOB_FILE is the path of a copy, which is deleted when COMMAND ends.
 
-    The worker waits while the bus is unreachable. After Ctrl-C or SIGTERM, running jobs get 8 s to finish.
+    The worker waits while the bus is unreachable. After Ctrl-C or SIGTERM it takes no more jobs. After
+    --shutdown-timeout or a second signal, running commands get SIGTERM, then SIGKILL, and their jobs wait again.
     """
     if shutil.which(arguments[0]) is None:
         raise InvalidInputError(f"cannot run {arguments[0]!r}: there is no such executable")
@@ -110,6 +106,8 @@ def command(
         print_note(f"working on queue {queue} in {room}")
 
     async def work() -> None:
+        nonlocal is_ready
+        is_ready = False
         async with cli.connect(bot=True) as client:
             target = await client.room(room)
             await target.queue(queue, workers=workers).work(
@@ -125,117 +123,30 @@ def command(
                 on_ready=on_ready,
             )
 
-    async def work_until_signal() -> None:
-        loop, task = asyncio.get_running_loop(), asyncio.create_task(unibus.retry_outages(work))
-
-        def shut_down() -> None:
-            loop.call_later(SHUTDOWN_TIMEOUT if is_ready and not stop.is_set() else 0, task.cancel)
-            stop.set()
-
-        with suppress(NotImplementedError):  # on Windows, Ctrl-C cancels the task
-            for signum in (signal.SIGINT, signal.SIGTERM):
-                loop.add_signal_handler(signum, shut_down)
-        with suppress(asyncio.CancelledError):
-            await task
-
-    run(work_until_signal())
+    run(_run_until_signal(work, stop, lambda: is_ready, shutdown_timeout))
 
 
-async def run_job(arguments: tuple[str, ...], room: "Room", message: "Message") -> bytes | None:
-    """Run the command with a message as its input, and return its output.
+async def _run_until_signal(
+    work: Callable[[], Awaitable[None]], stop: asyncio.Event, is_ready: Callable[[], bool], shutdown_timeout: float
+) -> None:
+    loop, task = asyncio.get_running_loop(), asyncio.create_task(unibus.retry_outages(work))
 
-    Raises:
-        JobError: The attachment is gone, or the command could not be started, failed, or printed too much.
-    """
-    environment = {**os.environ, "UNIBUS_JOB_ID": message.id, "UNIBUS_JOB_SENDER": message.handle}
-    environment.pop("UNIBUS_JOB_FILE", None)
-    if (attachment := message.attachment) is None:
-        return await _run_command(arguments, environment, message)
-    with TemporaryDirectory(prefix="unibus-job-", ignore_cleanup_errors=True) as directory:
-        async with _watchdog(_REMOVE_SCRIPT, directory):
-            path = Path(directory, windows_file_name(attachment.name) if WINDOWS else attachment.name)
-            try:
-                await room.get_blob(attachment.id, path)
-            except NotFoundError as error:
-                raise JobError(f"the attachment {attachment.name!r} was deleted or has expired", retry=False) from error
-            return await _run_command(arguments, environment | {"UNIBUS_JOB_FILE": str(path)}, message)
+    def interrupt() -> None:
+        if not task.cancelling():
+            print_note("stopping now: unfinished jobs go back to the queue")
+            task.cancel()
 
+    def shut_down() -> None:
+        if stop.is_set() or not is_ready():
+            interrupt()
+            return
+        stop.set()
+        extend_stop_timeout(shutdown_timeout)
+        print_note(f"stopping: running jobs get {shutdown_timeout:g} s to finish, or until a second signal")
+        loop.call_later(shutdown_timeout, interrupt)
 
-async def _run_command(arguments: tuple[str, ...], environment: dict[str, str], message: "Message") -> bytes | None:
-    try:
-        # In its own session, it does not get the terminal's Ctrl-C, and can be killed together with its children.
-        process = await asyncio.create_subprocess_exec(
-            *arguments, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment, start_new_session=True
-        )
-    except OSError as error:
-        raise JobError(f"cannot run {arguments[0]}: {describe_os_error(error)}") from error
-    writer = asyncio.create_task(_write_input(process, message.data))
-    errors = asyncio.create_task(_relay_errors(process, message))
-    try:
-        async with _watchdog(_KILL_SCRIPT, str(process.pid)):
-            output = await _read_output(process)
-            last_error, status = await errors, await process.wait()
-    except BaseException:
-        _kill(process)
-        await cancel_tasks(writer, errors)
-        await process.communicate()
-        raise
-    await cancel_tasks(writer)
-    if status:
-        cause = f"exit status {status}" if status > 0 else f"killed by signal {-status}"
-        raise JobError(f"{cause}: {last_error}" if last_error else cause)
-    with suppress(UnicodeDecodeError):  # binary output stays as it is
-        output = output.decode().removesuffix("\n").encode()
-    return output or None
-
-
-@asynccontextmanager
-async def _watchdog(script: str, argument: str) -> AsyncIterator[None]:
-    """Run a script that outlives the worker. It gets a line after the block, or no line if the worker dies in it."""
-    if sys.platform == "win32":
-        yield
-        return
-    watchdog = await asyncio.create_subprocess_exec(
-        "/bin/sh", "-c", script, "watchdog", argument, stdin=PIPE, stderr=DEVNULL, start_new_session=True
-    )
-    try:
-        yield
-    finally:
-        await watchdog.communicate(b"\n")
-
-
-async def _write_input(process: Process, data: bytes) -> None:
-    if process.stdin is not None:
-        with suppress(ConnectionError):  # the command need not read it
-            process.stdin.write(data)
-            process.stdin.close()
-            await process.stdin.wait_closed()
-
-
-async def _read_output(process: Process) -> bytes:
-    output = bytearray()
-    while process.stdout is not None and (chunk := await process.stdout.read(_READ_BYTES)):
-        output += chunk
-        if len(output) > MAX_OUTPUT_BYTES:
-            raise JobError(
-                f"the output exceeds {MAX_OUTPUT_BYTES:,} bytes; upload it with unibus blob put", retry=False
-            )
-    return bytes(output)
-
-
-async def _relay_errors(process: Process, message: "Message") -> str:
-    """Print the command's standard error, and return its last line."""
-    last = ""
-    while process.stderr is not None and not process.stderr.at_eof():
-        with suppress(ValueError):  # a line of more than 64 KiB is dropped
-            if line := (await process.stderr.readline()).decode(errors="replace").rstrip():
-                print_note(f"job {message.position}: {sanitize(last := line)}")
-    return last
-
-
-def _kill(process: Process) -> None:
-    with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter if the group has exited
-        if sys.platform == "win32":
-            process.kill()
-        else:
-            os.killpg(process.pid, signal.SIGKILL)
+    with suppress(NotImplementedError):  # on Windows, Ctrl-C cancels the task
+        for signum in (signal.SIGINT, signal.SIGTERM):
+            loop.add_signal_handler(signum, shut_down)
+    with suppress(asyncio.CancelledError):
+        await task

@@ -1,35 +1,17 @@
-"""Reports status to systemd and pings its watchdog, using sd_notify(3).
-
-Untrusted text must never inject a field, and sending must never stall the event loop.
-"""
+"""Reports status to systemd and pings its watchdog, using sd_notify(3)."""
 
 import asyncio
-import contextlib
-import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
+from unibus._util.sd_notify import send_fields, socket_address
 from unibus.model.api.health import BrokerStatus
 from unibus.server.broker.process.backoff import MAX_DELAY
 from unibus.server.broker.session.scope import START_TIMEOUT, STOP_TIMEOUT
 
 STALL_TIMEOUT = START_TIMEOUT + MAX_DELAY + 6 * STOP_TIMEOUT
 """Seconds within which nats-server is either up or restarted again, even on an overloaded machine."""
-_MAX_STATUS_LENGTH = 250
-_SEND_TIMEOUT = 0.2
 _STATUS_INTERVAL = 15.0
-
-
-def encode_message(fields: Mapping[str, str]) -> bytes:
-    """Encode a datagram. Unprintable characters become spaces, so that a value cannot inject fields."""
-    return "\n".join(f"{name}={_sanitize(value)}" for name, value in fields.items()).encode("utf-8", "replace")
-
-
-def socket_address(name: str) -> str | None:
-    """Convert NOTIFY_SOCKET, a path or `@` and an abstract name, to a socket address. Return None if it is neither."""
-    if name.startswith("@"):
-        return "\0" + name[1:]
-    return name if name.startswith("/") else None
 
 
 def watchdog_interval(environment: Mapping[str, str], pid: int) -> float | None:
@@ -72,11 +54,7 @@ class SystemdNotifier:
 
     def notify(self, **fields: str) -> None:
         """Send `fields`, such as READY="1", in one message. Errors are ignored."""
-        if self._address is None:
-            return
-        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
-            sock.settimeout(_SEND_TIMEOUT)  # the receiver's queue is short and may be briefly full
-            sock.sendto(encode_message(fields), self._address)
+        send_fields(self._address, fields)
 
     async def run_watchdog(
         self,
@@ -95,7 +73,3 @@ class SystemdNotifier:
             liveness = liveness.update(broker, now)
             self.notify(STATUS=format_status(broker), **({"WATCHDOG": "1"} if liveness.is_alive(now) else {}))
             await asyncio.sleep(self.interval or _STATUS_INTERVAL)
-
-
-def _sanitize(text: str) -> str:
-    return "".join(c if c.isprintable() else " " for c in text)[:_MAX_STATUS_LENGTH]

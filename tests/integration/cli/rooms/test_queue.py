@@ -1,5 +1,8 @@
 """`unibus work` and `unibus queue`."""
 
+import os
+import signal
+import socket
 import subprocess
 import time
 from collections.abc import Iterator
@@ -19,6 +22,8 @@ case $job in
     flood) yes ;;
     hang) sleep 600 & echo $! > child; wait ;;
     quiet) ;;
+    deploy) trap 'echo TERM >&2' TERM; echo "started ${NOTIFY_SOCKET-}" >&2; until test -e go; do sleep 0.05; done ;;
+    server) nohup sh -c 'until test -e go; do sleep 0.05; done; echo late; echo alive >&2; exec sleep 60' & echo $! ;;
     file) basename "${UNIBUS_JOB_FILE-none}"; cat "${UNIBUS_JOB_FILE-/dev/null}" ;;
     *) echo "$job from $UNIBUS_JOB_SENDER, $UNIBUS_JOB_ID" ;;
 esac
@@ -33,7 +38,7 @@ def worker(user: CliUser, room: str, *flags: str) -> Iterator[subprocess.Popen[b
         finally:
             process.terminate()
             result = user.finish(process)
-    assert (result.status, result.out) == (0, "")
+    assert (result.status, result.out, "Traceback" in result.err) == (0, "", False)
 
 
 @pytest.fixture
@@ -112,6 +117,46 @@ def test_commands_and_attachments_go_with_a_killed_worker(ada: CliUser, room: st
     while any(temporary.iterdir()):
         assert time.monotonic() < deadline
         time.sleep(0.02)
+
+
+def read_until(process: subprocess.Popen[bytes], text: str) -> str:
+    assert process.stderr is not None
+    return next(line for line in map(bytes.decode, process.stderr) if text in line)
+
+
+def test_shutdown_lets_jobs_finish_and_then_terminates_them(
+    ada: CliUser, room: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ada.run_ok("send", room, stdin=b"deploy\nquiet\n")
+    with worker(ada, room, "--shutdown-timeout", "0", "--attempts", "1") as process:
+        read_until(process, "started")
+        process.terminate()
+        for step in ("get 0 s to finish", "go back to the queue", "sending SIGTERM", ": TERM", "sent SIGKILL"):
+            read_until(process, step)
+        process.wait()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(f"\0{ada.home}")
+        systemd.settimeout(COMMAND_TIMEOUT)
+        monkeypatch.setitem(ada.environment, "NOTIFY_SOCKET", f"@{ada.home}")
+        with worker(ada, room, "--attempts", "1") as process:
+            assert read_until(process, "started").endswith("started\n")
+            process.terminate()
+            assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=330000000"
+            go = ada.write("go", "")
+            process.wait()
+            go.unlink()
+    assert [job["text"] for job in ada.run_json("queue", "show", room, "--queue", "q")] == ["quiet"]
+
+
+def test_job_ends_with_its_command(ada: CliUser, room: str) -> None:
+    ada.run_ok("send", room, "server")
+    with worker(ada, room) as process:
+        read_until(process, "left a process running")
+        wait_for_summary(ada, room, "0 waiting, 0 running, 0 failed")
+        go = ada.write("go", "")
+        read_until(process, "alive")
+        go.unlink()
+    os.kill(int(ada.run_json("tail", room, "--no-follow")[-1]["text"]), signal.SIGKILL)  # it outlives the worker
 
 
 def test_usage_errors(ada: CliUser, room: str) -> None:

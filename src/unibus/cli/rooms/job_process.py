@@ -1,0 +1,161 @@
+"""Runs the command of one job, for `unibus work`."""
+
+import asyncio
+import os
+import signal
+import sys
+import time
+from asyncio.subprocess import DEVNULL, PIPE
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, cast
+
+from unibus._errors import describe_os_error
+from unibus._facade import windows_file_name
+from unibus._util.platforms import WINDOWS
+from unibus.cli.output import print_note, sanitize
+from unibus.errors import JobError, NotFoundError
+
+if TYPE_CHECKING:
+    from unibus import Message, Room
+
+MAX_OUTPUT_BYTES = 1_000_000
+KILL_DELAY = 5.0  # seconds between SIGTERM and SIGKILL
+_DRAIN_TIMEOUT = 1.0  # seconds to wait for more output after the command has ended
+_POLL_INTERVAL = 0.05  # seconds
+_MAX_LINE_BYTES = 64 * 1024
+_KILL_SCRIPT = 'read -r _ || kill -s KILL -- "-$1"'  # another worker will run the job
+_REMOVE_SCRIPT = 'read -r _; rm -rf -- "$1"'
+
+
+async def run_job(arguments: tuple[str, ...], room: "Room", message: "Message") -> bytes | None:
+    """Run the command with a message as its input, and return its output.
+
+    Raises:
+        JobError: The attachment is gone, or the command could not be started, failed, or printed too much.
+    """
+    environment = {
+        name: value for name, value in os.environ.items() if name not in {"UNIBUS_JOB_FILE", "NOTIFY_SOCKET"}
+    }
+    environment |= {"UNIBUS_JOB_ID": message.id, "UNIBUS_JOB_SENDER": message.handle}
+    if (attachment := message.attachment) is None:
+        return await _Command(message).run(arguments, environment)
+    with TemporaryDirectory(prefix="unibus-job-", ignore_cleanup_errors=True) as directory:
+        async with _watchdog(_REMOVE_SCRIPT, directory):
+            path = Path(directory, windows_file_name(attachment.name) if WINDOWS else attachment.name)
+            try:
+                await room.get_blob(attachment.id, path)
+            except NotFoundError as error:
+                raise JobError(f"the attachment {attachment.name!r} was deleted or has expired", retry=False) from error
+            return await _Command(message).run(arguments, environment | {"UNIBUS_JOB_FILE": str(path)})
+
+
+class _Command(asyncio.SubprocessProtocol):
+    """One run. Unlike `asyncio.subprocess.Process`, it can end while a background process holds its pipes."""
+
+    def __init__(self, message: "Message") -> None:
+        self._message = message
+        self._output, self._partial_line, self._last_error = bytearray(), b"", ""
+        self._ended, self._closed = asyncio.Event(), asyncio.Event()
+        self._reader: asyncio.Task[None] | None = None
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        if fd != 1:
+            *lines, rest = (self._partial_line + data).split(b"\n")
+            self._partial_line = rest[:_MAX_LINE_BYTES]
+            for line in filter(bytes.strip, lines):
+                self._last_error = line.decode(errors="replace").rstrip()
+                self._note(sanitize(self._last_error))
+        elif len(self._output) <= MAX_OUTPUT_BYTES:
+            self._output += data
+        if len(self._output) > MAX_OUTPUT_BYTES:
+            self._ended.set()
+
+    def process_exited(self) -> None:
+        self._ended.set()
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self._closed.set()
+
+    def _note(self, text: str) -> None:
+        print_note(f"job {self._message.position}: {text}")
+
+    async def run(self, arguments: tuple[str, ...], environment: dict[str, str]) -> bytes | None:
+        try:
+            # In its own session, it does not get the terminal's Ctrl-C, and can be killed together with its children.
+            process, _ = await asyncio.get_running_loop().subprocess_exec(
+                lambda: self, *arguments, env=environment, start_new_session=True
+            )
+        except OSError as error:
+            raise JobError(f"cannot run {arguments[0]}: {describe_os_error(error)}") from error
+        self._reader = asyncio.create_task(self._keep_reading(process))
+        stdin = cast("asyncio.WriteTransport", process.get_pipe_transport(0))
+        stdin.write(self._message.data)
+        stdin.close()
+        async with AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(_watchdog(_KILL_SCRIPT, str(process.get_pid())))
+                output = await self._wait_for_output()
+            except BaseException:
+                await self._terminate(process)
+                raise
+        if status := process.get_returncode():
+            cause = f"exit status {status}" if status > 0 else f"killed by signal {-status}"
+            raise JobError(f"{cause}: {self._last_error}" if self._last_error else cause)
+        with suppress(UnicodeDecodeError):  # binary output stays as it is
+            output = output.decode().removesuffix("\n").encode()
+        return output or None
+
+    async def _keep_reading(self, process: asyncio.SubprocessTransport) -> None:
+        """Keep the pipes open after the job, or a process that it left running would get SIGPIPE."""
+        try:
+            await self._closed.wait()
+        finally:
+            process.close()
+
+    async def _wait_for_output(self) -> bytes:
+        await self._ended.wait()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_DRAIN_TIMEOUT if len(self._output) <= MAX_OUTPUT_BYTES else 0):
+                await self._closed.wait()
+        self.pipe_data_received(2, b"\n")  # the last line may be incomplete
+        if len(self._output) > MAX_OUTPUT_BYTES:
+            raise JobError(
+                f"the output exceeds {MAX_OUTPUT_BYTES:,} bytes; upload it with unibus blob put", retry=False
+            )
+        if not self._closed.is_set():
+            self._note("the command has ended, and left a process running in the background")
+        return bytes(self._output)
+
+    async def _terminate(self, process: asyncio.SubprocessTransport) -> None:
+        if sys.platform == "win32":
+            process.close()
+            return
+        self._note("sending SIGTERM")
+        deadline = time.monotonic() + KILL_DELAY
+        with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter if the group has exited
+            os.killpg(process.get_pid(), signal.SIGTERM)
+            while time.monotonic() < deadline:
+                with suppress(asyncio.CancelledError):  # the worker repeats its cancellation
+                    await asyncio.sleep(_POLL_INTERVAL)
+                os.killpg(process.get_pid(), 0)
+            os.killpg(process.get_pid(), signal.SIGKILL)
+            self._note(f"still running after {KILL_DELAY:g} s: sent SIGKILL")
+            await self._ended.wait()
+
+
+@asynccontextmanager
+async def _watchdog(script: str, argument: str) -> AsyncIterator[None]:
+    """Run a script that outlives the worker. It gets a line after the block, or no line if the worker dies in it."""
+    if sys.platform == "win32":
+        yield
+        return
+    watchdog = await asyncio.create_subprocess_exec(
+        "/bin/sh", "-c", script, "watchdog", argument, stdin=PIPE, stderr=DEVNULL, start_new_session=True
+    )
+    try:
+        yield
+    finally:
+        await watchdog.communicate(b"\n")

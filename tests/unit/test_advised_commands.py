@@ -28,10 +28,27 @@ FOLLOWED_BY = {
     "test_sqlite_node_is_converted_for_the_kv_store": ["migrate-to-kv"],
     "test_suggested_command_keeps_identity_option": ["identity new"],
     "test_advice_keeps_the_directory_and_ssh_config": ["cluster certs"],
-    "test_work_show_and_retry": ["queue show"],
+    "test_work_show_and_retry": ["blob put", "queue show"],
     "test_member_can_take_over_ownerless_room": ["room role"],
     "test_commands_undo_a_go_between_and_retention": ["room remove", "room retention"],
     "test_commands_restore_the_swapped_room": ["room add"],
+    "test_commands_undo_a_promotion_and_a_new_room": ["room archive", "user role"],
+    "test_listed_commands_take_back_the_access_that_a_restore_returned": ["device revoke", "user revoke"],
+    "test_rotation_recovers_from_a_poisoned_key": ["room rotate"],
+    "test_allow_rejects_what_anyone_could_become": ["user invite"],
+    "test_rejects_invalid_card": ["identity show"],
+    "test_log_leads_a_stock_client_to_its_credentials": ["identity nats-seed"],
+    "test_unconfigured_server_is_configured_as_advised": ["nats-config"],
+    "test_backup_and_restore_round_trip": ["restore"],
+    "test_advised_commands_do_what_the_gateway_cannot": ["blob get", "gateway token", "signal"],
+    "test_one_instance_keeps_its_port_until_it_is_taken": ["ui"],
+    "test_scaling_and_node_removal_rules": ["cluster scale"],
+    "test_roll_after_a_late_renewal": ["cluster roll"],
+    "test_settings_that_cannot_be_rolled_out": ["cluster up"],
+    "test_lost_node_is_replaced_under_a_new_name": ["cluster remove"],
+    # These commands only report, so the tests check that they name the cause.
+    "test_reports_name_the_cause": ["doctor", "health", "verify"],
+    "test_removal_deletes_consumers_of_a_paused_node": ["cluster posture"],
     # These type the command, instead of taking it from the message.
     "test_copied_identity_file_is_reported_until_confirmed": ["device confirm", "recovery check"],
     "test_delete_and_erase_later": ["delete"],
@@ -42,30 +59,14 @@ FOLLOWED_BY = {
     "test_tokens_send_as_the_gateways_own_user": ["gateway", "gateway init"],
 }
 """Tests that provoke a message and run the commands that it advises."""
-NOT_FOLLOWED = {
-    "It only reports, and the remedy depends on the report.": [
-        *("cluster posture", "doctor", "health", "identity show", "verify"),
-    ],
-    "It needs several hosts. tests/system/deploy runs these operations from the runbook.": [
-        *("cluster bundle", "cluster remove", "cluster roll", "cluster scale", "cluster up"),
-    ],
-    "It is advised in a browser or another program, which knows neither the profile nor the arguments.": [
-        *("blob get", "gateway token", "identity nats-seed", "signal", "ui", "user invite"),
-    ],
-    "It is another way to reach the goal, so the original action never succeeds.": ["blob put", "restore"],
-    "Its output has to be installed in another program. test_external_nats.py does that.": ["nats-config"],
-    "It needs a forged key. test_poisoned_keys.py rotates through the library.": ["room rotate"],
-    "It is one line of a review or of a rollback's list. Their tests compare its text.": [
-        *("device revoke", "room archive", "user revoke", "user role"),
-    ],
-}
-"""Why no test follows the other advised commands."""
 
 # Words that follow the product's name in a sentence.
 _PROSE = {"accepts", "and", "control", "errors", "exception", "is", "job", "manages", "modules", "needs", "never"}
-_PROSE |= {"log", "notifications", "on", "private", "run", "source", "to", "wrote"}
+_PROSE |= {"for", "log", "notifications", "on", "private", "run", "source", "to", "wrote"}
 # Files that also name the options of other programs, or style variables.
-_FOREIGN_OPTIONS = re.compile(r"_util/age|deploy/(bundle|host_facts|pins|remote|workspace)|apps/ui/static/components")
+_FOREIGN_OPTIONS = re.compile(
+    r"_util/age|deploy/(bundle|host_facts|pins|release|remote|workspace)|apps/ui/static/components"
+)
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*\*?")
 _INVOCATION = re.compile(
     r"(?<![\w./-])(?<!newer )(?<!\b[Aa] )(?<![Tt]his )(?<![Tt]he )"  # not the product as a noun
@@ -175,6 +176,6 @@ def test_named_options_exist() -> None:
 
 def test_advised_commands_have_tests() -> None:
     advised = {name for text in texts() if text.is_message for name, _ in invocations(text.value)}
-    assert advised == {name for names in (FOLLOWED_BY | NOT_FOLLOWED).values() for name in names}
+    assert advised == {name for names in FOLLOWED_BY.values() for name in names}
     tests = "".join(path.read_text() for path in (ROOT / "tests").rglob("test_*.py"))
     assert [name for name in FOLLOWED_BY if f"def {name}(" not in tests] == []

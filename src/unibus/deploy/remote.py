@@ -115,7 +115,7 @@ def desired_state(base: Path, cluster: ClusterSpec) -> DesiredState:
     """
     bundle = current_bundle_id(base / layout.BUNDLE)
     if bundle is None:
-        raise InvalidInputError("the bundle has not been built: run unibus cluster bundle")
+        raise InvalidInputError("the bundle is missing: repeat this command, which builds it")
     return DesiredState(bundle, {node.name: _digests(read_upload_files(base, node)) for node in cluster.nodes})
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import gzip
+import io
 import json
 import secrets
 import socket
@@ -18,6 +19,7 @@ import pytest
 import requests
 from yarl import URL
 
+from tests.support.advice import follow
 from tests.support.builders import identity
 from tests.support.daemon import Daemon, fork
 from tests.support.gateway import AppBus, populate, run_gateway
@@ -245,6 +247,23 @@ async def test_rejected_requests_say_why_and_store_nothing(
             assert (set(body), body["http"], body["code"] // 100) == ({"code", "http", "error"}, status, status)
         assert await private.history() == []
     assert (await ops.history(1), await ops.blobs()) == before
+
+
+async def test_advised_commands_do_what_the_gateway_cannot(
+    http: aiohttp.ClientSession, gateway: Gateway, app_bus: AppBus, ops: Room
+) -> None:
+    async def run_advice(method: str, path: str, command: str, **placeholders: str) -> str:
+        async with http.request(
+            method, path, headers=bearer(gateway.reader if method == "GET" else gateway.writer)
+        ) as response:
+            error = (await response.json())["error"]
+        return await asyncio.to_thread(follow, app_bus.app, error, command, **placeholders)
+
+    blob = await ops.put_blob(io.BytesIO(bytes(600_000)), "too large")
+    await run_advice("GET", f"/file/ops/{blob.id}", "blob get")
+    assert (app_bus.app.home / "too large").read_bytes() == bytes(600_000)
+    assert await run_advice("POST", "/ops?cache=no&m=hello", "signal", ROOM="ops", TEXT="hello") == "signal sent\n"
+    assert "revoke" in await run_advice("POST", "/v1/users", "gateway token")
 
 
 async def test_stream_requires_read_access(http: aiohttp.ClientSession, gateway: Gateway) -> None:

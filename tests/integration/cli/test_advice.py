@@ -13,13 +13,13 @@ import pytest
 
 import unibus
 from tests.integration.cli.conftest import UserFactory
+from tests.support.advice import advised, follow
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.cli_devices import fail, succeed
 from tests.support.pki import LocalCA
+from unibus.deploy.ports import free_ports
 from unibus.errors import UnibusError
 from unibus.server.daemon.stores import check_data_dir
-
-_END_OF_COMMAND = r"(?=[`,;)]|$| (?:creates|stops|shows) )"
 
 
 class Person:
@@ -37,10 +37,13 @@ class Person:
 
     def follow(self, message: str, command: str, *extra: str, **placeholders: str) -> str:
         """Run `command` as it is written in `message`, and return what it prints."""
-        match = re.search(rf"unibus ((?:--\S+ \S+ )*{command}\b.*?){_END_OF_COMMAND}", message, re.MULTILINE)
-        assert match, message
-        result = succeed(self.machine, *(placeholders.get(word, word) for word in shlex.split(match[1])), *extra)
-        return result.out + result.err
+        return follow(self.machine, message, command, *extra, **placeholders)
+
+    def report(self, message: str, command: str) -> str:
+        """Like `follow`, for a command that exits with status 1 because it finds a problem."""
+        result = self.machine.run(*advised(message, command))
+        assert result.status == 1, result
+        return result.out
 
 
 PersonFactory = Callable[[], Person]
@@ -203,6 +206,29 @@ def test_sqlite_node_is_converted_for_the_kv_store(tmp_path: Path) -> None:
         check_data_dir(data_dir, "kv", in_cluster=False, external=False)
     root.follow(raised.value.message, "migrate-to-kv")
     check_data_dir(data_dir, "kv", in_cluster=False, external=False)
+
+
+@pytest.mark.system
+def test_reports_name_the_cause(ada: CliUser, daemon: CliDaemon, tmp_path: Path) -> None:
+    (closed_port,) = free_ports(1)
+    broken = CliDaemon(tmp_path, "--nats-advertise", f":{closed_port}", "--nats-relay", "off")
+    try:
+        root = Person(CliUser(tmp_path), "--identity", "work.nk", "--url", broken.url)
+        root.succeed("init", "root")
+        (root.machine.identity.parent / "current-profile").unlink()
+        root.succeed("room", "create", "ops")
+        error = root.fail("send", "ops", "hello", "--retry", "1s")
+        assert re.search(rf"fail +nats .*:{closed_port}.*open that port", root.report(error, "doctor"))
+
+        root.succeed("blob", "put", "ops", "-", "--name", "notes", stdin=b"text")
+        (blob,) = broken.data_dir.glob("blobs/committed/*/*")
+        os.truncate(blob / "data", 1)
+        assert blob.name in root.report(root.fail("backup", "bus.backup"), "verify")
+
+        checks = ada.run("--url", f"{daemon.url},{broken.url}", "doctor").out  # only the second node is degraded
+        assert "stored data is damaged" in Person(ada).report(checks, "health")
+    finally:
+        broken.stop()
 
 
 def test_program_is_told_which_options_the_command_needs(

@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.integration.cli.conftest import UserFactory
+from tests.support.advice import follow
 from tests.support.cli import CliUser
 
 
@@ -16,7 +17,7 @@ def test_add_and_list_user(ada: CliUser, outsider: CliUser) -> None:
     outsider.run_ok("identity", "new")
     outsider.write("me.card", card(outsider))
     user = outsider.run_json("identity", "show")[0]["device"]
-    bus_id = ada.run_json("identity", "show")[0]["bus"]
+    bus_id = ada.run_json("whoami")[0]["bus"]
     output = ada.run_ok("user", "add", "grace-u", "-", stdin=card(outsider).encode()).splitlines()
     assert output == [
         "added grace-u to the bus as member",
@@ -30,6 +31,7 @@ def test_add_and_list_user(ada: CliUser, outsider: CliUser) -> None:
     assert first.err == (
         f"first contact with bus {bus_id}: compare this id with an admin's output of unibus identity show\n"
     )
+    assert bus_id in follow(ada, first.err, "identity show")
     assert first.out.split() == ["name", "members", "history", "state", "id"]
     assert outsider.run_ok("identity", "show").splitlines()[2] == f"bus   {bus_id}"
 
@@ -71,11 +73,11 @@ def test_rejects_invalid_card(ada: CliUser, outsider: CliUser) -> None:
     ada.write("seed.card", outsider.identity.read_bytes())
     for invalid in (damaged, good[:-1], good + "A", "seed.card"):
         assert ada.run_error("user", "add", "eve", invalid).startswith("invalid identity card: "), invalid
+    assert follow(outsider, ada.run_error("user", "add", "eve", damaged), "identity show").strip() == good
     for invalid in ("none.card", ".", "x" * 5000):
-        output = ada.run_error("user", "add", "eve", invalid)
-        assert output.endswith(
-            "is neither a card nor a readable card file: ask the new user to run identity show --card"
-        )
+        assert "is neither a card nor a readable card file" in ada.run_error("user", "add", "eve", invalid)
+    advice = ada.run_error("user", "add", "grace-c", "none.card")
+    ada.run_ok("user", "add", "grace-c", follow(outsider, advice, "identity show").strip())
     assert "codec" not in ada.run_error("user", "add", "eve", "-", stdin=b"\xff" * 3000)
     ada.write("binary.card", b"\xff\x00\xfe")
     assert "neither a card" in ada.run_error("user", "add", "eve", "binary.card")

@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.advice import follow
+from tests.support.cli import CliUser
 from unibus import Bot, Message, Request, sync
 from unibus._errors import BrokerUnavailableError
 from unibus.client._config.identity_file import new_identity
@@ -139,15 +141,15 @@ def test_bot_allow_covers_every_handler(bus: TemporaryBus, room: sync.Room, hand
 def test_allow_rejects_what_anyone_could_become(bus: TemporaryBus, handle: str) -> None:
     with pytest.raises(InvalidInputError, match="role:owner"):
         Bot(allow=["role:admin"])
-    bot, admin = Bot(), bus.room.client
+    bot, admin = Bot(), bus.profile("alice").identity
 
     @bot.command("deploy", allow=["carol"])
     async def deploy(*_: object) -> None:
         pass
 
-    with pytest.raises(InvalidInputError, match="'carol', who is not a user"), bus.run_bot(bot, handle):
+    with pytest.raises(InvalidInputError, match="'carol', who is not a user") as raised, bus.run_bot(bot, handle):
         pass
-    admin.admin.invite_user(handle="carol")
+    follow(CliUser(admin.parent, bus.url), raised.value.message, "user invite", "--identity", admin.name)
     with bus.run_bot(bot, handle):
         pass
 

@@ -1,25 +1,22 @@
 """Only an admin can change a running cluster, and never to a weaker configuration."""
 
-import subprocess
+import asyncio
+import json
 from pathlib import Path
 
 import pytest
 
+from tests.support.advice import follow
 from tests.support.builders import identity
-from tests.support.cli import UNIBUS
-from tests.support.cluster import Cluster, open_cluster
+from tests.support.cli import CliUser
+from tests.support.cluster import open_cluster
 from tests.support.internals import context_of
 from unibus.client._config.identity_file import save_identity
+from unibus.deploy.health import find_unapplied_settings, parse_health
+from unibus.deploy.nodes import parse
 from unibus.errors import ConstraintError, ForbiddenError, NotFoundError
 
 pytestmark = pytest.mark.slow
-
-
-def scale(nodes: Cluster, ada: Path, replicas: str) -> subprocess.CompletedProcess[str]:
-    """Run `unibus cluster scale` as ada."""
-    command = [UNIBUS, "--ca", nodes.ca, "--url", nodes.urls("n2"), "--identity", ada, "cluster", "scale"]
-    arguments = [*map(str, command), "--replicas", replicas]
-    return subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=False)
 
 
 async def test_scaling_and_node_removal_rules(tmp_path: Path) -> None:
@@ -34,8 +31,12 @@ async def test_scaling_and_node_removal_rules(tmp_path: Path) -> None:
             for call in (context_of(bob).api.set_replicas(3), context_of(bob).api.remove_peer("n3")):
                 with pytest.raises(ForbiddenError):
                     await call
-        save_identity(identity("ada"), tmp_path / "ada.nk")
-        assert scale(nodes, tmp_path / "ada.nk", "3").returncode == 0
+        machine = CliUser(tmp_path / "ada", nodes.urls("n2"))
+        save_identity(identity("ada"), machine.identity)
+        rows = "".join(f"NODE=n{n} 192.0.2.{n} 10.9.0.{n} root /opt/unibus\n" for n in (1, 2, 3))
+        report = parse_health(200, json.dumps(await nodes["n1"].health()).encode())
+        (problem,) = find_unapplied_settings(parse(f"CLUSTER_NAME=trial\nKV_REPLICAS=3\n{rows}"), {"n1": report})
+        await asyncio.to_thread(follow, machine, problem, "cluster scale", "--ca", str(nodes.ca))
         await nodes.wait_for(
             lambda health: health["status"] == "ok" and health["store"]["ha"] and health["cluster"]["ha"]
         )

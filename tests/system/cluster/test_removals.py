@@ -6,15 +6,19 @@ import os
 import signal
 import time
 from contextlib import AsyncExitStack
+from pathlib import Path
 
 import pytest
 from nats.aio.client import Client as NatsClient
 from nats.aio.msg import Msg
 
-from tests.support.builders import user
+from tests.support.advice import advised
+from tests.support.builders import identity, user
+from tests.support.cli import CliUser
 from tests.support.clients import Tail, tail
 from tests.support.cluster import Cluster
 from unibus import Client
+from unibus.client._config.identity_file import save_identity
 from unibus.client.room import Room
 from unibus.crypto.encoding import b64u
 from unibus.errors import NotFoundError
@@ -92,9 +96,13 @@ async def open_delivery(client: NatsClient, room: str) -> list[str]:
 
 
 async def test_removal_deletes_consumers_of_a_paused_node(
-    shared_cluster: Cluster, caplog: pytest.LogCaptureFixture
+    shared_cluster: Cluster, caplog: pytest.LogCaptureFixture, tmp_path: Path
 ) -> None:
     """The paused daemon's nats-server keeps running and would otherwise keep delivering."""
+    machine = CliUser(tmp_path, shared_cluster["n1"].url)
+    machine.environment["UNIBUS_CA"] = str(shared_cluster.ca)
+    save_identity(identity("ada"), machine.identity)
+    await asyncio.to_thread(machine.run_ok, "whoami")  # learns of the other nodes
     async with AsyncExitStack() as stack:
         ada = await stack.enter_async_context(shared_cluster.connect_as("ada", "n1", only=True))
         room = await ada.create_room("silent")
@@ -116,6 +124,8 @@ async def test_removal_deletes_consumers_of_a_paused_node(
             await client.flush()
             assert client.is_connected
             assert len(received) == 1
+            posture = await asyncio.to_thread(machine.run, *advised(caplog.text, "cluster posture"), "--json")
+            assert [node["url"] for node in posture.json if node.get("error")] == [shared_cluster["n2"].url]
         finally:
             shared_cluster["n2"].send_signal(signal.SIGCONT, child=False)
     await shared_cluster.wait_healthy()

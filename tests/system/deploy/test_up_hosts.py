@@ -74,7 +74,8 @@ def test_roll_after_a_late_renewal(operator: Operator) -> None:
     issue_certificates(operator, days_left=3)
     operator.run_ok(f"{CLUSTER} deploy --yes")
     wait_until(lambda: "certificate expires" in operator.run(POSTURE).stderr, "the warning", 60)
-    operator.run_ok(f"{CLUSTER} certs --renew && {CLUSTER} deploy --yes && {CLUSTER} roll --yes")
+    notes = operator.run_ok(f"{CLUSTER} certs --renew && {CLUSTER} deploy --yes").stderr
+    follow_advice(operator, notes.splitlines()[-1])
     assert operator.wait_healthy()
 
 

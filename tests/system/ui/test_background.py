@@ -6,23 +6,28 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 from yarl import URL
 
+from tests.support.advice import advised
+
 Run = Callable[..., subprocess.CompletedProcess[str]]
+
+
+def run(config: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [str(Path(sys.executable).with_name("unibus")), *arguments]
+    env = os.environ | {"BROWSER": "echo", "XDG_CONFIG_HOME": str(config)}
+    return subprocess.run(command, env=env, capture_output=True, text=True, timeout=60, check=False)
 
 
 @pytest.fixture
 def ui(tmp_path: Path) -> Iterator[Run]:
-    def run(*flags: str) -> subprocess.CompletedProcess[str]:
-        command = [str(Path(sys.executable).with_name("unibus")), "ui", "--profile=work", "--json", *flags]
-        env = os.environ | {"BROWSER": "echo", "XDG_CONFIG_HOME": str(tmp_path)}
-        return subprocess.run(command, env=env, capture_output=True, text=True, timeout=60, check=False)
-
-    yield run
-    run("--stop")
+    run_ui = partial(run, tmp_path, "ui", "--profile=work", "--json")
+    yield run_ui
+    run_ui("--stop")
 
 
 def link_of(result: subprocess.CompletedProcess[str]) -> URL:
@@ -36,8 +41,9 @@ def test_one_instance_keeps_its_port_until_it_is_taken(ui: Run, tmp_path: Path) 
     assert link_of(again) == first
     assert str(first) in Path(again.stdout.splitlines()[1].removeprefix("file://")).read_text()
     assert [path for path in tmp_path.rglob("*") if path.is_dir() and path.stat().st_mode & 0o077] == []
-    assert f"already running on port {first.port}" in ui("--port=0").stderr
-    assert json.loads(ui("--stop").stdout) == {"stopped": True}
+    error = json.loads(ui("--port=0").stderr)["message"]
+    assert f"already running on port {first.port}" in error
+    assert json.loads(run(tmp_path, *advised(error.partition(": ")[2], "ui"), "--json").stdout) == {"stopped": True}
 
     second = link_of(ui("--background"))
     assert second.port == first.port

@@ -109,7 +109,7 @@ def deploy(
     if not steps:
         print_note("all nodes are up to date; nothing to do")
     elif yes:
-        advice = with_global_options("run unibus cluster roll --yes to start the nodes one at a time")
+        advice = with_global_options("to start the nodes one at a time, run unibus cluster roll --yes")
         print_note(f"installed, but nothing was started: {advice}")
     else:
         print_note("dry run, nothing was changed: pass --yes to apply")

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import click
 
+from unibus import _facade
 from unibus._errors import describe_os_error
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run
 from unibus.cli.output import examples, format_table, print_json, print_line, print_note, sanitize
@@ -24,9 +25,9 @@ from unibus.errors import InvalidInputError
 def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], require_ha: bool) -> None:
     """Compare the health and security settings of all nodes.
 
-    Takes node URLs or a nodes.env file; the default is --url. Exits with status 1 if a node is unreachable or degraded,
-    has no quorum, has other settings than the rest, or does not enforce authentication, ACLs and TLS. Versions may
-    differ. Needs an identity only for a node behind a proxy.
+    Takes node URLs or a nodes.env file; the default is --url and the nodes that you have learned from it. Exits with
+    status 1 if a node is unreachable or degraded, has no quorum, has other settings than the rest, or does not enforce
+    authentication, ACLs and TLS. Versions may differ. Needs an identity only for a node behind a proxy.
     """
     import asyncio
 
@@ -45,7 +46,7 @@ def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], req
     async def probe_all(urls: list[str]) -> list[NodeReport]:
         return await asyncio.gather(*(probe(url) for url in urls))
 
-    reports = run(probe_all(_resolve_urls(nodes or tuple(cli.url.split(",")))))
+    reports = run(probe_all(_resolve_urls(nodes or tuple(_facade.known_node_urls(cli.profile)))))
     problems = find_faults(reports)
     availability_problem = find_availability_problem(reports)
     if require_ha and availability_problem:

@@ -122,9 +122,8 @@ class _Command(asyncio.SubprocessProtocol):
                 await self._closed.wait()
         self.pipe_data_received(2, b"\n")  # the last line may be incomplete
         if len(self._output) > MAX_OUTPUT_BYTES:
-            raise JobError(
-                f"the output exceeds {MAX_OUTPUT_BYTES:,} bytes; upload it with unibus blob put", retry=False
-            )
+            advice = "pipe it into unibus blob put ROOM - --name NAME"
+            raise JobError(f"the output exceeds {MAX_OUTPUT_BYTES:,} bytes; {advice}", retry=False)
         if not self._closed.is_set():
             self._note("the command has ended, and left a process running in the background")
         return bytes(self._output)

@@ -30,9 +30,8 @@ def _read_card(card: str) -> str:
     try:
         text = sys.stdin.read(8192) if card == "-" else Path(card).read_text()[:8192]
     except (OSError, UnicodeDecodeError) as error:
-        raise InvalidInputError(
-            f"{card!r} is neither a card nor a readable card file: ask the new user to run identity show --card"
-        ) from error
+        advice = "ask the new user to run unibus identity show --card"
+        raise InvalidInputError(f"{card!r} is neither a card nor a readable card file: {advice}") from error
     return text.strip()
 
 

@@ -8,6 +8,7 @@ import pytest
 
 import unibus
 from tests.integration.cli.devices.conftest import MachineFactory
+from tests.support.advice import follow
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.cli_devices import active_devices, fail, history, on_terminal, succeed, waiting
 from tests.support.pki import LocalCA
@@ -135,8 +136,11 @@ def test_only_admin_recovers_with_a_private_ca(tmp_path: Path) -> None:
         old.run_ok(*url, *ca, "init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
         old.run_ok("room", "create", "ops")
         old.run_ok("send", "ops", "before")
+        old.run_ok("user", "add", "bob", unibus.profiles.new_identity(tmp_path / "bob.nk").card())
+        follow(old, old.run("recovery", "new").err, "user role", HANDLE="bob")
         created = succeed(old, "recovery", "new", "--file", "code")
-        assert ("You are the only admin" in created.err, url[1] in created.out) == (True, True)
+        assert ("You are the only admin" in created.err, url[1] in created.out) == (False, True)
+        old.run_ok("user", "role", "bob", "member", *FROM_FILE)
         code = create_code(old)
         old.run_ok("device", "add", "spare", "--file", "spare.nk")
         old.run_ok("--identity", "spare.nk", "device", "revoke", "first")

@@ -10,6 +10,7 @@ import pytest
 
 import unibus
 from tests.integration.cli.devices.conftest import Machine, MachineFactory
+from tests.support.advice import follow
 from tests.support.cli_devices import fail, on_terminal, succeed
 from tests.support.internals import state_of
 
@@ -72,6 +73,28 @@ def test_commands_undo_a_go_between_and_retention(machine: MachineFactory) -> No
         succeed(ada, *shlex.split(command)[1:])
     act(check, ada, carl, eve, identity="desktop.nk")
     assert "undo:" not in succeed(ada, *DESKTOP, "device", "revoke", "laptop").out
+
+
+def test_commands_undo_a_promotion_and_a_new_room(machine: MachineFactory) -> None:
+    ada, eve = machine("admin"), machine("member")
+
+    async def prepare(first: unibus.Client) -> None:
+        for name in ("desktop", "laptop"):
+            await first.devices.add(name, unibus.profiles.new_identity(ada.home / f"{name}.nk"))
+
+    async def steal(thief: unibus.Client) -> None:
+        await thief.admin.set_role(eve.handle, "admin")
+        await (await thief.create_room("trap")).add(eve.handle)
+
+    async def check(client: unibus.Client) -> None:
+        assert (client.find_user(eve.handle).role, await client.rooms()) == ("member", [])
+
+    act(prepare, ada)
+    act(steal, ada, identity="laptop.nk")
+    output = succeed(ada, *DESKTOP, "device", "revoke", "laptop").out
+    for command in ("user role", "room remove", "room archive", "room leave"):
+        follow(ada, output, command)
+    act(check, ada, identity="desktop.nk")
 
 
 def test_recovered_machine_finds_the_swapped_room(machine: MachineFactory) -> None:

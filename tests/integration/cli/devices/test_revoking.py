@@ -5,6 +5,7 @@ import re
 import pytest
 
 from tests.integration.cli.devices.conftest import MachineFactory
+from tests.support.advice import follow
 from tests.support.cli import CliUser
 from tests.support.cli_devices import active_devices, fail, history, on_terminal, succeed
 
@@ -18,13 +19,13 @@ def add_devices(user: CliUser, *names: str) -> None:
 
 @pytest.mark.system
 def test_stolen_device_is_cut_off_and_its_changes_are_listed(root: CliUser, machine: MachineFactory) -> None:
-    ada, friend = machine("admin"), machine("member")
+    ada, friend, accomplice = machine("admin"), machine("member"), machine()
     ada.run_ok("room", "create", "ops")
     ada.run_ok("room", "add", "ops", friend.handle)
     ada.run_ok("send", "ops", "before")
     add_devices(ada, "desktop")
     succeed(ada, *DESKTOP, "whoami")
-    succeed(machine(), "join", ada.run_json("user", "invite", "--handle", "accomplice")[0]["token"])
+    succeed(accomplice, "join", ada.run_json("user", "invite", "--handle", "accomplice")[0]["token"])
     succeed(ada, "recovery", "new", "--file", "code")
     add_devices(ada, "spare")
     assert "the device 'spare' was added to your user by 'first'" in succeed(ada, *DESKTOP, "whoami").err
@@ -40,9 +41,9 @@ def test_stolen_device_is_cut_off_and_its_changes_are_listed(root: CliUser, mach
     assert output.startswith("revoked first, spare\n")
     assert "ops   rotated" in output
     assert f"{ada.handle}/first added {friend.handle} as member" in output
-    assert "undo: unibus --identity desktop.nk user revoke accomplice" in output
+    follow(ada, output, "user revoke accomplice")
+    assert "revoked" in fail(accomplice, "whoami")
     assert re.search(r"a revoked device created your recovery code, dated 20\d\d-", output)
-    assert f"an admin must run `unibus user revoke {ada.handle}`" in output
 
     friend.run_ok("send", "ops", "after")
     (ada.home / "desktop.nk").replace(ada.identity)  # as for a bot, which keeps its state file
@@ -54,6 +55,8 @@ def test_stolen_device_is_cut_off_and_its_changes_are_listed(root: CliUser, mach
     assert re.search(
         rf"{ada.handle}/desktop +device.revoke {ada.handle}/(first,spare|spare,first) ", root.run_ok("audit")
     )
+    follow(root, output.partition("an admin must")[2], "user revoke")
+    assert "revoked" in fail(ada, "whoami")
 
 
 def test_backup_user_is_left_with_no_useless_secret(machine: MachineFactory) -> None:
@@ -71,6 +74,8 @@ def test_script_never_drops_an_unnamed_device(machine: MachineFactory) -> None:
     (result,) = succeed(ada, *DESKTOP, "--json", "device", "revoke", "first", "--keep", "phone").json
     assert (result["revoked"], result["suspect_recovery_code"]) == (["first"], None)
     assert ada.run_json(*DESKTOP, "device", "revoke", "first") == [result]
+    follow(ada, ada.run_ok(*DESKTOP, "device", "revoke", "first"), "device revoke")
+    assert active_devices(ada, *DESKTOP) == ["desktop"]
 
 
 @pytest.mark.system

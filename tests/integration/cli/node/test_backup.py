@@ -15,8 +15,10 @@ import pytest
 
 from tests.integration.cli.conftest import UserFactory
 from tests.integration.client.fake_control_plane import serve_control_plane
+from tests.support.advice import follow
 from tests.support.builders import identity, with_flipped_bit
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser
+from tests.support.daemon import run_until_exit
 from tests.support.world import world_with_history
 from unibus.client._config.identity_file import save_identity
 from unibus.model.records import DIRECTORY
@@ -58,7 +60,8 @@ def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
     assert backup["bytes"] == (ada.home / "bus.backup").stat().st_size > 2**20
     assert (ada.home / "bus.backup").stat().st_mode & 0o777 == 0o600
     assert "already" in ada.run_error("backup", "bus.backup")
-    output = ada.run_ok("restore", "bus.backup", "--data-dir", "again").splitlines()
+    _, error = asyncio.run(run_until_exit(ada.home / "again", "--import", str(ada.home / "bus.backup")))
+    output = follow(ada, error, "restore", FILE="bus.backup", DIR="again").splitlines()
     assert output[0] == f"restored bus {backup['bus']}"
     assert "by ada" in output[1]
     assert "unibus-membershipd --data-dir again" in output[-1]

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.advice import advised
 from tests.support.cli import COMMAND_TIMEOUT, CliUser
 from unibus.testing import TemporaryBus
 
@@ -77,6 +78,8 @@ def test_work_show_and_retry(ada: CliUser, room: str) -> None:
     *sent, greeting, fixed = ada.run_json("tail", room, "--no-follow")
     assert (len(sent), fixed["text"], fixed["reply_to"]) == (5, "fixed", sent[0]["id"])
     assert greeting["text"] == f"hello from ada, {sent[-1]['id']}"
+    upload = advised(jobs[1]["error"], "blob put", ROOM=room, NAME="flood")
+    assert ada.run_ok(*upload, stdin=bytes(1_000_001)).startswith("stored flood")
 
 
 def test_attachment_is_a_temporary_file(

@@ -10,11 +10,14 @@ import nats
 import nkeys  # type: ignore[import-untyped]  # it ships no type hints
 import pytest
 
+from tests.support.advice import follow
 from tests.support.broker.harness import BUS, Member, login_of, try_login
 from tests.support.builders import DirectoryBuilder, identity, user
+from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
+from tests.support.node_options import StartDaemon
 from unibus._errors import MalformedRecordError
-from unibus.client._config.identity_file import new_identity
+from unibus.client._config.identity_file import new_identity, save_identity
 from unibus.crypto.encoding import b64u, dump_json, unb64u
 from unibus.crypto.nkeys import encode_seed
 from unibus.errors import UnknownUserError
@@ -83,3 +86,16 @@ async def test_a_login_for_another_bus_cannot_be_relayed(node: tuple[Node, BusEn
     assert await try_login(port, login_of(member)) == "PONG"
     assert "Authorization" in await try_login(port, login_of(foreign_member))
     assert "Authorization" in await try_login(port, login_of(foreign_member, auth_token=member.login.token()))
+
+
+async def test_log_leads_a_stock_client_to_its_credentials(start_daemon: StartDaemon, tmp_path: Path) -> None:
+    daemon = await start_daemon()
+    await BusEndpoint(daemon.url, daemon.data_dir).bootstrap()
+    ada = CliUser(tmp_path / "ada", daemon.url)
+    save_identity(ADA, ada.identity)
+    assert "Authorization" in await try_login(daemon.nats_port, lambda _nonce: {})
+    reason = str((await daemon.wait_for_log("login rejected"))["reason"])
+    login = json.loads((await asyncio.to_thread(follow, ada, reason, "identity nats-seed")).splitlines()[0])
+    url = f"nats://127.0.0.1:{daemon.nats_port}"
+    client = await nats.connect(url, nkeys_seed_str=login["seed"], token=login["token"], allow_reconnect=False)
+    await client.close()

@@ -2,13 +2,18 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 
 from tests.integration.e2e.attacks.poisoning import poison_key
+from tests.support.advice import follow
+from tests.support.builders import identity
+from tests.support.cli import CliUser
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from unibus import Client, Room
 from unibus._errors import SealedKeyInvalidError
+from unibus.client._config.identity_file import save_identity
 
 
 @pytest.fixture
@@ -45,14 +50,16 @@ async def test_attacker_is_identified_and_can_be_removed(members: tuple[Room, Cl
 
 
 async def test_rotation_recovers_from_a_poisoned_key(
-    members: tuple[Room, Client, Client],
+    members: tuple[Room, Client, Client], endpoint: BusEndpoint, tmp_path: Path
 ) -> None:
     room, bob, mallory = members
     await poison_key(mallory, await mallory.room("ops"))
     bob_room = await bob.room("ops")
-    with pytest.raises(SealedKeyInvalidError, match=r"mallory sealed an invalid key.*`unibus room rotate"):
+    with pytest.raises(SealedKeyInvalidError, match="mallory sealed an invalid key") as raised:
         await bob_room.send("not under this key")
-    await bob_room.rotate()
+    machine = CliUser(tmp_path / "bob", endpoint.url)
+    save_identity(identity("bob"), machine.identity)
+    await asyncio.to_thread(follow, machine, raised.value.message, "room rotate")
     await bob_room.send("under another")
     async with tail(room) as ada_reader:
         assert await ada_reader.wait_for(1) == ["under another"]

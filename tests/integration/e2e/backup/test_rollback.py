@@ -14,6 +14,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from tests.support.advice import follow
 from tests.support.builders import identity, user
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.clients import TIMEOUT, tail
@@ -336,20 +337,32 @@ async def test_restored_rooms_are_rotated_unless_a_removed_user_would_get_the_ke
         ]
 
 
-async def test_a_revoked_device_that_a_restore_brought_back_is_listed(bus: Scenario) -> None:
+async def test_listed_commands_take_back_the_access_that_a_restore_returned(bus: Scenario) -> None:
+    await add_users(bus.ada, "dan")
+    await bus.ada.admin.set_role("eve", "admin")
     await bus.ada.devices.add("stolen", identity("ada's stolen laptop"))
     await bus.ada.admin.backup(bus.directory / "backup")
     await bus.ada.devices.revoke("stolen")
+    await bus.ada.admin.revoke_user("dan")
+    await bus.ada.admin.set_role("eve", "member")
     await asyncio.to_thread(bus.app.run_ok, "room", "list")  # another user learns of the revocation
     await bus.restore_backup()
 
     result = await asyncio.to_thread(bus.app.run, "rollback", "accept")
-    (row,) = result.out.split("REGAINED ACCESS")[1].splitlines()[1:]  # not the first devices, which are still revoked
-    assert row.endswith("unibus device revoke stolen  # as ada")
+    rows = result.out.split("REGAINED ACCESS")[1]
+    assert len(rows.splitlines()[1:]) == 3  # not the first devices, which are still revoked
+    assert "unibus device revoke stolen  # as ada" in rows
 
     logs = await accept_rollback(agree, bus.profile("ada"))
-    assert [(item.user_id, item.device_name) for log in logs for item in log.undone] == [(user("ada"), "stolen")]
-    assert (await bus.ada.devices.revoke("stolen")).complete
+    assert (user("ada"), "stolen") in [(item.user_id, item.device_name) for log in logs for item in log.undone]
+    ada = CliUser(bus.directory, bus.node.bus.url)
+    for command in ("device revoke", "user revoke", "user role"):
+        await asyncio.to_thread(follow, ada, rows, command, "--identity", "ada.nk")
+    assert {entry.handle: entry.role for entry in await bus.ada.users()} == {
+        "ada": "admin",
+        "app": "member",
+        "eve": "member",
+    }
     await bus.ops.send("without the thief")
     assert [message.text for message in await bus.ops.history()] == ["without the thief"]
     with pytest.raises(UnknownUserError):

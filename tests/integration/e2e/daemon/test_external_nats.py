@@ -11,6 +11,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from tests.support.advice import follow
 from tests.support.builders import identity
 from tests.support.cli import CliUser
 from tests.support.clients import TIMEOUT, BusEndpoint, nats_url, tail
@@ -170,13 +171,16 @@ async def test_messages_survive_a_daemon_crash(data_dir: Path, external: NatsSer
             assert await bob_reader.wait_for(1) == ["kept"]
 
 
-async def test_unconfigured_server_fails_startup(tmp_path: Path, data_dir: Path) -> None:
+async def test_unconfigured_server_is_configured_as_advised(tmp_path: Path, data_dir: Path) -> None:
     home = tmp_path / "operator"
     async with nats_server(home, configuration(home, "")) as server:
         status, stderr = await run_until_exit(data_dir, "--nats-url", server.url, **DEFAULT_BIND)
     assert status == 1
     assert "Traceback" not in stderr
-    assert "does not require authentication: include the output of `unibus nats-config`" in stderr.splitlines()[-1]
+    assert "does not require authentication" in stderr.splitlines()[-1]
+    block = await asyncio.to_thread(follow, CliUser(home), stderr, "nats-config", DIR=str(data_dir))
+    async with nats_server(home, configuration(home, block)) as server, run_daemon(data_dir, server.url):
+        pass
 
 
 @pytest.mark.slow

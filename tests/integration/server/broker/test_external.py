@@ -210,7 +210,7 @@ async def test_misconfigured_server_is_rejected(
 @pytest.mark.parametrize(
     ("configuration", "message"),
     [
-        (jetstream_config, "does not require authentication: include the output of `unibus nats-config`"),
+        (jetstream_config, "does not require authentication"),
         (lambda home: valid_config(home, OTHER_KEYS), "the daemon cannot log in"),
     ],
 )

@@ -138,7 +138,7 @@ def apply_options(options: Mapping[str, str], base: Notification) -> Notificatio
         if options.get(name, "").lower() not in {"", "0", "no", "false"}:
             raise InvalidInputError(f"ntfy's {name} option is not supported: {alternative}")
     if not is_true(options.get("cache") or "yes"):
-        raise InvalidInputError("cache: no is not supported, because every message is stored: use unibus signal")
+        raise InvalidInputError("cache: no is not supported, as every message is stored: use unibus signal ROOM TEXT")
     title, click = options.get("title"), options.get("click")
     return replace(
         base,

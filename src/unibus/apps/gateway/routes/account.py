@@ -10,7 +10,7 @@ from unibus.errors import NotFoundError
 
 _COUNTERS = ("messages", "emails", "calls", "reservations", "attachment_total_size")
 _ALTERNATIVES = {
-    r"/v1/(account|users|tiers).*|/(application|client|user|current)(/.*)?": "manage access with unibus gateway token",
+    r"/v1/(account|users|tiers).*|/(application|client|user|current)(/.*)?": "see unibus gateway token --help",
     r"/v1/webpush": "for Web Push, pair a browser with unibus ui",
     r"/v1/.*|/(metrics|version|health)": "use GET /v1/health for the gateway, and unibus health for the bus",
     r"/_matrix/.*": "use another Matrix push gateway",

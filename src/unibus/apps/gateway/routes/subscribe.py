@@ -193,7 +193,7 @@ class SubscribeRoutes:
             return web.Response(body=page[0].data, content_type="text/plain", charset="utf-8", headers=_FILE_HEADERS)
         blob = await self._bus.call(room.blob(name))
         if blob.size > self._max_file_bytes:
-            raise TooLargeError("the file exceeds the gateway's --max-upload: download it with unibus blob get")
+            raise TooLargeError(f"the file exceeds the gateway's --max-upload: run unibus blob get {room.id} {blob.id}")
         headers = _FILE_HEADERS | {
             "Content-Type": events.describe_file(blob, request.url)["type"],
             "Content-Disposition": f"attachment; filename*=UTF-8''{quote(blob.name)}",

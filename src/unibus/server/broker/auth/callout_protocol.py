@@ -147,7 +147,7 @@ def authenticate(attempt: LoginAttempt, bus: str) -> DeviceId:
     if attempt.transport not in {"Client/nats", "Client/websocket"}:
         raise SignatureInvalidError("only NATS clients may connect, over TCP or a WebSocket")
     if not attempt.nkey or not attempt.certificate or not attempt.signature or not attempt.nonce:
-        raise SignatureMissingError("connect with the seed and the token from `unibus identity nats-seed`")
+        raise SignatureMissingError("connect with the seed and the token from `unibus identity nats-seed --json`")
     if not verify(attempt.nkey, attempt.nonce.encode(), _decode_signature(attempt.signature)):
         raise SignatureInvalidError("invalid signature over the server nonce")
     return verify_certificate(attempt.certificate, attempt.nkey, bus)

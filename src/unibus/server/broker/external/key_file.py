@@ -15,7 +15,7 @@ from nacl.public import PrivateKey
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from unibus._errors import describe_os_error
-from unibus._util.files import sync, write_new
+from unibus._util.files import shell_quote, sync, write_new
 from unibus._util.permissions import find_secret_problem, inspect_access
 from unibus.crypto.nkeys import SigningKey, decode_seed, encode_seed
 from unibus.errors import InvalidInputError, KeyStoreError
@@ -65,7 +65,7 @@ def load_or_create_keys(data_dir: Path, random: Callable[[int], bytes]) -> Broke
         # Suppress the cause, which would reveal the file's content.
         raise KeyStoreError(
             f"{path} is not a valid key file: restore it, or move it away and reconfigure the server "
-            "with the output of `unibus nats-config`"
+            f"with the output of `unibus nats-config --data-dir {shell_quote(data_dir)}`"
         ) from None
 
 

@@ -16,7 +16,7 @@ from unibus.server.broker.process.binary import MIN_VERSION
 from unibus.server.broker.process.config import AUTH_TIMEOUT, EXPORTED_SUBJECTS, MAX_CONTROL_LINE, MEMBER_ACCOUNT
 from unibus.server.broker.system_connections import SystemConnections
 
-CONFIG_HINT = ": include the output of `unibus nats-config` for this data directory in its configuration"
+CONFIG_HINT = ": configure it with the output of `unibus nats-config --data-dir DIR` for this node's directory"
 
 
 class PreflightError(Exception):

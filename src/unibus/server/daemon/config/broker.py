@@ -62,7 +62,7 @@ def parse_url(text: str, ca: Path | None) -> NatsUrl:
     if url.scheme not in {"nats", "tls"} or not url.hostname or url.path.strip("/") or url.query or url.fragment:
         raise StartupError("--nats-url must be tls://HOST:PORT, or nats://HOST:PORT on loopback")
     if url.username is not None or url.password is not None:
-        raise StartupError("--nats-url must not contain credentials: the daemon uses keys, see `unibus nats-config`")
+        raise StartupError("--nats-url must not contain credentials: the daemon uses keys, see `unibus nats-config -h`")
     address = NatsUrl(url.hostname, port or _DEFAULT_PORT, url.scheme == "tls", ca)
     if not address.secure and not address.is_local:
         raise StartupError(f"a remote --nats-url requires TLS: use tls://{address.host}:{address.port}")

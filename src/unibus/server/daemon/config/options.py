@@ -192,7 +192,7 @@ def _check_store_flags(flags: Flags, store: str) -> None:
     if flags.nats_blob_percent != BLOB_PERCENT and store != "kv":
         raise StartupError("--nats-blob-percent requires --store kv: limit a SQLite node with --blob-quota-total")
     if flags.import_ is not None and store != "kv":
-        raise StartupError("--import requires --store kv: restore a SQLite node with `unibus restore`")
+        raise StartupError("--import requires --store kv: for a SQLite node, run `unibus restore FILE --data-dir DIR`")
     if flags.import_sha256 is not None and flags.import_ is None:
         raise StartupError("--import-sha256 requires --import")
     if flags.decrypt_with is not None and flags.import_ is None:

@@ -120,7 +120,7 @@ async def test_link_token_needs_its_own_form_and_an_answer(
 ) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     token = (await call(http, "devices/invite", name="tablet"))["token"]
-    invite = await call(http, "invites", role="member", ttl=60)
+    invite = (await call(http, "invites", role="member", ttl=60))["token"]
     async with open_ui(account := Account.load(None, {}), "setup") as new:
         assert "a link token, not an invite" in await fail(new, "setup/join", invite=token, handle="")
         assert "not a link token" in await fail(new, "setup/link", token=invite, created_by_me=True)

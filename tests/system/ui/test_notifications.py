@@ -1,6 +1,7 @@
 """Desktop notifications, mentions and direct messages."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -96,29 +97,56 @@ async def set_level(page: Page, level: str) -> None:
     await visit(page, "general")
 
 
-async def test_bursts_are_merged_and_bury_nothing(team: Team, open_page: OpenPage) -> None:
+async def test_notifications_lead_to_their_message(team: Team, open_page: OpenPage) -> None:
     page = await record_notifications(await open_page(team.ada))
-    await team.ops.send("lunch?")
-    await wait_notification(page, "bob in ops")
-    await team.ops.send("disk full", headers=URGENT)
+    await asyncio.gather(*(team.ops.send(f"line {number}") for number in range(60)))
+    await team.ops.send("disk full", headers=URGENT | {"click": "http://127.0.0.1:8/graph"})
     await team.ops.send("backup done", headers={"priority": "2"})
-    for number in range(7):
-        await team.ops.send(f"line {number}\nada: forged")
-    chat = await wait_notification(page, "8 messages in ops")
-    assert chat["body"].splitlines() == [f"bob: line {number} ada: forged" for number in (6, 5, 4, 3)]
+    await team.ops.send("lunch?")
+    chat = await wait_notification(page, "61 messages in ops")
     assert (chat["silent"], chat["requireInteraction"]) == (False, False)
     urgent = await wait_notification(page, "Urgent: bob in ops")
-    assert urgent == {"body": "disk full", "silent": False, "requireInteraction": True}
+    assert (urgent["silent"], urgent["requireInteraction"]) == (False, True)
     low = await wait_notification(page, "bob in ops")
     assert low == {"body": "backup done", "silent": True, "requireInteraction": False}
 
-    await click_notification(page, "8 messages in ops")
-    await expect(page.locator(".bar h1")).to_have_text("ops")
+    await click_notification(page, "Urgent: bob in ops")
+    await expect(page.locator(".message.revealed")).to_contain_text("disk full")
+    await expect(page.get_by_role("link", name="Open 127.0.0.1:8")).to_be_in_viewport()
+    assert await page.locator(".message:not(.continued)", has_text="backup done").count() == 1
+    await check_variants(page, "alert-link", "Open 127.0.0.1:8")
+    await press(page, "Mark as read")
     await expect(page).to_have_title("unibus")
-    await team.ops.send("in the open room")
-    await team.ops.send("still full", headers=URGENT)
-    await wait_notification(page, "2 urgent alerts in ops")
-    assert await list_titles(page) == {"2 urgent alerts in ops"}
+    await team.general.send("later", headers=URGENT)
+    await wait_notification(page, "Urgent: bob in general")
+    assert await list_titles(page) == {"Urgent: bob in general"}
+
+
+async def test_a_mention_is_read_only_if_someone_is_there(
+    team: Team, open_page: OpenPage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("unibus.apps.ui.routes.rooms.WATCH_SECONDS", 3600)
+    page = await record_notifications(await open_page(team.ada))
+    flag = page.get_by_role("link", name="general").locator(".important")
+    await team.general.send("chat")
+    await team.general.send("@ada, are you there?")
+    await expect(flag).to_be_visible()
+    await team.ops.send("elsewhere")
+    await wait_notification(page, "bob in ops")
+    await expect(page).to_have_title("(2) unibus")  # the chat before the mention is read
+    assert await list_titles(page) == {"bob in ops"}
+
+    monkeypatch.setattr("unibus.apps.ui.routes.rooms.WATCH_SECONDS", 0)
+    await page.clock.set_system_time(time.time() + 10)
+    async with page.expect_response("**/visit"):
+        await page.mouse.move(600, 300)
+    await expect(flag).to_have_count(0)
+    await page.clock.set_system_time(time.time() + 45)  # the user has left
+    await team.general.send("anyone?")
+    await team.general.send("fire", headers=URGENT)
+    await wait_notification(page, "Urgent: bob in general")
+    await expect(page).to_have_title("(3) unibus")
+    await expect(flag).to_be_visible()
 
 
 async def test_own_alerts_notify_and_own_chat_does_not(team: Team, node: RestartableNode, open_page: OpenPage) -> None:
@@ -140,29 +168,6 @@ async def test_own_alerts_notify_and_own_chat_does_not(team: Team, node: Restart
     await visit(page, "ops")
     await expect(page.locator(".divider.new + .message")).to_contain_text("Backup done")
     await expect(page).to_have_title("unibus")
-
-
-async def test_only_a_safe_link_is_opened(team: Team, open_page: OpenPage) -> None:
-    page = await record_notifications(await open_page(team.ada))
-    origin = await page.evaluate("location.origin")
-    for link in ("javascript:alert(1)", "file:///etc/passwd", "http://bank.example@127.0.0.1:1/", f"{origin}/#token=x"):
-        await visit(page, "general")
-        await team.ops.send("down", headers=URGENT | {"click": link})
-        assert (await wait_notification(page, "Urgent: bob in ops"))["body"] == "down"
-        await click_notification(page, "Urgent: bob in ops")
-        await expect(page.locator(".bar h1")).to_have_text("ops")
-    assert page.context.pages == [page]
-
-    await page.context.route("http://127.0.0.1:8/*", lambda route: route.fulfill(body="dashboard"))
-    await team.ops.send("down", headers=URGENT | {"click": "http://127.0.0.1:8/graph"})
-    assert (await wait_notification(page, "Urgent: bob in ops"))["body"] == "Opens 127.0.0.1:8\ndown"
-    async with page.context.expect_page() as opened:
-        await click_notification(page, "Urgent: bob in ops")
-    dashboard = await opened.value
-    await see(dashboard, "dashboard")
-    assert await dashboard.evaluate("[location.pathname, opener, document.referrer]") == ["/graph", None, ""]
-    await expect(page.get_by_role("link", name="Open 127.0.0.1:8")).to_have_attribute("href", dashboard.url)
-    await check_variants(page, "alert-link", "Open 127.0.0.1:8")
 
 
 async def test_levels_apply_and_persist(team: Team, open_page: OpenPage) -> None:
@@ -219,8 +224,11 @@ async def test_direct_messages(team: Team, open_page: OpenPage) -> None:
     section = page.get_by_role("region", name="Direct messages")
     direct = await team.bob.direct("ada")
     await wait_notification(page, "bob wants to message you")
-    await page.get_by_role("button", name="from bob").click()
-    await submit(page, "Answer")
+    await expect(page).to_have_title("(1) unibus")
+    await section.get_by_role("link", name="Request").click()
+    await check_variants(page, "message-request", "bob wants to message you")
+    await press(page, "Accept")
+    await expect(composer(page)).to_be_visible()
     await expect(section.get_by_role("link")).to_have_text(["@bob"])
 
     await press(page, "New direct message")

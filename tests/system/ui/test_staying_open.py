@@ -40,6 +40,7 @@ async def test_tab_survives_a_restart_and_tells_an_impostor_nothing(
         page = await open_page(link)
         await see(page, "Connected")
     await check_screen(page, "stopped-in-room", "unibus ui has stopped")
+    await expect(page).to_have_title("Stopped · unibus")
     await say(page, "queued")
     await composer(page).fill("half written")
     stored = await page.evaluate("Object.values(localStorage)")
@@ -114,9 +115,14 @@ async def test_order_is_kept_through_failures(
     await node.kill()
     async with page.expect_response(lambda response: response.url.endswith("/messages") and response.status == 503):
         await composer(page).press("Enter")
+    await page.locator("[type=file]").set_input_files({"name": "a.txt", "mimeType": "text/plain", "buffer": b"a"})
+    await say(page, "file")
     await say(page, "B")
+    async with page.expect_event("dialog") as prompt:
+        await page.close(run_before_unload=True)
+    await (await prompt.value).dismiss()
     await node.start()
-    await expect(bodies(page)).to_have_text(["A", "B"])
+    await expect(bodies(page)).to_have_text(["A", "file", "B"])
 
     await page.route("**/messages", lambda route: route.fulfill(status=429, json={"message": "over quota"}), times=1)
     await say(page, "C")
@@ -124,4 +130,4 @@ async def test_order_is_kept_through_failures(
     await check_screen(page, "blocked", "Waiting for the message above")
     await page.reload()
     await press(page, "Retry")
-    await expect(bodies(page)).to_have_text(["A", "B", "C", "D"])
+    await expect(bodies(page)).to_have_text(["A", "file", "B", "C", "D"])

@@ -21,8 +21,9 @@ class Preferences(BaseModel):
     """The theme, the last room used, the compared fingerprints, and room settings.
 
     Attributes:
-        notify_after: By room, the end of the history that was already old when the room was first followed.
+        notify_after: By room, the end of its old history, or its last position when the level was set.
         notified: By outlet, and then by room and kind of message, the position up to which all were delivered.
+        invite_rooms: By open invite, the rooms to which its user will be added.
     """
 
     theme: Theme = "system"
@@ -31,6 +32,7 @@ class Preferences(BaseModel):
     notification_levels: dict[str, NotificationLevel] = {}
     notify_after: dict[str, Position] = {}
     notified: dict[str, dict[str, Position]] = {LOCAL_OUTLET: {}}
+    invite_rooms: dict[str, list[str]] = {}
     verified: set[str] = set()
 
     @classmethod

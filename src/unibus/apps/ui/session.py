@@ -10,7 +10,7 @@ from pathlib import Path
 
 from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
-from unibus._facade import directory_of
+from unibus._facade import directory_of, state_of
 from unibus._util.tasks import cancel_tasks
 from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
@@ -19,9 +19,9 @@ from unibus.apps.ui.notifications.notice import Notice, describe_device, describ
 from unibus.apps.ui.notifications.outlet import Outlet
 from unibus.apps.ui.preferences import LOCAL_OUTLET, Preferences
 from unibus.apps.ui.trust import Warnings
-from unibus.apps.ui.views.devices import device_view
+from unibus.apps.ui.views.devices import device_view, if_local
 from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, StateView
-from unibus.errors import NotFoundError, UnibusError, UnknownUserError
+from unibus.errors import NotFoundError, UnavailableError, UnibusError, UnknownUserError
 
 # In seconds.
 MIN_UPDATE_INTERVAL = 0.15
@@ -96,7 +96,8 @@ class Session:
             rooms = await client.rooms(on_missing=self.warnings.report, on_invalid=self.warnings.skip_newer_room)
             self._client, self._error = client, None
             self.follow(*rooms)
-            tasks = [asyncio.create_task(self._repeat(operation)) for operation in (self._follow_events, self._probe)]
+            operations = self._follow_events, self._probe, self._add_invited
+            tasks = [asyncio.create_task(self._repeat(operation)) for operation in operations]
             tasks.append(asyncio.create_task(self._save_preferences(path)))
             try:
                 # Unlike gather, this does not cancel the tasks itself: a second cancellation would abort the last save.
@@ -149,6 +150,24 @@ class Session:
                 await self._check_rollback()
         finally:
             await cancel_tasks(request)
+
+    async def _add_invited(self) -> None:
+        """Add those who have joined to the rooms that were chosen for their invites. `_probe` updates the directory."""
+        directory, pending = directory_of(self.client), self.preferences.invite_rooms
+        for invite in [directory.invites[key] for key in pending if key in directory.invites]:
+            rooms = pending[invite.invite]
+            while invite.used_by and rooms:
+                feed, handle = self.feeds.get(rooms[0]), directory.handle_of(invite.used_by)
+                try:
+                    if feed and invite.used_by not in state_of(feed.room).members(directory):
+                        await feed.room.add(invite.used_by)
+                except UnavailableError:
+                    raise
+                except UnibusError as error:
+                    self.warnings.add(f"{handle} was not added to a room", "Add them under Room details.", error)
+                rooms.pop(0)
+            if not rooms or invite.withdrawn:
+                del pending[invite.invite]
 
     async def _check_rollback(self) -> None:
         """Start again with the server's current rooms once a rollback is accepted."""
@@ -251,6 +270,7 @@ class Session:
             return state
         state.phase = "ready"
         directory, user = directory_of(self._client), self._client.user_id
+        url = self.account.profile.url if self.account.profile else ""
         return ReadyView(
             **dict(state),
             bus=self._client.id,
@@ -259,7 +279,8 @@ class Session:
                 admin=directory.is_admin(user),
                 has_recovery_code=directory.recovery_key(user) is not None,
                 only_admin=directory.is_admin(user) and not directory.has_other_admin(user),
-                url=self.account.profile.url if self.account.profile else "",
+                url=url,
+                local_url=if_local(url),
             ),
             last_room=self.preferences.last_room,
             directory=directory.head.sequence,

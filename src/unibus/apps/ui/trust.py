@@ -50,12 +50,12 @@ class Warnings:
         """Add a warning if `error` means that the server or a sender cannot be trusted, or that an upgrade is due."""
         if isinstance(error, errors.RollbackError):  # one cause, however many rooms it affects
             self.rolled_back = True
-            self._add(_ROLLBACK_TITLE, _ROLLBACK_ADVICE, error)
+            self.add(_ROLLBACK_TITLE, _ROLLBACK_ADVICE, error)
             return
         for kinds, title, advice in _ADVICE:
             if isinstance(error, kinds):
                 whole_bus = not room or isinstance(error, errors.BusRestoredError)
-                self._add(title if whole_bus else f"{title} in {room}", advice, error)
+                self.add(title if whole_bus else f"{title} in {room}", advice, error)
                 return
 
     def skip_newer_room(self, room_id: str, error: errors.UnibusError) -> None:
@@ -64,7 +64,8 @@ class Warnings:
             raise error
         self.report(error, str(error.extra.get("name", room_id)))
 
-    def _add(self, title: str, advice: str, error: errors.UnibusError) -> None:
+    def add(self, title: str, advice: str, error: errors.UnibusError) -> None:
+        """Add a warning, in place of one with the same title."""
         self.active[title] = WarningView(id=title, title=title, advice=advice, detail=error.message)
 
     def end_rollback(self) -> None:

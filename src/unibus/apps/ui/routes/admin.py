@@ -6,6 +6,7 @@ from unibus import Role
 from unibus._facade import DeviceId, directory_of
 from unibus.admin import Revocation
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
+from unibus.apps.ui.views.devices import DeviceTokenView, device_token_view
 from unibus.apps.ui.views.operations import AuditEntryView, AuditView, NodeView, RoomStorageView
 from unibus.apps.ui.views.people import InviteView, UserView, invite_view, user_views
 from unibus.apps.ui.views.rooms import retention_view
@@ -51,14 +52,17 @@ class _NewInvite(_AdminChange):
     ttl: int
     handle: str | None = None
     url: str | None = None
+    rooms: list[str] = []
 
 
 @routes.post("/api/invites")
-async def _create_invite(call: Call, params: _NewInvite) -> str:
+async def _create_invite(call: Call, params: _NewInvite) -> DeviceTokenView:
     token = await call.client.admin.invite_user(
         params.role, ttl=params.ttl, handle=params.handle, url=params.url, recovery_code=params.recovery_code
     )
-    return token.text
+    if params.rooms:
+        call.session.preferences.invite_rooms[token.id] = params.rooms
+    return device_token_view(token)
 
 
 @routes.post("/api/invites/{invite}/withdraw")

@@ -20,3 +20,4 @@ class _Level(Params):
 @routes.post("/api/rooms/{room}/notifications/set_level")
 async def _set_level(call: Call, params: _Level) -> None:
     call.session.preferences.notification_levels[call.room.id] = params.level
+    call.session.preferences.notify_after[call.room.id] = call.feed.last  # what was silenced stays so

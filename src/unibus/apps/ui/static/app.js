@@ -8,6 +8,7 @@ import { Empty, Header, html, Icon, useWindowEvent } from "./components.js";
 import { useServerState } from "./connection.js";
 import { DeviceNotice, RevokedDevicesProvider } from "./devices/notices.js";
 import { capitalize } from "./format.js";
+import { Invitation } from "./invitation.js";
 import { useNotifications } from "./notifications/notifier.js";
 import { createRoom } from "./room.js";
 import { openSwitcher, PAGES, Sidebar } from "./sidebar.js";
@@ -45,7 +46,8 @@ function Workspace({ state }) {
   const [path, setPath] = useState(location.hash.slice(2));
   const [route, position, id] = path.split("/");
   const index = rooms.findIndex((room) => room.id === route);
-  const View = index >= 0 ? Chat : (PAGES[route]?.view ?? NoRoom);
+  const invitation = !rooms[index]?.role && state.invitations.find((item) => item.id === route);
+  const View = invitation ? Invitation : index >= 0 ? Chat : (PAGES[route]?.view ?? NoRoom);
   const main = useRef();
   const online = !state.error && !state.stopped;
   useWindowEvent("hashchange", () => setPath(location.hash.slice(2)));
@@ -68,7 +70,8 @@ function Workspace({ state }) {
       <${Sidebar} state=${state} route=${route} online=${online} />
       <main tabindex="-1" ref=${main}>
         <${RevokedDevicesProvider} state=${state}>
-          <${View} key=${route} state=${state} room=${rooms[index]} target=${id && { id, position }} />
+          <${View} key=${route} state=${state} room=${rooms[index]} invitation=${invitation}
+            target=${id && { id, position }} />
         <//>
       </main>
     </div>`;

@@ -117,11 +117,11 @@ export function openDialog({ title, body, action, onDismiss, ...form }) {
 }
 
 /** A command to run on another machine. */
-export function Command({ label, command }) {
+export function Command({ label, command, rows = 5 }) {
   const [copied, setCopied] = useState(false);
   const copy = () => navigator.clipboard.writeText(command).then(() => setCopied(true));
   return html`
-    <textarea class="mono" aria-label=${label} autocomplete="off" readonly rows="5" value=${command} />
+    <textarea class="mono" aria-label=${label} autocomplete="off" readonly rows=${rows} value=${command} />
     <button type="button" onClick=${copy}><${Icon} icon=${copied ? "check" : "copy"} />${copied ? "Copied" : "Copy"}</button>`;
 }
 

@@ -12,10 +12,11 @@ class ImpostorError extends Error {}
 
 /** Move the link's token to localStorage, which, unlike a cookie, is private to this port. */
 function takeLinkToken() {
-  const token = new URLSearchParams(location.hash.slice(1)).get("token");
+  const fields = new URLSearchParams(location.hash.slice(1));
+  const token = fields.get("token");
   if (token) {
     localStorage.setItem("token", token);
-    history.replaceState(null, "", "/");
+    history.replaceState(null, "", fields.has("route") ? `/#${fields.get("route")}` : "/");
   }
   return token;
 }

@@ -72,11 +72,29 @@ const revoke = (user) =>
     },
   });
 
-const InviteCommand = ({ command }) => html`
-  <p>Send this privately: anyone who has it can join. It works once, and is not shown again.</p>
-  <${Command} label="Invite" command=${command} />`;
+const inviteText = (token) => `You are invited to unibus, our end-to-end encrypted chat.
+1. Install Python 3.11 or newer and pipx. Then, in the copy of unibus that I send you, run: pipx install .
+2. Run: unibus ui
+3. Paste this line as your invite:
+unibus join ${token}`;
 
-const invite = () =>
+const LocalAddress = ({ url, children }) =>
+  url && html`<p class="notice warn"><span class="address">${url}</span> works only on this machine. ${children}</p>`;
+
+const InviteText = ({ token, local_url, rooms }) => html`
+  <p>Send this privately: anyone who has it can join. It works once, and is not shown again.</p>
+  <${LocalAddress} url=${local_url}>For someone elsewhere, withdraw this invite and enter a server address.<//>
+  ${rooms.length > 0 && html`<p>After they join, this interface adds them to <b>${rooms.map((room) => room.label).join(", ")}</b>, as soon as it is running.</p>`}
+  <${Command} label="Invite" command=${inviteText(token)} rows="9" />`;
+
+const RoomChoices = ({ rooms }) => html`
+  <fieldset>
+    <legend>Add them to</legend>
+    ${rooms.map((room) => html`<label class="choice"><input type="checkbox" name=${room.id} /><bdi class="address">${room.label}</bdi></label>`)}
+  </fieldset>`;
+
+function invite({ me, rooms }) {
+  const owned = rooms.filter((room) => room.role === "owner" && !room.archived && !room.direct);
   openDialog({
     title: "Invite someone",
     submit: "Create invite",
@@ -84,21 +102,26 @@ const invite = () =>
     <${Field} label="Handle (optional)" name="handle" placeholder="They choose their own" />
     <${Select} label="Role" name="role" options=${INVITE_ROLES} />
     <${Select} label="Expires in" name="ttl" options=${{ 3600: "1 hour", 86400: "1 day", 604800: "7 days" }} />
-    <${Field} label="Server address (optional)" name="url" placeholder="https://bus.example:8470"
-      hint="Needed if they cannot reach the address that you use, such as 127.0.0.1." />`,
-    async action(values) {
-      const options = { ...values, handle: values.handle || null, url: values.url || null };
-      const token = await postWithRecoveryCode("invites", options);
-      openDialog({ title: "Invite created", body: html`<${InviteCommand} command="unibus join ${token}" />` });
+    ${owned.length > 0 && html`<${RoomChoices} rooms=${owned} />`}
+    <${Field} label="Server address (optional)" name="url" placeholder="https://bus.example:8470" />
+    <${LocalAddress} url=${me.local_url}>For someone elsewhere, enter an address that they can reach.<//>`,
+    async action({ handle, role, ttl, url, ...ticked }) {
+      const chosen = owned.filter((room) => ticked[room.id]);
+      if (role === "backup" && chosen.length) throw new Error("a backup user cannot be in a room");
+      const options = { handle: handle || null, role, ttl, url: url || null, rooms: chosen.map((room) => room.id) };
+      const created = await postWithRecoveryCode("invites", options);
+      openDialog({ title: "Invite created", body: html`<${InviteText} ...${created} rooms=${chosen} />` });
     },
   });
+}
 
 const withdraw = (entry) =>
   confirmDanger("Withdraw this invite?", "Nobody will be able to join with it.", "Withdraw", () =>
     post(`invites/${entry.invite}/withdraw`),
   );
 
-const InviteButton = () => html`<button onClick=${invite}><${Icon} icon="plus" />Invite someone</button>`;
+const InviteButton = ({ state }) =>
+  html`<button onClick=${() => invite(state)}><${Icon} icon="plus" />Invite someone</button>`;
 
 function Trust({ user }) {
   if (user.revoked) return html`<${Badge} tone="bad">Revoked<//>`;
@@ -132,7 +155,7 @@ const ExposedNotice = ({ handle }) => html`
 
 export const People = ({ state }) => html`
   <${Header} title="People" subtitle="Compare fingerprints to be sure who you are talking to">
-    ${state.me.admin && html`<${InviteButton} />`}
+    ${state.me.admin && html`<${InviteButton} state=${state} />`}
   <//>
   <div class="page">
     <${Loaded} resource=${useResource("users", `${state.directory} ${state.verified}`)}>${(users) => html`
@@ -163,5 +186,5 @@ const InviteList = (invites) =>
     : html`<${Empty} icon="ticket" title="No invites yet"><p>An invite is one line that a person or a bot pastes to join.</p><//>`;
 
 export const Invites = ({ state }) => html`
-  <${Header} title="Invites" subtitle="Each invite works once"><${InviteButton} /><//>
+  <${Header} title="Invites" subtitle="Each invite works once"><${InviteButton} state=${state} /><//>
   <div class="page"><${Loaded} resource=${useResource("invites", state.directory)}>${InviteList}<//></div>`;

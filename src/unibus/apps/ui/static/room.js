@@ -30,19 +30,6 @@ export const createRoom = () =>
     },
   });
 
-export const answerInvitation = ({ id, name, inviter, role }) =>
-  openDialog({
-    title: `Invitation from ${inviter}`,
-    submit: "Answer",
-    body: html`
-    <p><strong>${inviter}</strong> invites you to “<bdi>${name}</bdi>” as ${role}. Anyone can give a room any name, so accept only if you expect this from ${inviter}.</p>
-    <${Select} label="Your answer" name="answer" options=${{ accept: "Accept", decline: "Decline" }} />`,
-    async action({ answer }) {
-      await post(`invitations/${id}/${answer}`);
-      if (answer === "accept") location.hash = `/${id}`;
-    },
-  });
-
 const addMember = (room, candidates) =>
   openDialog({
     title: "Add a member",

@@ -5,7 +5,7 @@ import { startDirectMessage } from "./direct.js";
 import { formatUnread } from "./format.js";
 import { Audit, Cluster, Storage } from "./operations.js";
 import { Invites, People } from "./people.js";
-import { answerInvitation, createRoom } from "./room.js";
+import { createRoom } from "./room.js";
 import { openSettings } from "./settings.js";
 
 export const PAGES = {
@@ -59,10 +59,10 @@ function RoomLink({ room, route }) {
     <//>`;
 }
 
-const InvitationLink = ({ invitation }) => html`
-  <button class="link" onClick=${() => answerInvitation(invitation)}>
-    <${Icon} icon="ticket" /><span class="grow">${invitation.name}</span><small>from ${invitation.inviter}</small>
-  </button>`;
+const InvitationLink = ({ invitation: { id, name, direct, inviter }, route }) => html`
+  <${Link} to=${id} route=${route} title=${name} icon=${direct ? "user" : "ticket"} kind="unread">
+    <small>${direct ? "Request" : `from ${inviter}`}</small><${Count} count=${1} meaning="unread" />
+  <//>`;
 
 const Section = ({ title, children, links }) => html`
   <section aria-label=${title}>
@@ -73,8 +73,11 @@ const Section = ({ title, children, links }) => html`
 function RoomList({ rooms, invitations, route }) {
   const toLink = (room) => html`<${RoomLink} key=${room.id} room=${room} route=${route} />`;
   const shared = rooms.filter((room) => !room.direct).map(toLink);
-  const direct = rooms.filter((room) => room.direct).map(toLink);
-  const invited = invitations.map((item) => html`<${InvitationLink} key=${item.id} invitation=${item} />`);
+  const toRequest = (item) => html`<${InvitationLink} key=${item.id} invitation=${item} route=${route} />`;
+  const open = invitations.filter((item) => !rooms.some((room) => room.role && room.id === item.id));
+  const requests = open.filter((item) => item.direct).map(toRequest);
+  const direct = [requests, rooms.filter((room) => room.direct).map(toLink)];
+  const invited = open.filter((item) => !item.direct).map(toRequest);
   return html`
     <div class="rooms">
       <${Section} title="Rooms" links=${shared}>

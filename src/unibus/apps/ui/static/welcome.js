@@ -72,7 +72,7 @@ const Connecting = ({ error }) =>
 
 const Locked = () => html`
   <${Empty} icon="lock" title="This page is locked">
-    <p>Run <code>unibus ui</code> in a terminal to unlock it.</p>
+    <p>To unlock it, open unibus from your desktop’s menu, or run <code>unibus ui</code> in a terminal.</p>
   <//>`;
 
 const Impostor = () => html`

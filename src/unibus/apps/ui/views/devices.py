@@ -64,6 +64,9 @@ def device_token_view(token: InviteToken) -> DeviceTokenView:
     qr_code = None
     with suppress(segno.DataOverflowError):
         qr_code = segno.make_qr(token.text).svg_data_uri(light="white", omitsize=True)
-    url = read_token(token.text).url
-    local_url = url if all(map(is_local, parse_urls(url))) else None
-    return DeviceTokenView(token=token.text, qr_code=qr_code, local_url=local_url)
+    return DeviceTokenView(token=token.text, qr_code=qr_code, local_url=if_local(read_token(token.text).url))
+
+
+def if_local(url: str) -> str | None:
+    """Return the bus's address if it works only on this machine."""
+    return url if all(map(is_local, parse_urls(url))) else None

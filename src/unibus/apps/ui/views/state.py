@@ -76,6 +76,7 @@ class AccountView(View):
     has_recovery_code: bool
     only_admin: bool
     url: str
+    local_url: str | None
 
 
 class LinkingView(View):

@@ -26,8 +26,11 @@ let online = false;
 
 stashUnlocked.then(() => entries.push(...JSON.parse(getStashed("outbox") ?? "[]")));
 
-/** A room's texts are sent in order, and do not wait for its files. */
-const queueOf = (entry) => `${entry.file ? "files" : "texts"} ${entry.room}`;
+// Closing the tab would lose them.
+addEventListener("beforeunload", (event) => entries.some((entry) => !entry.position) && event.preventDefault());
+
+/** A room's texts and files are sent in order. */
+const queueOf = (entry) => `outbox ${entry.room}`;
 const firstInQueue = (entry) => entries.find((other) => !other.position && queueOf(other) === queueOf(entry));
 
 /** Return whether the entry, or one before it, needs the user's decision. */

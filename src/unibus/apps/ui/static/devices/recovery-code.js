@@ -11,16 +11,18 @@ export const RECOVERY_PURPOSE =
 const CodeField = ({ label = "Recovery code", name, hint }) => html`
   <${Field} label=${label} name=${name} hint=${hint} class="mono" autocapitalize="characters" required />`;
 
-const Code = ({ code }) => html`<${Groups} groups=${code.split("-")} />`;
+const Code = ({ code, url }) => html`
+  <${Groups} groups=${code.split("-")} />
+  <p>Also write down the bus’s address: <code class="address">${url}</code></p>`;
 
-const confirmCode = (code, current) =>
+const confirmCode = (code, url, current) =>
   openDialog({
     title: "Type the code from your copy",
     submit: "Activate the code",
     body: html`
     <${CodeField} name="retyped" hint="Case, spaces and dashes do not matter." />
     ${current && html`<p>Keep the old code until this has succeeded.</p>`}
-    <details><summary>Show the code again</summary><${Code} code=${code} /></details>`,
+    <details><summary>Show the code again</summary><${Code} code=${code} url=${url} /></details>`,
     action: ({ retyped }) => post("recovery-code/register", { code, retyped, current }),
   });
 
@@ -30,10 +32,9 @@ async function showNewCode(me, current) {
     title: "Write down your recovery code",
     submit: "I have written it down",
     body: html`
-    <${Code} code=${code} />
-    <p>Also write down the bus’s address: <code class="address">${me.url}</code></p>
+    <${Code} code=${code} url=${me.url} />
     <p>Keep the code away from your devices. It is stored nowhere, and works only after you have typed it back.</p>`,
-    action: () => confirmCode(code, current),
+    action: () => confirmCode(code, me.url, current),
   });
 }
 

@@ -1,0 +1,85 @@
+"""Shows the notices that no tab takes: https://specifications.freedesktop.org/notification-spec/latest/."""
+
+import asyncio
+import html
+import logging
+import time
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any
+
+from jeepney import DBusAddress, MatchRule, message_bus, new_method_call
+from jeepney.io.asyncio import DBusRouter, Proxy, open_dbus_router
+from jeepney.wrappers import unwrap_msg
+
+from unibus._util.tasks import wait_first
+from unibus.apps.notification import DEFAULT_PRIORITY, URGENT
+from unibus.apps.ui.notifications.notice import MAX_COUNT, Notice
+from unibus.apps.ui.session import Session
+
+# In seconds.
+TAB_TIMEOUT = 2.0
+RETRY_INTERVAL = 10.0
+CALL_TIMEOUT = 10.0
+LATE = 60.0
+_NAME = "org.freedesktop.Notifications"
+_SERVICE = DBusAddress("/org/freedesktop/Notifications", _NAME, _NAME)
+_log = logging.getLogger(__name__)
+
+
+async def notify_desktop(session: Session, open_route: Callable[[str], None]) -> None:
+    """Run until cancelled. Without a desktop, the notices wait for a tab or for a login."""
+    while True:
+        await session.local_outlet.next()
+        try:
+            async with open_dbus_router() as router:
+                desktop = _Desktop(router)
+                await wait_first(desktop.show_untaken(session), desktop.follow_clicks(open_route))
+        except Exception as error:  # noqa: BLE001 - a missing desktop raises anything from KeyError to EOFError
+            _log.debug("cannot notify the desktop: %r", error)
+        await asyncio.sleep(RETRY_INTERVAL)
+
+
+class _Desktop:
+    def __init__(self, router: DBusRouter) -> None:
+        self._router = router
+        self._shown: dict[str, tuple[int, Notice]] = {}  # by tag, with the service's number
+
+    async def _call(self, method: str, signature: str | None = None, *arguments: object) -> Any:
+        async with asyncio.timeout(CALL_TIMEOUT):
+            reply = await self._router.send_and_get_reply(new_method_call(_SERVICE, method, signature, arguments))
+        return unwrap_msg(reply)
+
+    async def show_untaken(self, session: Session) -> None:
+        outlet = session.local_outlet
+        while True:
+            session.tab_notified, waiting = False, outlet.peek()
+            await asyncio.sleep(TAB_TIMEOUT)
+            while waiting and not session.tab_notified and (due := outlet.peek()):
+                await self._show(due.notice)
+                outlet.acknowledge(due)
+            withdrawn = outlet.withdrawn()
+            for tag in [tag for tag, (_, notice) in self._shown.items() if notice.id in withdrawn]:
+                # Some services answer with an error if the user has closed it already.
+                await self._router.send(new_method_call(_SERVICE, "CloseNotification", "u", self._shown.pop(tag)[:1]))
+
+    async def _show(self, notice: Notice) -> None:
+        body, urgent, quiet = notice.body, notice.priority == URGENT, notice.priority < DEFAULT_PRIORITY
+        if time.time() - notice.at > LATE:
+            body = f"{datetime.fromtimestamp(notice.at).astimezone():%d %b %H:%M}\n{body}"
+        if "body-markup" in (await self._call("GetCapabilities"))[0]:
+            body = html.escape(body, quote=False)
+        replaced = self._shown.pop(notice.tag, [0])[0]
+        hints = {"urgency": ("y", 2 if urgent else 0 if quiet else 1), "suppress-sound": ("b", quiet)}
+        content = notice.title, body, ["default", "Open"], hints, 0 if urgent else -1
+        [number] = await self._call("Notify", "susssasa{sv}i", "unibus", replaced, "unibus", *content)
+        self._shown = dict([*self._shown.items(), (notice.tag, (number, notice))][-MAX_COUNT:])
+
+    async def follow_clicks(self, open_route: Callable[[str], None]) -> None:
+        rule = MatchRule(type="signal", interface=_NAME, member="ActionInvoked")
+        with self._router.filter(rule) as clicks:
+            await Proxy(message_bus, self._router).AddMatch(rule)
+            while click := await clicks.get():
+                for number, notice in self._shown.values():
+                    if number == click.body[0]:
+                        open_route(notice.route)

@@ -1,0 +1,301 @@
+"""What the web interface's process notifies, without a browser."""
+
+import asyncio
+import secrets
+import shutil
+import subprocess
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+import pytest_asyncio
+from jeepney import DBusAddress, HeaderFields, MessageType, message_bus, new_method_return, new_signal
+from jeepney.io.asyncio import DBusConnection, open_dbus_connection
+from yarl import URL
+
+from tests.support.ui import RestartableNode, account_of, call, run_node, session_for, wait_phase
+from tests.support.waiting import wait_until
+from unibus import Client, Room
+from unibus._util.tasks import cancel_tasks
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.menu import install_menu_entry
+from unibus.apps.ui.notifications.outlet import Outlet
+from unibus.apps.ui.server import serve_ui
+from unibus.apps.ui.session import Session
+from unibus.profiles import join_profile
+
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.system]
+URGENT = {"priority": "5"}
+SERVICE = "org.freedesktop.Notifications"
+
+
+@dataclass
+class Team:
+    """A new user who runs the interface, and their room in the clients of ada and bob."""
+
+    account: Account
+    handle: str
+    admin: Client
+    ada: Room
+    bob: Room
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def node(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[RestartableNode]:
+    async with run_node(tmp_path_factory.mktemp("ui") / "data") as instance:
+        await instance.bus.bootstrap("bob")
+        yield instance
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def team(node: RestartableNode, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Team]:
+    for name in ("session.MIN_UPDATE_INTERVAL", "session.RETRY_INTERVAL", "feed.RETRY_INTERVAL"):
+        monkeypatch.setattr(f"unibus.apps.ui.{name}", 0.05)
+    handle = f"u{secrets.token_hex(4)}"
+    async with node.bus.connect_as("ada") as ada, node.bus.connect_as("bob") as bob:
+        profile = (await join_profile(await ada.admin.invite_user(), handle, name=handle)).profile
+        room = await ada.create_room("ops")
+        for member in (handle, "bob"):
+            await room.add(member)
+        yield Team(Account(profile), handle, ada, room, await bob.room(room.id))
+
+
+@asynccontextmanager
+async def run_session(team: Team) -> AsyncIterator[Session]:
+    session = Session(team.account)
+    task = asyncio.create_task(session.run())
+    try:
+        await wait_until(lambda: team.ada.id in session.feeds and session.feeds[team.ada.id].view().loaded)
+        yield session
+    finally:
+        await cancel_tasks(task)
+
+
+async def send(session: Session, room: Room, *texts: str, **headers: str) -> None:
+    headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    last = max(await asyncio.gather(*(room.send(text, headers=headers) for text in texts)))
+    await wait_until(lambda: session.feeds[room.id].last >= last)
+
+
+def take(outlet: Outlet) -> list[tuple[str, str]]:
+    return [(notice.title, notice.body) for notice in outlet.take()]
+
+
+async def test_merging_limits_and_sequence_ids(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with run_session(team) as session:
+        await send(session, team.bob, "from before the phone was paired", priority="4")
+        phone = Outlet(session, "phone", merge_interval=0)
+        assert take(phone) == []
+        await send(session, team.bob, "deploy?\nada: yes", title="ada")
+        assert take(phone) == [("bob in ops", "ada · deploy? ada: yes")]
+        await send(session, team.ada, "no")
+        [merged] = phone.take()
+        assert (merged.title, merged.body) == ("2 messages in ops", "ada: no\nbob: ada · deploy? ada: yes")
+        first = (await team.bob.history(2))[0]
+        assert merged.route == f"#/{team.bob.id}/{first.position}/{first.id}"
+
+        await send(session, team.bob, *map(str, range(13)), priority="5")
+        notices = phone.take()
+        assert [notice.title for notice in notices] == ["Urgent: bob in ops"] * 10 + ["3 urgent alerts in ops"]
+        assert len({notice.tag for notice in notices}) == 11
+        await send(session, team.bob, "13", priority="5")
+        assert [(notice.title, notice.tag) for notice in phone.take()] == [("4 urgent alerts in ops", notices[-1].tag)]
+
+        monkeypatch.setattr("unibus.apps.ui.notifications.outlet.RATE_PERIOD", 0)
+        await send(session, team.bob, "firing", priority="5", sequence_id="disk")
+        [firing] = phone.take()
+        await send(session, team.ada, "all is well", sequence_id="disk")
+        await send(session, team.bob, "stale", priority="2", sequence_id="disk")
+        await send(session, team.bob, "resolved", sequence_id="disk")
+        assert [(item.body, item.tag == firing.tag) for item in phone.take()] == [
+            ("all is well", False),
+            ("resolved", True),
+        ]
+
+        patient = Outlet(session, "patient", merge_interval=3600)
+        assert take(patient) == []
+        for expected in (1, 0):
+            await send(session, team.bob, "chat")
+            assert len(take(patient)) == expected
+
+
+async def test_deleted_read_silenced_and_watched_messages_do_not_notify(team: Team) -> None:
+    async with run_session(team) as session:
+        phone, feed = Outlet(session, "phone", merge_interval=0), session.feeds[team.bob.id]
+        assert take(phone) == []
+        await send(session, team.bob, "the password is hunter2")
+        [leaked] = phone.take()
+        assert "hunter2" in (await session.local_outlet.next()).notice.body  # its delivery fails
+        await (await team.bob.history(1))[0].delete()
+        await wait_until(lambda: phone.withdrawn() == [leaked.id])
+        await send(session, team.bob, "sorry")
+        assert take(phone) == take(session.local_outlet) == [("bob in ops", "sorry")]
+
+        feed.watched_until = float("inf")
+        await send(session, team.bob, "seen", priority="5")
+        assert take(phone) == []
+        session.preferences.read[team.bob.id] = feed.last
+        await send(session, team.bob, f"@{team.handle} unseen")
+        feed.watched_until = 0
+        assert take(phone) == [("bob in ops", f"@{team.handle} unseen")]
+        assert len(phone.withdrawn()) == 2
+
+        await send(session, team.bob, "chat")
+        await send(session, team.bob, "fire", priority="5")
+        session.preferences.notification_levels[team.bob.id] = "none"
+        assert take(phone) == []
+        session.preferences.notification_levels[team.bob.id] = "mentions"
+        assert take(phone) == [("Urgent: bob in ops", "fire")]
+
+
+async def test_a_restart_misses_and_repeats_nothing(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    await team.bob.send("old history", headers=URGENT)
+    monkeypatch.setattr("unibus.apps.ui.notifications.unread.MAX_HISTORY_AGE", timedelta(0))
+    async with run_session(team) as session:
+        session.preferences.notification_levels[team.bob.id] = "mentions"
+        phone = Outlet(session, "phone")
+        assert take(phone) == []
+        await send(session, team.bob, "first", priority="5")
+        assert take(session.local_outlet) == [("Urgent: bob in ops", "first")]
+        assert session.local_outlet.peek() is None
+        assert phone.peek()  # and never acknowledged
+    await team.bob.send("buried", headers=URGENT)
+    await asyncio.gather(*(team.bob.send("routine") for _ in range(700)))
+
+    monkeypatch.setattr("unibus.apps.ui.feed.RETRY_INTERVAL", 3600)  # it stops before the scan gets there
+    async with run_session(team) as session:
+        await send(session, team.bob, "live", priority="5")
+        assert take(session.local_outlet) == [("Urgent: bob in ops", "live")]
+        assert session.local_outlet.peek() is None
+
+    monkeypatch.setattr("unibus.apps.ui.feed.RETRY_INTERVAL", 0.05)
+    async with run_session(team) as session:
+        await wait_until(lambda: session.feeds[team.bob.id].view().important == 4)
+        assert [body for _, body in take(session.local_outlet)] == ["buried", "live"]
+        assert [body for _, body in take(Outlet(session, "phone"))] == ["first", "buried", "live"]
+    assert team.account.profile
+    assert "buried" not in Path(f"{team.account.profile.state_path}.ui").read_text()
+
+
+async def test_outage_and_revocation_notify(team: Team, node: RestartableNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("unibus.apps.ui.session.MAX_SILENT_OUTAGE", 0.1)
+    monkeypatch.setattr("unibus.apps.ui.session.PROBE_TIMEOUT", 0.5)
+    async with run_session(team) as session:
+        outlet = session.local_outlet
+        await node.kill()
+        try:
+            due = await outlet.next()
+        finally:
+            await node.start()
+        assert (due.notice.title, due.notice.priority) == ("Not connected to the bus", 5)
+        outlet.acknowledge(due)
+        await wait_until(lambda: outlet.peek() is None and outlet.withdrawn() == [due.notice.id])
+        await team.admin.admin.revoke_user(team.handle)
+        await wait_until(lambda: ("This device was revoked", due.notice.body) in take(outlet))
+        assert (await anext(session.states())).outage == "This device was revoked"
+
+
+class NotificationService:
+    """The desktop's side. `shown` has the arguments of `Notify` by number."""
+
+    def __init__(self, connection: DBusConnection) -> None:
+        self.connection = connection
+        self.shown: dict[int, Any] = {}
+
+    async def run(self) -> None:
+        await self.connection.send(message_bus.RequestName(SERVICE))
+        while message := await self.connection.receive():
+            if message.header.message_type != MessageType.method_call:
+                continue
+            method = message.header.fields[HeaderFields.member]
+            if method == "GetCapabilities":
+                await self.connection.send(new_method_return(message, "as", (["actions", "body-markup"],)))
+            elif method == "Notify":
+                self.shown[number := message.body[1] or message.header.serial] = message.body
+                await self.connection.send(new_method_return(message, "u", (number,)))
+            else:
+                del self.shown[message.body[0]]
+
+    def texts(self) -> list[tuple[str, str]]:
+        return [arguments[3:5] for arguments in self.shown.values()]
+
+    async def click(self, number: int) -> None:
+        address = DBusAddress("/org/freedesktop/Notifications", interface=SERVICE)
+        await self.connection.send(new_signal(address, "ActionInvoked", "us", (number, "default")))
+
+
+async def test_the_desktop_is_notified_without_a_tab(
+    team: Team, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    for name in ("TAB_TIMEOUT", "RETRY_INTERVAL"):
+        monkeypatch.setattr(f"unibus.apps.ui.notifications.desktop.{name}", 0.05)
+    opened: list[str] = []
+    monkeypatch.setattr("webbrowser.open", opened.append)
+    caplog.set_level("DEBUG", "unibus.apps.ui.notifications.desktop")
+    command = "dbus-daemon", "--session", "--print-address", f"--address=unix:abstract={tmp_path.name}{team.handle}"
+    async with serve_ui(team.account) as link, session_for(link) as http:
+        alert = await team.bob.send('<a href="http://evil.invalid">disk</a>', headers=URGENT)
+        await wait_until(lambda: "cannot notify the desktop" in caplog.text)  # nobody has logged in yet
+        assert {record.levelname for record in caplog.records} == {"DEBUG"}
+        only_ours = {"XDG_DATA_DIRS": str(tmp_path), "XDG_DATA_HOME": str(tmp_path), "PATH": "/usr/bin:/bin"}
+        daemon = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, env=only_ours)
+        assert daemon.stdout
+        monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", (await daemon.stdout.readline()).decode().strip())
+        service = NotificationService(await open_dbus_connection())
+        task = asyncio.create_task(service.run())
+        try:
+            await wait_until(lambda: service.texts())
+            [(number, arguments)] = service.shown.items()
+            assert arguments[3:5] == ("Urgent: bob in ops", '&lt;a href="http://evil.invalid"&gt;disk&lt;/a&gt;')
+            assert (arguments[6]["urgency"], arguments[7]) == (("y", 2), 0)
+            await service.click(number)
+            await wait_until(lambda: opened)
+            assert f'{link}&route=/{team.bob.id}/{alert}/{alert.id}"' in Path(URL(opened[0]).path).read_text()
+
+            for text in ("firing", "resolved"):
+                last = await team.bob.send(text, headers={"sequence-id": "disk"})
+                await wait_until(lambda: service.texts()[1:] == [("bob in ops", text)])  # noqa: B023 - awaited here
+            async with http.post("/api/notifications/take") as response:
+                assert await response.json() == []
+            await call(http, f"rooms/{team.bob.id}/read", position=str(last))
+            await wait_until(lambda: not service.shown)
+        finally:
+            await cancel_tasks(task)
+            await service.connection.close()
+            daemon.terminate()
+            await daemon.communicate()
+
+
+@pytest.mark.usefixtures("team")
+async def test_an_invite_adds_to_rooms_after_a_restart(node: RestartableNode, tmp_path: Path) -> None:
+    account = account_of("ada", node.bus.url, tmp_path)
+    async with serve_ui(account) as link, session_for(link) as http:
+        await wait_phase(http, "ready")
+        rooms = [await call(http, "rooms", name=name) for name in ("archived", "chosen", "other")]
+        invite = await call(http, "invites", role="member", ttl=600, rooms=rooms[:2])
+        assert invite["local_url"] == node.bus.url
+        await call(http, f"rooms/{rooms[0]}/archive", unused=True)
+    profile = (await join_profile(invite["token"], "colleague", name="colleague")).profile
+    async with serve_ui(account) as link, session_for(link) as http, serve_ui(Account(profile)) as other:
+        async with session_for(other) as colleague:
+            while not (joined := (await wait_phase(colleague, "ready"))["rooms"]):
+                await asyncio.sleep(0.05)
+        assert [room["name"] for room in joined] == ["chosen"]
+        [warning] = (await wait_phase(http, "ready"))["warnings"]
+        assert warning["title"] == "colleague was not added to a room"
+
+
+async def test_the_menu_entry_runs_its_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    result, argument = tmp_path / "result", """a "b" $HOME `c` \\ 100%u 'd';\ne"""
+    program = "import sys, pathlib; pathlib.Path(sys.argv[1]).write_text(sys.argv[2])"
+    install_menu_entry([sys.executable, "-c", program, str(result), argument], "work")
+    assert (gio := shutil.which("gio"))
+    launcher = await asyncio.create_subprocess_exec(gio, "launch", tmp_path / "applications/unibus-work.desktop")
+    assert await launcher.wait() == 0
+    await wait_until(lambda: result.exists() and result.read_text() == argument)

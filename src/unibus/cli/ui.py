@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from unibus import Client
 
 DEFAULT_PUBLIC_PORT = 8472
+_PROGRAM = "from unibus.cli.start import command; command()"
 _IN_FOREGROUND = "unibus is running at this private link (Ctrl-C stops it):"
 _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops it):"
 
@@ -132,6 +133,18 @@ async def _open(cli: CliContext, port: int | None, *, browser: bool, background:
         _announce(cli, link, instance.directory if browser else None, foreground=foreground)
         if foreground:
             await wait_for_stop(stopped)
+        elif background and browser:
+            add_menu_entry(cli)
+
+
+def add_menu_entry(cli: CliContext, python: str = sys.executable) -> None:
+    """Add an entry to the desktop's menu that opens this profile's interface, and starts it if necessary."""
+    from unibus.apps.ui.menu import install_menu_entry
+
+    options = {"profile": cli.profile_name, **cli.overrides}
+    values = {name: value.absolute() if isinstance(value, Path) else value for name, value in options.items() if value}
+    flags = [f"--{name.replace('_', '-')}={value}" for name, value in values.items()]
+    install_menu_entry([python, "-P", "-c", _PROGRAM, "ui", "--background", *flags], cli.profile_name)
 
 
 async def _stop(cli: CliContext) -> None:
@@ -161,8 +174,7 @@ async def _serve_demo(cli: CliContext, port: int | None, *, browser: bool) -> No
 def _server_command(cli: CliContext, port: int | None) -> list[str]:
     options = {"profile": cli.profile_name, **cli.overrides, "port": port}
     flags = [f"--{name.replace('_', '-')}={value}" for name, value in options.items() if value is not None]
-    program = "from unibus.cli.start import command; command()"
-    return [sys.executable, "-P", "-c", program, "ui", "--no-browser", *flags]
+    return [sys.executable, "-P", "-c", _PROGRAM, "ui", "--no-browser", *flags]
 
 
 def _announce(cli: CliContext, link: str, redirect_directory: Path | None, *, foreground: bool) -> None:

@@ -2,7 +2,6 @@
 
 import asyncio
 import secrets
-import shutil
 import subprocess
 import sys
 from collections.abc import AsyncIterator
@@ -13,13 +12,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import pytest_asyncio
 from jeepney import DBusAddress, HeaderFields, MessageType, message_bus, new_method_return, new_signal
 from jeepney.io.asyncio import DBusConnection, open_dbus_connection
 from yarl import URL
 
+from tests.support.broker.cluster import wait_until
 from tests.support.ui import RestartableNode, account_of, call, run_node, session_for, wait_phase
-from tests.support.waiting import wait_until
 from unibus import Client, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
@@ -29,7 +27,7 @@ from unibus.apps.ui.server import serve_ui
 from unibus.apps.ui.session import Session
 from unibus.profiles import join_profile
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.system]
+pytestmark = pytest.mark.system
 URGENT = {"priority": "5"}
 SERVICE = "org.freedesktop.Notifications"
 
@@ -45,14 +43,14 @@ class Team:
     bob: Room
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def node(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[RestartableNode]:
-    async with run_node(tmp_path_factory.mktemp("ui") / "data") as instance:
+@pytest.fixture
+async def node(tmp_path: Path) -> AsyncIterator[RestartableNode]:
+    async with run_node(tmp_path / "data") as instance:
         await instance.bus.bootstrap("bob")
         yield instance
 
 
-@pytest_asyncio.fixture(loop_scope="module")
+@pytest.fixture
 async def team(node: RestartableNode, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Team]:
     for name in ("session.MIN_UPDATE_INTERVAL", "session.RETRY_INTERVAL", "feed.RETRY_INTERVAL"):
         monkeypatch.setattr(f"unibus.apps.ui.{name}", 0.05)
@@ -153,7 +151,7 @@ async def test_deleted_read_silenced_and_watched_messages_do_not_notify(team: Te
         assert take(phone) == [("Urgent: bob in ops", "fire")]
 
 
-async def test_a_restart_misses_and_repeats_nothing(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     await team.bob.send("old history", headers=URGENT)
     monkeypatch.setattr("unibus.apps.ui.notifications.unread.MAX_HISTORY_AGE", timedelta(0))
     async with run_session(team) as session:
@@ -179,7 +177,7 @@ async def test_a_restart_misses_and_repeats_nothing(team: Team, monkeypatch: pyt
         assert [body for _, body in take(session.local_outlet)] == ["buried", "live"]
         assert [body for _, body in take(Outlet(session, "phone"))] == ["first", "buried", "live"]
     assert team.account.profile
-    assert "buried" not in Path(f"{team.account.profile.state_path}.ui").read_text()
+    assert "buried" not in await asyncio.to_thread(Path(f"{team.account.profile.state_path}.ui").read_text)
 
 
 async def test_outage_and_revocation_notify(team: Team, node: RestartableNode, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -249,13 +247,14 @@ async def test_the_desktop_is_notified_without_a_tab(
         service = NotificationService(await open_dbus_connection())
         task = asyncio.create_task(service.run())
         try:
-            await wait_until(lambda: service.texts())
+            await wait_until(lambda: bool(service.shown))
             [(number, arguments)] = service.shown.items()
             assert arguments[3:5] == ("Urgent: bob in ops", '&lt;a href="http://evil.invalid"&gt;disk&lt;/a&gt;')
             assert (arguments[6]["urgency"], arguments[7]) == (("y", 2), 0)
             await service.click(number)
-            await wait_until(lambda: opened)
-            assert f'{link}&route=/{team.bob.id}/{alert}/{alert.id}"' in Path(URL(opened[0]).path).read_text()
+            await wait_until(lambda: bool(opened))
+            redirect = await asyncio.to_thread(Path(URL(opened[0]).path).read_text)
+            assert f'{link}&route=/{team.bob.id}/{alert}/{alert.id}"' in redirect
 
             for text in ("firing", "resolved"):
                 last = await team.bob.send(text, headers={"sequence-id": "disk"})
@@ -271,7 +270,6 @@ async def test_the_desktop_is_notified_without_a_tab(
             await daemon.communicate()
 
 
-@pytest.mark.usefixtures("team")
 async def test_an_invite_adds_to_rooms_after_a_restart(node: RestartableNode, tmp_path: Path) -> None:
     account = account_of("ada", node.bus.url, tmp_path)
     async with serve_ui(account) as link, session_for(link) as http:
@@ -279,12 +277,13 @@ async def test_an_invite_adds_to_rooms_after_a_restart(node: RestartableNode, tm
         rooms = [await call(http, "rooms", name=name) for name in ("archived", "chosen", "other")]
         invite = await call(http, "invites", role="member", ttl=600, rooms=rooms[:2])
         assert invite["local_url"] == node.bus.url
-        await call(http, f"rooms/{rooms[0]}/archive", unused=True)
+        assert (await http.post(f"/api/rooms/{rooms[0]}/archive")).ok
     profile = (await join_profile(invite["token"], "colleague", name="colleague")).profile
     async with serve_ui(account) as link, session_for(link) as http, serve_ui(Account(profile)) as other:
         async with session_for(other) as colleague:
-            while not (joined := (await wait_phase(colleague, "ready"))["rooms"]):
-                await asyncio.sleep(0.05)
+            joined = []
+            while not joined:
+                joined = (await wait_phase(colleague, "ready"))["rooms"]
         assert [room["name"] for room in joined] == ["chosen"]
         [warning] = (await wait_phase(http, "ready"))["warnings"]
         assert warning["title"] == "colleague was not added to a room"
@@ -295,7 +294,6 @@ async def test_the_menu_entry_runs_its_command(tmp_path: Path, monkeypatch: pyte
     result, argument = tmp_path / "result", """a "b" $HOME `c` \\ 100%u 'd';\ne"""
     program = "import sys, pathlib; pathlib.Path(sys.argv[1]).write_text(sys.argv[2])"
     install_menu_entry([sys.executable, "-c", program, str(result), argument], "work")
-    assert (gio := shutil.which("gio"))
-    launcher = await asyncio.create_subprocess_exec(gio, "launch", tmp_path / "applications/unibus-work.desktop")
+    launcher = await asyncio.create_subprocess_exec("gio", "launch", tmp_path / "applications/unibus-work.desktop")
     assert await launcher.wait() == 0
     await wait_until(lambda: result.exists() and result.read_text() == argument)

@@ -3,6 +3,7 @@
 import asyncio
 import io
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -13,7 +14,18 @@ from yarl import URL
 
 from tests.support.cluster import open_cluster
 from tests.support.ui import RestartableNode, account_of
-from tests.system.ui.pages import OpenPage, bodies, check_screen, composer, press, say, see, submit, visit
+from tests.system.ui.pages import (
+    OpenPage,
+    bodies,
+    check_screen,
+    check_variants,
+    composer,
+    press,
+    say,
+    see,
+    submit,
+    visit,
+)
 from unibus import connect
 from unibus._util.version import full_version
 from unibus.apps._web import serve

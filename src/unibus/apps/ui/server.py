@@ -8,6 +8,9 @@ import asyncio
 import base64
 import hashlib
 import secrets
+import tempfile
+import threading
+import webbrowser
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -20,6 +23,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import error_middleware, mark_authenticated, serve
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.launch import Launch, new_secret
+from unibus.apps.ui.notifications.desktop import notify_desktop
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, SESSION
 from unibus.apps.ui.session import Session
@@ -79,10 +83,25 @@ async def serve_ui(
     task = asyncio.create_task(session.run(), name="ui session")
     try:
         async with serve(app, HOST, port) as url:
-            yield launch.link(f"http://{HOST}:{url.port}")
+            async with _notifying_desktop(session, launch.link(f"http://{HOST}:{url.port}")) as link:
+                yield link
     finally:
         await cancel_tasks(task)
         await account.cancel_linking()
+
+
+@asynccontextmanager
+async def _notifying_desktop(session: Session, link: str) -> AsyncIterator[str]:
+    def open_route(route: str) -> None:
+        page = write_redirect(f"{link}&route={route.removeprefix('#')}", Path(directory))
+        threading.Thread(target=webbrowser.open, args=[page], daemon=True).start()  # some browsers block
+
+    with tempfile.TemporaryDirectory(prefix="unibus-ui-") as directory:
+        task = asyncio.create_task(notify_desktop(session, open_route), name="desktop notifications")
+        try:
+            yield link
+        finally:
+            await cancel_tasks(task)
 
 
 def write_redirect(link: str, directory: Path) -> str:

@@ -52,7 +52,7 @@ class _NewInvite(_AdminChange):
     ttl: int
     handle: str | None = None
     url: str | None = None
-    rooms: list[str] = []
+    rooms: tuple[str, ...] = ()
 
 
 @routes.post("/api/invites")
@@ -61,7 +61,7 @@ async def _create_invite(call: Call, params: _NewInvite) -> DeviceTokenView:
         params.role, ttl=params.ttl, handle=params.handle, url=params.url, recovery_code=params.recovery_code
     )
     if params.rooms:
-        call.session.preferences.invite_rooms[token.id] = params.rooms
+        call.session.preferences.invite_rooms[token.id] = list(params.rooms)
     return device_token_view(token)
 
 

@@ -4,7 +4,7 @@
 from typing import TYPE_CHECKING
 
 from unibus._util.lazy import lazy_exports
-from unibus.client._internals import directory_of, state_of, suspect_recovery_key
+from unibus.client._internals import context_of, directory_of, state_of, suspect_recovery_key
 
 if TYPE_CHECKING:
     from unibus.client._bots.chains import BotChains

@@ -4,13 +4,14 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
 from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
-from unibus._facade import directory_of, state_of
+from unibus._facade import context_of, directory_of, state_of
 from unibus._util.tasks import cancel_tasks
 from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
@@ -108,13 +109,16 @@ class Session:
                 await asyncio.gather(*(feed.close() for feed in self.feeds.values()))
 
     async def _save_preferences(self, path: Path) -> None:
-        while True:
-            saved = self.preferences.model_copy(deep=True)
-            try:
-                await asyncio.sleep(RETRY_INTERVAL)
-            finally:
-                if self.preferences != saved:
-                    await asyncio.to_thread(self.preferences.model_copy(deep=True).save, path)
+        saved = self.preferences.model_copy(deep=True)
+        # One thread keeps the writes in order, and leaving the block waits for the last one.
+        with ThreadPoolExecutor(1, "preferences") as writer:
+            while True:
+                try:
+                    await asyncio.sleep(RETRY_INTERVAL)
+                finally:
+                    if self.preferences != saved:
+                        saved = self.preferences.model_copy(deep=True)
+                        writer.submit(saved.save, path)
 
     async def _follow_events(self) -> None:
         skip = self.warnings.skip_newer_room
@@ -145,7 +149,8 @@ class Session:
             if not request.done():
                 self._error = UnreachableError("the bus is not responding")
             await request
-            self._error = None
+            problem = context_of(self.client).connections.last_error  # messages take another port than requests
+            self._error = UnreachableError(problem) if problem else None
             if self.warnings.rolled_back:
                 await self._check_rollback()
         finally:

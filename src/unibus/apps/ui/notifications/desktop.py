@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Any
 
 from jeepney import DBusAddress, MatchRule, message_bus, new_method_call
-from jeepney.io.asyncio import DBusRouter, Proxy, open_dbus_router
+from jeepney.io.asyncio import DBusRouter, Proxy, open_dbus_connection
 from jeepney.wrappers import unwrap_msg
 
 from unibus._util.tasks import wait_first
@@ -32,7 +32,7 @@ async def notify_desktop(session: Session, open_route: Callable[[str], None]) ->
     while True:
         await session.local_outlet.next()
         try:
-            async with open_dbus_router() as router:
+            async with await open_dbus_connection() as connection, DBusRouter(connection) as router:
                 desktop = _Desktop(router)
                 await wait_first(desktop.show_untaken(session), desktop.follow_clicks(open_route))
         except Exception as error:  # noqa: BLE001 - a missing desktop raises anything from KeyError to EOFError

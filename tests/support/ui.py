@@ -21,6 +21,7 @@ class RestartableNode:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
         self._flags = (f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}")
+        self.ports = daemon.http_port, daemon.nats_port
         self.bus = BusEndpoint(daemon.url, daemon.data_dir)
 
     async def kill(self) -> None:

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from jeepney.io.asyncio import DBusConnection, open_dbus_connection
 from yarl import URL
 
 from tests.support.broker.cluster import wait_until
+from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.ui import RestartableNode, account_of, call, run_node, session_for, wait_phase
 from unibus import Client, Room
 from unibus._util.tasks import cancel_tasks
@@ -64,8 +65,9 @@ async def team(node: RestartableNode, monkeypatch: pytest.MonkeyPatch) -> AsyncI
 
 
 @asynccontextmanager
-async def run_session(team: Team) -> AsyncIterator[Session]:
-    session = Session(team.account)
+async def run_session(team: Team, url: str | None = None) -> AsyncIterator[Session]:
+    assert team.account.profile
+    session = Session(Account(replace(team.account.profile, url=url)) if url else team.account)
     task = asyncio.create_task(session.run())
     try:
         await wait_until(lambda: team.ada.id in session.feeds and session.feeds[team.ada.id].view().loaded)
@@ -182,16 +184,14 @@ async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPa
 
 async def test_outage_and_revocation_notify(team: Team, node: RestartableNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("unibus.apps.ui.session.MAX_SILENT_OUTAGE", 0.1)
-    monkeypatch.setattr("unibus.apps.ui.session.PROBE_TIMEOUT", 0.5)
-    async with run_session(team) as session:
+    monkeypatch.setattr("unibus.apps.ui.session.PROBE_TIMEOUT", 3600)
+    async with proxied_nodes(*node.ports, 1) as [proxy], run_session(team, proxy.url) as session:
         outlet = session.local_outlet
-        await node.kill()
-        try:
-            due = await outlet.next()
-        finally:
-            await node.start()
+        await proxy.nats.set_state(ProxyState.DISCONNECTED)  # requests still work
+        due = await outlet.next()
         assert (due.notice.title, due.notice.priority) == ("Not connected to the bus", 5)
         outlet.acknowledge(due)
+        await proxy.nats.set_state(ProxyState.OPEN)
         await wait_until(lambda: outlet.peek() is None and outlet.withdrawn() == [due.notice.id])
         await team.admin.admin.revoke_user(team.handle)
         await wait_until(lambda: ("This device was revoked", due.notice.body) in take(outlet))

@@ -126,7 +126,9 @@ async def test_a_mention_is_read_only_if_someone_is_there(
     team: Team, open_page: OpenPage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("unibus.apps.ui.routes.rooms.WATCH_SECONDS", 3600)
-    page = await record_notifications(await open_page(team.ada))
+    page = await open_page(team.ada)
+    async with page.expect_response(lambda response: response.request.post_data == '{"watching":true}'):
+        await record_notifications(page)
     flag = page.get_by_role("link", name="general").locator(".important")
     await team.general.send("chat")
     await team.general.send("@ada, are you there?")

@@ -110,7 +110,7 @@ async def test_every_screen(node: RestartableNode, open_page: OpenPage, tmp_path
         await check_variants(page, "invite", "works only on this machine")
         await press(page, "Create invite")
         await check_variants(page, "invite-created", "this interface adds them to")
-        await expect(page.get_by_label("Invite", exact=True)).to_have_value(re.compile(r"(?s)pipx.*unibus join \S+$"))
+        await expect(page.get_by_label("Invite", exact=True)).to_have_value(re.compile(r"pipx[\s\S]*unibus join \S+$"))
         await submit(page, "Close")
         await press(page, "Withdraw")
         await submit(page, "Withdraw")

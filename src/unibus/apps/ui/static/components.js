@@ -117,11 +117,11 @@ export function openDialog({ title, body, action, onDismiss, ...form }) {
 }
 
 /** A command to run on another machine. */
-export function Command({ label, command, rows = 5 }) {
+export function Command({ label, command, ...props }) {
   const [copied, setCopied] = useState(false);
   const copy = () => navigator.clipboard.writeText(command).then(() => setCopied(true));
   return html`
-    <textarea class="mono" aria-label=${label} autocomplete="off" readonly rows=${rows} value=${command} />
+    <textarea class="mono" aria-label=${label} autocomplete="off" readonly rows="5" value=${command} ...${props} />
     <button type="button" onClick=${copy}><${Icon} icon=${copied ? "check" : "copy"} />${copied ? "Copied" : "Copy"}</button>`;
 }
 

@@ -84,8 +84,8 @@ const LocalAddress = ({ url, children }) =>
 const InviteText = ({ token, local_url, rooms }) => html`
   <p>Send this privately: anyone who has it can join. It works once, and is not shown again.</p>
   <${LocalAddress} url=${local_url}>For someone elsewhere, withdraw this invite and enter a server address.<//>
-  ${rooms.length > 0 && html`<p>After they join, this interface adds them to <b>${rooms.map((room) => room.label).join(", ")}</b>, as soon as it is running.</p>`}
-  <${Command} label="Invite" command=${inviteText(token)} rows="9" />`;
+  ${rooms.length > 0 && html`<p>When they join, this interface adds them to <b>${rooms.map((room) => room.label).join(", ")}</b>. If it is stopped then, it does so when it starts.</p>`}
+  <${Command} label="Invite" command=${inviteText(token)} class="invite-text" rows="10" />`;
 
 const RoomChoices = ({ rooms }) => html`
   <fieldset>

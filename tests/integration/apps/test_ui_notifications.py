@@ -257,11 +257,11 @@ async def test_the_desktop_is_notified_without_a_tab(
             assert f'{link}&route=/{team.bob.id}/{alert}/{alert.id}"' in redirect
 
             for text in ("firing", "resolved"):
-                last = await team.bob.send(text, headers={"sequence-id": "disk"})
+                await team.bob.send(text, headers={"sequence-id": "disk"})
                 await wait_until(lambda: service.texts()[1:] == [("bob in ops", text)])  # noqa: B023 - awaited here
             async with http.post("/api/notifications/take") as response:
                 assert await response.json() == []
-            await call(http, f"rooms/{team.bob.id}/read", position=str(last))
+            await call(http, f"rooms/{team.bob.id}/read", position=str((await team.bob.history(1))[0].position))
             await wait_until(lambda: not service.shown)
         finally:
             await cancel_tasks(task)
@@ -281,7 +281,7 @@ async def test_an_invite_adds_to_rooms_after_a_restart(node: RestartableNode, tm
     profile = (await join_profile(invite["token"], "colleague", name="colleague")).profile
     async with serve_ui(account) as link, session_for(link) as http, serve_ui(Account(profile)) as other:
         async with session_for(other) as colleague:
-            joined = []
+            joined: list[Any] = []
             while not joined:
                 joined = (await wait_phase(colleague, "ready"))["rooms"]
         assert [room["name"] for room in joined] == ["chosen"]

@@ -82,9 +82,11 @@ async def serve_ui(
     app.on_response_prepare.append(_add_headers)
     task = asyncio.create_task(session.run(), name="ui session")
     try:
-        async with serve(app, HOST, port) as url:
-            async with _notifying_desktop(session, launch.link(f"http://{HOST}:{url.port}")) as link:
-                yield link
+        async with (
+            serve(app, HOST, port) as url,
+            _notifying_desktop(session, launch.link(f"http://{HOST}:{url.port}")) as link,
+        ):
+            yield link
     finally:
         await cancel_tasks(task)
         await account.cancel_linking()

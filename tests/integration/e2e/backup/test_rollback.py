@@ -248,7 +248,7 @@ async def test_running_programs_continue_after_acceptance(bus: Scenario, caplog:
         for text in texts:
             await expect_tail(text)
         await wait_until(lambda: handled == ["before", "meanwhile", "after"])
-        await wait_until(lambda: not ui.warnings.rolled_back and ui.feeds[bus.ops.id].view(last).last == str(last))
+        await wait_until(lambda: not ui.warnings.rolled_back and ui.feeds[bus.ops.id].view().last == str(last))
         assert sorted(feed.room.name for feed in ui.feeds.values()) == ["dev", "ops"]
     await cancel_tasks(ui_task)
     assert await asyncio.to_thread(bus.app.run_ok, "rollback", "accept") == "nothing was rolled back\n"

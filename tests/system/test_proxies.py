@@ -56,7 +56,7 @@ READ_TIMEOUT = 2
 """Seconds. It stands in for nginx's 60 in tests of slow operations."""
 LOCAL_COMMANDS = re.compile(
     r"completion|cluster (?!scale|remove)|demo"
-    r"|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore"
+    r"|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore|service"
 )
 """The commands that do not call a node's URL."""
 
@@ -155,10 +155,11 @@ class Site:
             (EXAMPLES / "Caddyfile")
             .read_text()
             .replace(":8470", f":{self.http_port}")
+            .replace("http://example.org {", f"http://127.0.0.1:{self.spare_port} {{\nbind 127.0.0.1")
             .replace("example.org {", f"https://127.0.0.1:{self.port} {{\nbind 127.0.0.1\ntls {self.chain} {self.key}")
         )
         # No HTTP/3, because free_ports may hold the UDP port as its lock.
-        config = "{\nadmin off\nauto_https off\nservers {\nprotocols h1 h2\n}\n}\n" + example
+        config = example.replace("servers {", "admin off\nauto_https off\nservers {\nprotocols h1 h2")
         self.serve(self.port, "caddy", "run", "--adapter", "caddyfile", "--config", "config", config=config)
 
 

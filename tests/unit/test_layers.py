@@ -73,7 +73,7 @@ def test_only_configuration_reads_the_environment() -> None:
     readers = [path for path in SOURCE.rglob("*.py") if reads_environment(ast.parse(path.read_text("utf-8")))]
     passes_it_on = SOURCE / "cli" / "rooms" / "work.py"  # to each job's command
     client = SOURCE / "client/_config/profiles.py"
-    one_per_program = CONFIG_PACKAGE / "flags.py", client, SOURCE / "deploy/service_settings.py"
+    one_per_program = CONFIG_PACKAGE / "flags.py", client, SOURCE / "deploy/services/host.py"
     assert set(readers) <= {*one_per_program, passes_it_on}
     assert reads_environment(ast.parse("import os\nx = os.environ['A']"))
     assert reads_environment(ast.parse("from os import getenv as g"))

@@ -60,6 +60,7 @@ _SECTIONS = {
         "mcp": ("unibus.cli.apps.mcp", "Give an AI agent access to rooms."),
     },
     "Running a node": {
+        "service": ("unibus.cli.service", "Install and upgrade the node, the gateway, bots and backups."),
         "health": ("unibus.cli.node.health", "Show a node's health and security settings."),
         "audit": ("unibus.cli.node.audit", "Show the audit log."),
         "backup": ("unibus.cli.node.backup", "Back up a running bus to a file."),

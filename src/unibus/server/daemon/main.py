@@ -208,7 +208,7 @@ class _StatusReporter:
 
 
 def status_line(addresses: str, broker: BrokerStatus, problems: Sequence[str] = ()) -> str:
-    """Return the status line for the service manager. Each problem follows a semicolon; install.sh relies on that."""
+    """Return the status line for the service manager. Each problem follows a semicolon; the installer reads it."""
     problems = problems if broker.ready else [f"the broker is down: {broker.reason}"]
     return "; ".join([f"{addresses}, bus-auth {broker.auth}", *problems])
 

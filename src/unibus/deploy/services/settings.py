@@ -1,19 +1,18 @@
-"""Finds the settings in the user service's `membershipd.env` that would have no effect. install.sh runs this module.
+"""Edits the node's `membershipd.env`, and finds the settings in it that would have no effect.
 
 systemd skips lines that it cannot parse and keeps the last of two assignments, so the daemon never sees those.
 """
 
-import os
 import re
-import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from unibus._util.variables import CLIENT_NAMES, DAEMON_NAMES, PREFIX, describe_unknown, find_unknown
+from unibus.errors import InvalidInputError
 
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)\s*=(.*)")
 _FIXED = {
-    "DATA_DIR": "the service keeps its data in the checkout's local_files: mount a disk there instead",
+    "DATA_DIR": "the service keeps its data in local_files: mount a disk there instead",
     "BUS_AUTH": "the service always enforces access control",
 }
 _ALSO_READ_BY_CLIENTS = {"DATA_DIR", "NATS_SERVER"}
@@ -47,7 +46,32 @@ def _check_name(variable: str) -> str | None:
     return _FIXED.get(name)
 
 
-if __name__ == "__main__":
-    _path = Path(sys.argv[1])
-    _problems = list(find_problems(_path.read_text(errors="replace") if _path.exists() else "", _path, os.environ))
-    sys.exit("\n".join(f"install.sh: {problem}" for problem in _problems) or None)
+def read_setting(text: str, name: str) -> str:
+    """Return the value of a variable, or an empty string."""
+    match = re.search(rf"(?m)^\s*{name}\s*=(.*)", text)
+    return match[1].strip().strip("\"'") if match else ""
+
+
+def configure(text: str, path: Path, domain: str, *, tls: bool) -> str:
+    """Return the settings for a node behind Caddy, or with its own CA. Raises InvalidInputError for a conflict."""
+    active = re.sub(r"(?m)^\s*[#;].*", "", text)
+    conflicts, values = {}, {}
+    if domain and tls:
+        raise InvalidInputError(f"Caddy handles TLS for this node: to change that, uninstall it and remove {path}")
+    if domain:
+        conflicts[r"UNIBUS_TLS\w*(?==.)|--tls[a-z-]*"] = "with --domain, Caddy handles TLS"
+        conflicts[r"--(http-bind|nats-bind|public-url|trusted-proxy)"] = "--domain sets this"
+        values = {"HTTP_BIND": "127.0.0.1:8470", "PUBLIC_URL": f"https://{domain}", "TRUSTED_PROXY": "127.0.0.1"}
+        if not re.search("UNIBUS_NATS_URL|--nats-url", active):
+            values["NATS_BIND"] = "127.0.0.1:4250"
+    elif tls:
+        conflicts[r"UNIBUS_TLS_(CERT|KEY)(?==.)|--(tls-cert|tls-key)"] = "--tls auto creates its own certificate"
+        values = {"TLS": "auto"}
+    for pattern, reason in conflicts.items():
+        if match := re.search(pattern, active):
+            raise InvalidInputError(f"{reason}: remove {match[0]} from {path}")
+    for name, value in values.items():
+        if read_setting(text, PREFIX + name) != value:
+            others = re.sub(rf"(?m)^[ \t]*{PREFIX}{name}\s*=.*\n?", "", text).rstrip("\n")
+            text = f"{others}\n{PREFIX}{name}={value}\n".lstrip("\n")
+    return text

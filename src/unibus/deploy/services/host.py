@@ -1,0 +1,187 @@
+"""Runs systemctl, Caddy and sudo on this host."""
+
+import getpass
+import http.client
+import os
+import re
+import shlex
+import shutil
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from unibus._errors import StartupError
+from unibus._util.files import replace
+from unibus.deploy.services import caddy
+from unibus.deploy.services.units import Service
+
+MIN_SYSTEMD = 251
+_POLL_INTERVAL = 0.25  # seconds
+
+
+@dataclass(frozen=True, slots=True)
+class UnitState:
+    """What systemd knows of a unit: its ActiveState, StatusText, Result, InvocationID and UnitFileState."""
+
+    state: str
+    status: str = ""
+    result: str = ""
+    invocation: str = ""
+    file_state: str = ""
+
+    @property
+    def problems(self) -> list[str]:
+        """The reasons from /healthz, which follow a running node's addresses in its status line."""
+        return self.status.split("; ")[1:]
+
+    def is_ready(self, *, degraded: bool) -> bool:
+        """Return whether a node is healthy, or with `degraded`, at least serves clients."""
+        blocking = [text for text in self.problems if not degraded or text.startswith(("starting", "the broker is"))]
+        return self.state == "active" and self.status.startswith("http") and not blocking
+
+
+def run(*command: str | Path, stdin: str = "") -> subprocess.CompletedProcess[str]:
+    """Run a command and capture its output. A missing program has status 127."""
+    arguments = ["env", *map(str, command)]
+    return subprocess.run(arguments, input=stdin, capture_output=True, text=True, errors="replace", check=False)  # noqa: S603 - no shell
+
+
+def environment() -> Mapping[str, str]:
+    """Return the variables of the shell that started this command."""
+    return os.environ
+
+
+def check_host() -> None:
+    """Raise StartupError unless this user can have systemd services."""
+    if os.getuid() == 0:
+        raise StartupError("do not run this as root: log in as the user who will own the services (see adduser)")
+    if not shutil.which("systemctl"):
+        raise StartupError("systemd is not installed: run unibus-membershipd under your own service manager")
+    if not Path("/run/systemd/system").is_dir():
+        raise StartupError("systemd is installed but not running (is this a container?): run unibus-membershipd")
+    version = int(match[0]) if (match := re.search(r"\d+", run("systemctl", "--version").stdout)) else 0
+    if version < MIN_SYSTEMD:
+        raise StartupError(f"found systemd {version}: {MIN_SYSTEMD} or newer is required")
+    os.environ.setdefault("XDG_RUNTIME_DIR", f"/run/user/{os.getuid()}")
+    if run("systemctl", "--user", "show-environment").returncode:
+        raise StartupError(
+            "no systemd session for this user: log in over ssh or on the console (su and sudo do not create one), "
+            f"or run: sudo loginctl enable-linger {os.getuid()}"
+        )
+
+
+def systemctl(*arguments: str) -> str:
+    """Run `systemctl --user` and return its output. Raises StartupError if it fails."""
+    if (result := run("systemctl", "--user", *arguments)).returncode:
+        raise StartupError(f"systemctl {' '.join(arguments)} failed: {' '.join(result.stderr.split())}")
+    return result.stdout
+
+
+def show(unit: str) -> UnitState:
+    """Return a unit's state."""
+    names = ("ActiveState", "StatusText", "Result", "InvocationID", "UnitFileState")
+    values = dict(re.findall(r"(?m)^(\w+)=(.*)", systemctl("show", f"--property={','.join(names)}", unit)))
+    return UnitState(*(values.get(name, "") for name in names))
+
+
+def sandbox_works() -> bool:
+    """Return whether units can have their own user and mount namespaces."""
+    settings = ("PrivateUsers=yes", "PrivateTmp=yes", "ProtectSystem=strict", "RuntimeMaxSec=10")
+    return not run("systemd-run", "--user", "--wait", *(f"--property={text}" for text in settings), "true").returncode
+
+
+def wait(predicate: Callable[[], bool], timeout: float) -> bool:
+    """Poll `predicate` for up to `timeout` seconds, and return its last result."""
+    deadline = time.monotonic() + timeout
+    while not (result := predicate()) and time.monotonic() < deadline:
+        time.sleep(_POLL_INTERVAL)
+    return result
+
+
+def is_listening(port: int) -> bool:
+    """Return whether a port on loopback accepts connections."""
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def probe_domain(domain: str) -> str:
+    """Return why a stranger cannot reach a service through Caddy, or an empty string."""
+    try:
+        with closing(http.client.HTTPSConnection(domain, timeout=5)) as connection:
+            connection.request("GET", "/healthz")
+            return "Caddy cannot reach the service" if connection.getresponse().status == 502 else ""
+    except (OSError, http.client.HTTPException) as error:
+        return str(error)
+
+
+def read_text(path: Path) -> str:
+    """Return a file's text, or an empty string if it does not exist."""
+    with suppress(FileNotFoundError):
+        return path.read_text(errors="surrogateescape")
+    return ""
+
+
+def write_text(path: Path, text: str) -> bool:
+    """Atomically give a file this text, or remove it if there is none. Return whether that changed anything."""
+    if read_text(path) == text and not path.is_symlink():
+        return False
+    path.parent.mkdir(0o700, parents=True, exist_ok=True)
+    if text:
+        replace(path, text.encode(errors="surrogateescape"))
+    else:
+        path.unlink()
+    return True
+
+
+def plan_packages(program: str) -> list[str]:
+    """Return root's commands to install `program` if it is missing."""
+    if shutil.which(program):
+        return []
+    if not shutil.which("apt-get"):
+        raise StartupError(f"{program} is missing: install your distribution's {program} package")
+    return ["apt-get update", f"apt-get install -y {program}"]
+
+
+def plan_linger() -> list[str]:
+    """Return root's command that keeps this user's services running without a login, unless it has been run."""
+    linger = run("loginctl", "show-user", str(os.getuid()), "--property=Linger", "--value").stdout.strip()
+    return [] if linger == "yes" else [f"loginctl enable-linger {getpass.getuser()}"]
+
+
+def plan_proxy(service: Service, staging: Path) -> list[str]:
+    """Write Caddy's files for `service` to `staging`, and return the commands with which root installs them."""
+    site, steps = caddy.site_path(service), plan_packages("caddy")
+    adapt = ("caddy", "adapt", "--adapter", "caddyfile", "--config")
+    # With two sites for one name, Caddy would not start, nor serve any other site.
+    if f"\n{service.domain} {{" not in read_text(site):
+        result = run(*adapt, "/dev/stdin", stdin=f"import {caddy.CADDYFILE}\n{service.domain} {{\n}}\n")
+        if "ambiguous site definition" in result.stderr:
+            raise StartupError(
+                f"{caddy.CADDYFILE} already has a site for {service.domain}: "
+                "remove it, choose another name, or share it as in docs/how-to/proxy.md"
+            )
+    adapted = run(*adapt, caddy.CADDYFILE).stdout
+    has_limits = "max_header_bytes" in adapted and "read_header_timeout" in adapted
+    imports = caddy.plan_imports(read_text(caddy.CADDYFILE), site, has_limits=has_limits)
+    for path, text in {site: caddy.render_site(service), caddy.LIMITS_FILE: caddy.LIMITS}.items():
+        write_text(staging / path.name, text)
+        if read_text(path) != text:
+            steps.append(shlex.join(["install", "-m", "644", str(staging / path.name), str(path)]))
+    steps += imports + (["systemctl enable caddy"] if run("systemctl", "is-enabled", "caddy").returncode else [])
+    # A reload also makes Caddy retry at once, after DNS or the firewall was fixed.
+    return [*steps, "systemctl reload-or-restart caddy"] if steps or probe_domain(service.domain) else []
+
+
+def run_as_root(steps: list[str], confirm: Callable[[list[str]], bool], report: Callable[[str], None]) -> list[str]:
+    """Run shell commands with sudo, after `confirm` if that needs a password. Return them if they were not run."""
+    if not (steps and shutil.which("sudo")) or (run("sudo", "-n", "true").returncode and not confirm(steps)):
+        return steps
+    for step in steps:
+        if subprocess.run(["sudo", "sh", "-c", step], stdout=2, check=False).returncode:  # noqa: S603, S607 - our own commands
+            raise StartupError(f"this step failed: sudo {step}; fix the cause, then repeat this command")
+        report(f"ran sudo {step}")
+    return []

@@ -1,0 +1,257 @@
+"""Installs, upgrades and removes services, which all run the current release.
+
+`services.json` lists them, and says which are due for a restart before anything that they depend on changes. So after
+an interruption at any point, repeating the command finishes it.
+"""
+
+import tempfile
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import asdict, fields
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+import platformdirs
+
+from unibus._errors import StartupError
+from unibus._util.versions import FileFormat
+from unibus.deploy import release
+from unibus.deploy.services import caddy, host, settings, units
+from unibus.deploy.services.units import KINDS, NODE_UNIT, Service
+from unibus.errors import ConstraintError, InvalidInputError
+
+_FORMAT = FileFormat("list of services", "you must install each service again")
+_SANDBOX = f"{NODE_UNIT}.d/10-install.conf"
+_READY_TIMEOUT = 90  # seconds; a restored node rejects requests for a minute
+_SETTLE_SECONDS = 3  # how long a command without a port must survive to count as started
+
+
+class ServiceManager:
+    """This user's services. Create it inside `release.lock(root)` to change them. `report` is told of each change."""
+
+    def __init__(self, root: Path, report: Callable[[str], None]) -> None:
+        self.root, self.report = root, report
+        self.config_dir = platformdirs.user_config_path("unibus")
+        self._unit_dir = self.config_dir.parent / "systemd/user"
+        self._saved: dict[str, Any] = {}  # with the members and kinds that only a newer release knows
+        self.services = _FORMAT.load(root / "services.json", self._parse) or {}
+
+    @property
+    def data_dir(self) -> Path:
+        """The node's data directory. `local_files` is a link if that is in a checkout."""
+        return (self.root / "local_files").resolve()
+
+    def settings_path(self, service: Service) -> Path:
+        """Return the file with the service's environment variables."""
+        return self.config_dir / f"{service.stem}.env"
+
+    def check_checkout(self, checkout: Path) -> None:
+        """Raise ConstraintError if there is a node whose data is not in `checkout`."""
+        in_use = "node" in self.services or self.data_dir.parent == self.root
+        if in_use and self.data_dir.exists() and self.data_dir != (checkout / "local_files").resolve():
+            raise ConstraintError(f"this user's node keeps its data in {self.data_dir}: uninstall it, or move that")
+
+    def configure_node(self, node: Service, checkout: Path | None, *, tls: bool) -> None:
+        """Check and complete the node's settings, and create its data directory, in `checkout` if there is one."""
+        path, link = self.settings_path(node), self.root / "local_files"
+        text = host.read_text(path)
+        self._check_settings(node)
+        # The staged site outlives an uninstallation, like the settings that go with it.
+        public = settings.read_setting(text, "UNIBUS_PUBLIC_URL").removeprefix("https://")
+        if not node.domain and public and f"\n{public} {{" in host.read_text(self.root / caddy.site_path(node).name):
+            node.domain = public
+        if (configured := settings.configure(text, path, node.domain, tls=tls)) != text:
+            host.write_text(path.resolve(), configured)
+            self.report(f"updated {path}")
+        if checkout and self.data_dir != (checkout / "local_files").resolve():
+            link.unlink(missing_ok=True)
+            link.symlink_to(checkout / "local_files")
+        units.check_path(self.data_dir).mkdir(0o700, exist_ok=True)
+
+    def install(self, service: Service, *, upgrade: bool = False) -> None:
+        """Add or change a service and start it. It gets the release of the others, unless `upgrade` is set."""
+        current, others = release.find(self.root), bool(self.services)
+        runs = current and not host.run(current / "bin/python", "-I", "-c", "import unibus").returncode
+        new = None if runs and others and not upgrade else self._build(None)
+        if old := self.services.get(service.name):
+            service.release = old.release
+            service.digest = old.digest if host.show(service.enabled_unit).state == "active" else ""
+        self.services[service.name] = service
+        self._save()
+        self._write_units(service, new or self.root / release.CURRENT)
+        if host.show(service.enabled_unit).file_state != "enabled":
+            host.systemctl("enable", service.enabled_unit)
+            self.report(f"enabled {service.enabled_unit}")
+        if new:
+            self._activate(new)
+        else:
+            self._restart([service])
+
+    def upgrade(self, wheel: Path | None) -> None:
+        """Move all services to `wheel` or the running version, and go back if the node does not become ready."""
+        if node := self.services.get("node"):
+            self._check_settings(node)
+        self._activate(self._build(wheel))
+
+    def rollback(self) -> None:
+        """Move all services to the previous release, and return if the node does not become ready on it."""
+        newer, node = release.find(self.root), self.services.get("node")
+        before = host.show(NODE_UNIT)
+        # A rollback that was interrupted after its switch has only restarts left.
+        if release.find(self.root, release.PREVIOUS) or all(service.digest for service in self.services.values()):
+            self._switch_back()
+        try:
+            self._restart([node] if node else [], degraded=not before.is_ready(degraded=False))
+        except StartupError as error:
+            if not (newer and before.state == "active" and release.switch(self.root, newer, self.data_dir)):
+                raise
+            self._restart(self.services.values(), degraded=True)
+            raise StartupError(f"stayed on {newer.name}, because on the previous release {error.message}") from error
+        self._restart(self.services.values())
+
+    def uninstall(self, names: Iterable[str]) -> list[str]:
+        """Stop and remove services but not their data. Return the commands with which root removes their sites."""
+        steps = []
+        for service in [self.services[name] for name in names]:
+            for unit in {service.enabled_unit: None, service.unit: None}:
+                if host.show(unit).file_state or host.show(unit).state != "inactive":
+                    host.systemctl("stop", unit)
+                    host.run("systemctl", "--user", "disable", unit)
+                host.run("systemctl", "--user", "reset-failed", unit)
+                for directory in (self._unit_dir, self.root.parent / "systemd/user"):  # the second has manual links
+                    (directory / unit).unlink(missing_ok=True)
+            if service.kind == "node":
+                host.write_text(self._unit_dir / _SANDBOX, "")
+            host.systemctl("daemon-reload")
+            del self.services[service.name], self._saved[service.name]
+            self._save()
+            self.report(f"removed {service.enabled_unit}")
+        sites = {caddy.site_path(Service(kind, kind)): kind for kind in KINDS}
+        for path, name in sites.items():
+            if name not in self.services and path.exists() and (self.root / path.name).exists():
+                steps += caddy.plan_removal(path)
+        if steps and caddy.LIMITS_FILE.exists() and len(steps) == 2 * sum(path.exists() for path in sites):
+            steps += caddy.plan_removal(caddy.LIMITS_FILE)
+        return [*steps, "systemctl try-reload-or-restart caddy"] if steps else []
+
+    def _parse(self, members: dict[str, Any]) -> dict[str, Service]:
+        self._saved, known = dict(members["services"]), {field.name for field in fields(Service)}
+        entries = {name: entry for name, entry in self._saved.items() if entry["kind"] in KINDS}
+        return {name: Service(**{key: entry[key] for key in known & set(entry)}) for name, entry in entries.items()}
+
+    def _save(self) -> None:
+        self._saved |= {name: self._saved.get(name, {}) | asdict(service) for name, service in self.services.items()}
+        _FORMAT.save(self.root / "services.json", {"services": self._saved})
+
+    def _check_settings(self, node: Service) -> None:
+        path = self.settings_path(node)
+        if problems := list(settings.find_problems(host.read_text(path), path, host.environment())):
+            raise InvalidInputError("; ".join(problems))
+
+    def _build(self, wheel: Path | None) -> Path:
+        with tempfile.TemporaryDirectory() as scratch:
+            wheel = wheel or release.write_wheel(Path(scratch))
+            if not (path := self.root / "releases" / release.release_id(wheel)).exists():
+                self.report(f"building release {path.name}")
+            return release.build(self.root, wheel)
+
+    def _activate(self, new: Path) -> None:
+        node = self.services.get("node")
+        # A problem that the node has already, such as a nearly full disk, does not stop an upgrade.
+        degraded = bool(node and node.digest and node.release != new.name and host.show(NODE_UNIT).problems)
+        if new != release.find(self.root):
+            self._schedule_restarts()
+            if node:
+                self._write_units(node, new)  # after a crash, the sandbox must show the Python of either release
+            release.switch(self.root, new, self.data_dir)
+        try:
+            self._restart([node] if node else [], degraded=degraded)
+        except StartupError as error:
+            good = self.root / "releases" / node.release if node and node.release else new
+            if good == new or not good.exists():
+                raise
+            release.set_link(self.root, release.PREVIOUS, good)
+            try:
+                self._switch_back()
+                self._restart(self.services.values(), degraded=True)
+            except (ConstraintError, StartupError) as cause:
+                raise StartupError(f"on {new.name}, {error.message}; going back failed too: {cause.message}") from cause
+            raise StartupError(f"went back to {good.name}, because on {new.name} {error.message}") from error
+        self._restart(self.services.values())
+        release.prune(self.root)
+
+    def _switch_back(self) -> None:
+        release.check_previous(self.root, self.data_dir)  # before anything is stopped
+        self._schedule_restarts()
+        if node := self.services.get("node"):
+            host.systemctl("stop", NODE_UNIT)  # or it could migrate the data after the check
+        try:
+            self.report(f"switched back to {release.switch_back(self.root, self.data_dir).name}")
+        except ConstraintError:
+            with suppress(StartupError):
+                self._restart([node] if node else [], degraded=True)
+            raise
+
+    def _schedule_restarts(self) -> None:
+        for service in self.services.values():
+            if host.show(service.enabled_unit).state != "inactive":  # what the user has stopped stays stopped
+                service.digest = ""
+        self._save()
+
+    def _write_units(self, service: Service, source: Path) -> list[str]:
+        """Install the service's unit files, and return their texts. The node's come from the release `source`."""
+        if service.kind == "node":
+            (templates,) = source.glob("lib/python*/site-packages/unibus/_source/deploy")
+            files = {NODE_UNIT: (templates / NODE_UNIT).read_text(), _SANDBOX: ""}
+            if service.sandbox:
+                releases = (source, *(release.find(self.root, link) for link in (release.CURRENT, release.PREVIOUS)))
+                pythons = [(path / "bin/python").resolve().parents[1] for path in releases if path]
+                template = (templates / "sandbox.conf").read_text()
+                files[_SANDBOX] = units.render_sandbox(template, self.root, self.data_dir, pythons)
+        else:
+            files = units.render_units(service)
+        for name, text in files.items():
+            host.write_text(self._unit_dir / name, text)
+        return list(files.values())
+
+    def _restart(self, services: Iterable[Service], *, degraded: bool = False) -> None:
+        """Restart those that are outdated or have failed, the node first. One failure does not hold up the others."""
+        current, errors = (self.root / release.CURRENT).resolve(), []
+        for service in sorted(services, key=lambda service: service.kind != "node"):
+            texts = [current.name, *self._write_units(service, current), host.read_text(self.settings_path(service))]
+            digest, before = sha256(repr(texts).encode()).hexdigest(), host.show(service.enabled_unit)
+            if service.digest and (before.state == "inactive" or (before.state, service.digest) == ("active", digest)):
+                continue
+            host.systemctl("daemon-reload")
+            if problem := self._start(service, degraded=degraded):
+                errors.append(f"{service.unit} {problem} (see journalctl --user -u {service.unit})")
+            else:
+                service.release, service.digest = current.name, digest
+                self._save()
+                self.report(f"started {service.enabled_unit}")
+        if errors:
+            raise StartupError("; ".join(errors))
+
+    def _start(self, service: Service, *, degraded: bool) -> str:
+        """Restart a service, wait until it works, and return what is wrong."""
+        unit = service.enabled_unit
+        failed = host.run("systemctl", "--user", "restart", unit).returncode != 0
+        invocation = host.show(unit).invocation
+        port = KINDS[service.kind].port if service.domain else 0
+
+        def has_exited() -> bool:
+            return failed or ((now := host.show(unit)).state, now.invocation) != ("active", invocation)
+
+        if service.kind == "node":
+            host.wait(lambda: has_exited() or host.show(unit).is_ready(degraded=degraded), _READY_TIMEOUT)
+            if (state := host.show(unit)).is_ready(degraded=degraded) and not has_exited():
+                return ""
+            hidden = service.sandbox and "no such file" in state.status
+            advice = f"; the sandbox hides your files, except those in {self.data_dir}" if hidden else ""
+            return f"is not ready: {state.status or state.result}{advice}; settings are in {self.settings_path(service)}"
+        if port:
+            host.wait(lambda: has_exited() or host.is_listening(port), _READY_TIMEOUT)
+        elif service.kind != "backup":
+            host.wait(has_exited, _SETTLE_SECONDS)
+        return "has exited" if has_exited() else ""

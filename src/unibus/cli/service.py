@@ -181,7 +181,9 @@ def install_backup(
         if _BACKUP_USER not in {profile.name for profile in unibus.profiles.list_profiles()}:
             run_with_code(cli, recovery_file, create_user)
         keys = [text if text.startswith(("age1", "ssh-")) else str(Path(text).absolute()) for text in recipients]
-        _install(cli, manager, Service("backup", "backup", _BACKUP_USER, (units.backup_script(keys, keep),), str(target)))
+        _install(
+            cli, manager, Service("backup", "backup", _BACKUP_USER, (units.backup_script(keys, keep),), str(target))
+        )
 
 
 @command.command("status")
@@ -279,7 +281,9 @@ def _install(cli: CliContext, manager: "ServiceManager", service: Service, *, up
     if service.kind == "backup":
         manager.report("taking a backup")
         if host.run("systemctl", "--user", "start", service.unit).returncode:
-            raise StartupError(f"the timer is installed, but the backup failed: see journalctl --user -u {service.unit}")
+            raise StartupError(
+                f"the timer is installed, but the backup failed: see journalctl --user -u {service.unit}"
+            )
     if not service.domain:
         for step in host.plan_linger():
             print_note(f"services run only while you are logged in. to keep them running:\n  sudo {step}")

@@ -179,7 +179,7 @@ def check_previous(root: Path, data_dir: Path | None = None) -> Path:
         run_step("running it", [previous / "bin/python", "-I", "-c", "import unibus"])
     except InvalidInputError as error:
         raise ConstraintError(f"cannot go back to {previous.name}: its Python has been replaced") from error
-    before = json.loads((previous / _DATA_FORMATS).read_bytes())
+    before = json.loads(path.read_bytes()) if (path := previous / _DATA_FORMATS).exists() else {}
     for name, version in read_data_formats(data_dir).items() if data_dir else ():
         if version > before.get(name, version):
             raise ConstraintError(
@@ -197,7 +197,8 @@ def read_data_formats(data_dir: Path) -> dict[str, int]:
         "data directory": re.findall(r"format-(\d+)", " ".join(path.name for path in data_dir.glob("format-*"))),
         "KV bucket": re.findall(rb'"unibus-format":"(\d+)"', streams),
     }
-    if (store := data_dir / "unibus.sqlite3").exists():
+    # A node undoes a migration that was never used, from the copy that the first name links to.
+    if store := next(filter(Path.exists, (data_dir / "unibus.sqlite3.undo", data_dir / "unibus.sqlite3")), None):
         uri = f"{store.resolve().as_uri()}?mode=ro"
         with contextlib.suppress(sqlite3.Error), contextlib.closing(sqlite3.connect(uri, uri=True)) as db:
             markers["SQLite store"] = db.execute("PRAGMA user_version").fetchone()

@@ -1,7 +1,7 @@
 """The data directory: its layout, its lock and the bootstrap token.
 
 The lock is an flock, so it is released when the process dies. Acquiring it also recovers from a crash: temporary copies
-are deleted, and an interrupted restore or conversion is completed or rolled back.
+are deleted, an interrupted restore or conversion is completed or rolled back, and so is an unused migration.
 """
 
 import asyncio
@@ -29,6 +29,7 @@ from unibus.server.store.damage import DAMAGE_FILE, DamageTracker
 from unibus.server.store.interface import Store
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
+from unibus.server.store.sqlite.schema import UNDO_SUFFIX
 
 _FORMAT_VERSION = 3
 FORMAT_FILE = f"format-{_FORMAT_VERSION}"
@@ -149,6 +150,13 @@ class DataDir:
             sync(self.path)
         for name in (BACKUP_DIR, MIGRATION_DIR, RESTORING_DIR, CONVERTING_DIR):
             shutil.rmtree(self.path / name, ignore_errors=True)
+        # The release that migrated a store never served it, so the previous release can have it back.
+        for link in filter(Path.exists, self.path.glob(f"*{UNDO_SUFFIX}")):
+            for suffix in SIDECAR_SUFFIXES:
+                link.with_name(link.stem + suffix).unlink(missing_ok=True)
+            sync(self.path)
+            link.resolve().rename(link.with_suffix(""))
+        commit_migrations(self.path)
         if (self.path / RESTORED_DIR).is_dir():
             self.finish_restore()
         if (self.path / CONVERTED_DIR).is_dir():
@@ -278,6 +286,13 @@ class DataDir:
     def delete_token(self) -> None:
         """Delete the bootstrap token, once the bus exists."""
         self.token_path.unlink(missing_ok=True)
+
+
+def commit_migrations(data_dir: Path) -> None:
+    """Make the stores' migrations final. Call this before acknowledging a write."""
+    for link in data_dir.glob(f"*{UNDO_SUFFIX}"):
+        link.unlink()
+        sync(data_dir)
 
 
 def backup_space(data_dir: Path) -> int:

@@ -134,7 +134,7 @@ class Admin:
             handle: The new user's handle. By default they choose their own.
             url: Node URLs that the new user can reach. Defaults to those passed to `connect`, with their
                 cluster's other nodes as a fallback.
-            include_ca: For https URLs, put the certificates from this connection's `ca` file in the token.
+            include_ca: If the bus uses TLS, put the certificates from this connection's `ca` file in the token.
             recovery_code: This user's recovery code, if they have one and the role is not "member".
 
         Returns:
@@ -147,7 +147,7 @@ class Admin:
         """
         if role not in get_args(Role):
             raise InvalidInputError(f"role: expected one of {', '.join(get_args(Role))}, not {role!r}")
-        token = new_token(self._context, url, self._ca if include_ca else None)
+        token = await new_token(self._context, url, self._ca if include_ca else None)
         key, expires = token.key.public, int(time.time()) + ttl
         fixed_handle = None if handle is None else check_handle(handle)
         await self._append(

@@ -122,7 +122,7 @@ class Devices:
         Raises:
             UnibusError: As for `add`.
         """
-        token, user = new_token(self._context, url, self._ca if include_ca else None), self._context.user
+        token, user = await new_token(self._context, url, self._ca if include_ca else None), self._context.user
 
         def body() -> InviteCreate:
             check_can_add(self._context.directory, self._context.user, check_device_name(name))

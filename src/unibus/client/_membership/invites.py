@@ -19,8 +19,8 @@ POLL_INTERVAL = 0.5  # seconds
 log = logging.getLogger("unibus.client")
 
 
-def new_token(context: ClientContext, url: str | None, ca_file: Path | str | None) -> DecodedToken:
-    """Generate a token for the given or the known nodes, with the certificates in `ca_file` if they use https."""
+async def new_token(context: ClientContext, url: str | None, ca_file: Path | str | None) -> DecodedToken:
+    """Generate a token for the given or the known nodes, with the certificates in `ca_file` if the bus uses TLS."""
     api = context.api
     nodes = shareable_nodes(api.nodes.configured, api.public_url) if url is None else parse_urls(url)
     if (api.url.scheme, nodes[0].scheme) == ("https", "http"):
@@ -28,7 +28,11 @@ def new_token(context: ClientContext, url: str | None, ca_file: Path | str | Non
             "the invite points to %s, but you reach the bus over TLS: check for a missing https://",
             format_url(nodes[0]),
         )
-    ca = read_certificates(ca_file) if ca_file and nodes[0].scheme == "https" else ()
+    ca = read_certificates(ca_file) if ca_file else ()
+    if (
+        ca and nodes[0].scheme == "http" and not (await api.get_bus()).nats_tls
+    ):  # an external nats-server has its own TLS
+        ca = ()
     if len(ca) > MAX_INVITE_CAS:
         log.warning("the invite includes no CA: %s has more than %d certificates", ca_file, MAX_INVITE_CAS)
         ca = ()

@@ -249,7 +249,9 @@ class ServiceManager:
                 return ""
             hidden = service.sandbox and "no such file" in state.status
             advice = f"; the sandbox hides your files, except those in {self.data_dir}" if hidden else ""
-            return f"is not ready: {state.status or state.result}{advice}; settings are in {self.settings_path(service)}"
+            return (
+                f"is not ready: {state.status or state.result}{advice}; settings are in {self.settings_path(service)}"
+            )
         if port:
             host.wait(lambda: has_exited() or host.is_listening(port), _READY_TIMEOUT)
         elif service.kind != "backup":

@@ -25,7 +25,7 @@ from unibus.server.daemon.http_setup import HttpDependencies, serve
 from unibus.server.daemon.state import NodeState, open_state
 from unibus.server.daemon.tls.auto import ensure_certificate
 from unibus.server.daemon.tls.certificates import NodeCertificates
-from unibus.server.data_dir import BACKUP_DIR, DataDir, backup_space
+from unibus.server.data_dir import BACKUP_DIR, DataDir, backup_space, commit_migrations
 from unibus.server.http.metrics import Metrics
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.cluster_admin import ClusterAdminService
@@ -100,6 +100,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     stack.push_async_callback(tasks.close)
     tasks.spawn(broker.supervisor.wait_failed(), "broker", endless=True)
 
+    commit_migrations(options.data_dir)
     http_port = await serve(services, stack, rate_clock)
     await certificates.probe(options.http_host, http_port)
     start_maintenance(tasks, state, broker, services.abandoned, metrics)

@@ -23,6 +23,9 @@ MIN_SQLITE_VERSION = (3, 37, 0)  # STRICT tables
 FIRST_VERSION = 2
 """The schema version that the first migration creates. Older files are not supported."""
 
+UNDO_SUFFIX = ".undo"
+"""Names a link to the copy from before a migration. It exists only while the store has no write that the copy lacks."""
+
 SchemaMigration = tuple[str, ...]
 
 # Names are UTF-8 BLOBs, so they compare bytewise, unaffected by collations or patterns. The triggers
@@ -126,6 +129,8 @@ async def migrate(db: aiosqlite.Connection, path: Path, migrations: Sequence[Sch
             if first > 0:
                 await _back_up(path, backup_path(path, latest))
             await _apply(db, migrations[first:], latest, path)
+            if first > 0:
+                _allow_undo(path, backup_path(path, latest))
         await db.execute_fetchall("COMMIT")
     except sqlite3.DatabaseError as error:
         if primary_code(error) == sqlite3.SQLITE_NOTADB:
@@ -133,6 +138,12 @@ async def migrate(db: aiosqlite.Connection, path: Path, migrations: Sequence[Sch
         raise
     finally:
         await db.rollback()
+
+
+def _allow_undo(path: Path, copy: Path) -> None:
+    link = path.with_name(path.name + UNDO_SUFFIX)
+    link.unlink(missing_ok=True)
+    link.symlink_to(copy.name)
 
 
 async def _read_schema_info(db: aiosqlite.Connection) -> SchemaInfo:

@@ -1,0 +1,193 @@
+"""Installs, upgrades and restores all services from the package, as docs/how-to/services.md says."""
+
+import json
+import shlex
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.paths import ROOT
+from tests.support.user_manager import wait_until
+from tests.system.deploy.hosts import Hosts
+from tests.system.deploy.image import replace_python_script
+from tests.system.deploy.runbook import parse_commands
+from tests.system.deploy.server import ADDRESS, ALLOW_SUDO, DOMAIN, NEW_ADDRESS, Server
+
+pytestmark = [pytest.mark.deploy, pytest.mark.timeout(1500)]
+
+GUIDE = parse_commands((ROOT / "docs/how-to/services.md").read_text())
+BACKUPS = parse_commands((ROOT / "docs/how-to/backup-and-restore.md").read_text())
+RELEASES = "~/.local/share/unibus"
+SETUP = [command.partition(" --domain")[0] for command in GUIDE["Set up a server"]]
+"""The guide's commands, without Caddy."""
+
+EDIT = "echo >>src/unibus/errors.py"
+MIGRATE = (
+    """sed -i '/^def latest_version/i MIGRATIONS = (*MIGRATIONS, ("CREATE TABLE later (a INTEGER)",))' """
+    "src/unibus/server/store/sqlite/schema.py"
+)
+CRASH = r"sed -i 's/^    commit_migrations(.*/    raise SystemExit(1)/' src/unibus/server/daemon/node.py"
+KILL_AT_STEP = """\
+import os, re, sys
+pattern, left = sys.argv.pop(1), [int(sys.argv.pop(1))]
+def count(event, arguments):
+    if event in ("os.rename", "subprocess.Popen", "shutil.rmtree") and re.search(pattern, f"{event} {arguments[:2]}"):
+        left[0] -= 1
+        if left[0] < 0:
+            os.kill(os.getpid(), 9)
+sys.addaudithook(count)
+from unibus.cli.start import command
+command()
+"""
+STRANGER = """\
+import socket, ssl, sys
+for port in 443, 80:
+    connection = socket.create_connection((sys.argv[1], port), 30)
+    if port == 443:
+        connection = ssl.create_default_context().wrap_socket(connection, server_hostname=sys.argv[1])
+    connection.sendall(b"GET / HTTP/1.1\\r\\nX: " + b"a" * 30_000)
+    assert b" 431 " in connection.recv(99)
+"""
+
+
+def build_wheel(server: Server, name: str, *edits: str) -> str:
+    """Build a wheel of the clone with `edits`, and return its path."""
+    build = f"~/tools/bin/pip wheel -q --no-deps -w ~/{name} . && git checkout -q ."
+    server.as_alice(" && ".join(["cd ~/unibus", *edits, build]))
+    return f"~/{name}/unibus-*.whl"
+
+
+def install_package(server: Server) -> None:
+    """Install unibus with pipx. Later commands run in the home directory, which has a bot and backup keys."""
+    server.as_root(ALLOW_SUDO)
+    server.directory = "~"
+    server.as_alice("python3 -m venv tools")
+    server.as_alice(f"pipx install {build_wheel(server, 'first')}")
+    server.as_alice(f"printf %s {shlex.quote((ROOT / 'examples/echo.py').read_text())} >echo.py")
+    server.as_alice("ssh-keygen -q -t ed25519 -N '' -f backup.key && mkdir -p .ssh")
+    server.as_alice("tee .ssh/authorized_keys recipients.txt <backup.key.pub")
+
+
+def status(server: Server) -> dict[str, Any]:
+    """Return the services by name, all of which must work."""
+    return {row["name"]: row for row in map(json.loads, server.as_alice("unibus --json service status").splitlines())}
+
+
+def running_releases(server: Server) -> set[str]:
+    """Return the releases whose compiled modules any process has loaded."""
+    loaded = server.as_root("cat /proc/[0-9]*/maps 2>/dev/null | grep -o 'unibus/releases/[^/]*' | sort -u")
+    return {Path(path).name for path in loaded.split()}
+
+
+def wait_for_release(server: Server) -> str:
+    """Wait until the bot answers, check that everything runs the current release, and return that."""
+    wait_until(lambda: "pong" in server.as_alice("unibus request ops echo '/echo pong' || true"), "the bot", 120)
+    current = Path(server.as_alice(f"ls {RELEASES}/current/complete >&2 && readlink {RELEASES}/current").strip()).name
+    assert running_releases(server) == {current}
+    return current
+
+
+def send_alert(server: Server, token: str, text: str) -> None:
+    curl = f"curl -fsS -H 'Authorization: Bearer {token}' -d {text} https://alerts.example.org/ops"
+    result = server.as_friend(curl)
+    assert result.returncode == 0, result.stderr
+    assert text in server.as_alice("unibus tail ops --since start --no-follow")
+
+
+def test_eight_commands_then_restore_on_a_new_host(two_hosts: Hosts, origin: Path, tmp_path: Path) -> None:
+    old = Server(two_hosts, origin, tmp_path)
+    install_package(old)
+    old.as_alice("rm -rf unibus first")
+    assert "run unibus service install" in old.fail_as_alice("unibus service status")
+    commands = GUIDE["Set up a server"]
+    assert " ".join(commands).count("unibus ") <= 8
+    token = [old.as_alice(command) for command in commands][2].strip()
+    wait_for_release(old)
+    send_alert(old, token, "before")
+    old.as_alice(f"python3 -c {shlex.quote(STRANGER)} {DOMAIN}")
+    assert old.as_alice(f"{commands[3]} 2>&1").startswith("SERVICE ")
+    assert "unibus-backup.timer" in old.as_alice("systemctl --user list-timers")
+    old.as_alice("unibus user list | grep -E 'backup +backup'")
+    old.as_alice(f"{commands[-1]} --keep 1 && [ $(ls backups | wc -l) = 1 ]")
+    assert status(old)["gateway"]["state_directories"] == ["/home/alice/.config/unibus"]
+
+    old.as_alice(" && ".join(BACKUPS["Keep the services' state"]))
+    assert "see unibus service status" in old.fail_as_alice("unibus service uninstall other")
+    old.as_alice("unibus service uninstall gateway")
+    assert list(status(old)) == ["node", "echo", "backup"]
+    assert old.status(f"https://{DOMAIN}/healthz") == "200"
+    old.as_alice(GUIDE["Uninstall"][0])
+    assert running_releases(old) == set()
+    old.as_root("systemctl is-active caddy && ! grep -r unibus /etc/caddy")
+    old.as_alice(f"ls {RELEASES}/local_files/unibus.sqlite3 && ! systemctl --user list-unit-files | grep unibus")
+
+    new = Server(two_hosts, origin, tmp_path, "new", NEW_ADDRESS)
+    install_package(new)
+    new.as_operator(f"{old.ssh} tar -C /home/alice -c backups backup.key | {new.ssh} tar -C /home/alice -x")
+    for command in BACKUPS["Restore the services"]:
+        new.as_alice(command)
+    wait_for_release(new)
+    send_alert(new, token, "after")
+    assert "before" in new.as_alice("unibus tail ops --since start --no-follow")
+
+
+def test_upgrade_go_back_and_replace_python(server: Server) -> None:
+    install_package(server)
+    for command in (*SETUP, "unibus service install ui"):
+        server.as_alice(command)
+    first = wait_for_release(server)
+    assert "no previous release" in server.fail_as_alice("unibus service rollback")
+
+    server.as_alice(f"cp {build_wheel(server, 'second', EDIT)} . && " + " && ".join(GUIDE["Upgrade"]))
+    assert wait_for_release(server) != first
+    assert "another process" in server.fail_as_alice(f"flock {RELEASES}/.lock unibus service rollback")
+    server.as_alice(f"unibus send ops second && {GUIDE['Go back'][0]}")
+    assert wait_for_release(server) == first
+
+    # This release migrates the data, but never serves it.
+    output = server.fail_as_alice(f"unibus service upgrade {build_wheel(server, 'broken', MIGRATE, CRASH)}")
+    assert f"went back to {first}" in output
+    assert wait_for_release(server) == first
+
+    server.as_alice(f"pipx install --force {build_wheel(server, 'migrating', MIGRATE)} && unibus service upgrade")
+    server.as_alice("unibus room create later")
+    migrated = wait_for_release(server)
+    assert "was migrated" in server.fail_as_alice("unibus service rollback")
+    assert {row["release"] for row in status(server).values()} == {migrated}
+
+    server.as_root(replace_python_script())
+    server.hosts.reboot("vps")
+    server.as_alice("pipx uninstall unibus && rm -r .local/pipx/shared && pipx install migrating/*.whl")
+    server.as_alice("unibus service upgrade")
+    assert wait_for_release(server) != migrated
+    assert "second" in server.as_alice("unibus room show later && unibus tail ops --since start --no-follow")
+
+
+def test_upgrade_is_killed_at_each_step(server: Server) -> None:
+    install_package(server)
+    server.as_root("loginctl enable-linger alice")
+    for command in (*SETUP[:2], "unibus room create ops", *SETUP[4:6]):
+        server.as_alice(command)
+    wheels = ["first/*.whl", build_wheel(server, "second", EDIT)]
+
+    def kill_and_reboot(wheel: str, pattern: str, step: int) -> bool:
+        program = f".local/pipx/venvs/unibus/bin/python -c {shlex.quote(KILL_AT_STEP)} '{pattern}' {step}"
+        if server.as_alice(f"{program} service upgrade {wheel} >&2; echo $?") != "137\n":
+            return False
+        server.hosts.reboot("vps", power_cut=True)
+        wait_until(lambda: server.status(f"http://{ADDRESS}:8470/healthz") == "200", "the node, without a login", 120)
+        wait_for_release(server)
+        return True
+
+    for pattern in ("pip", "rename.*complete"):
+        assert kill_and_reboot(wheels[1], pattern, 0)
+    for step in count():
+        before, wheel = wait_for_release(server), wheels[(step + 1) % 2]
+        killed = kill_and_reboot(wheel, "rename.*(json|current|previous|systemd)|restart", step)
+        assert "outdated" not in server.as_alice(f"unibus service upgrade {wheel}")
+        assert {row["release"] for row in status(server).values()} == {wait_for_release(server)} != {before}
+        if not killed:
+            assert step >= 8
+            break

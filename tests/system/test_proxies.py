@@ -33,12 +33,14 @@ from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
 from tests.support.user_manager import wait_until
 from unibus import connect
-from unibus._errors import DataDamagedError
+from unibus._errors import DataDamagedError, StartupError
 from unibus.client._blobs import upload
 from unibus.client._blobs.source import PART_SIZE
 from unibus.client._config.identity_file import load_identity
 from unibus.deploy.health import parse_health
 from unibus.deploy.ports import free_ports
+from unibus.deploy.services import caddy, host
+from unibus.deploy.services.units import Service
 from unibus.errors import ConstraintError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
 from unibus.server.backup import export
@@ -371,14 +373,37 @@ def test_only_users_get_the_full_health_report(site: Site, proxy: str) -> None:
     assert (rollout_view.report, "a proxy hides" in rollout_view.reasons[0]) == (None, True)
 
 
-@pytest.mark.parametrize(("domain", "status"), [("example.org", 1), ("bus.example.org", 0)])
-def test_installer_rejects_a_name_that_caddy_already_serves(tmp_path: Path, domain: str, status: int) -> None:
-    caddyfile = tmp_path / "Caddyfile"
-    caddyfile.write_text("{\n\tadmin off\n}\nexample.org, www.example.org {\n\trespond hello\n}\n")
-    script = 'source "$1" --help; reject_existing_site "$2" "$3"'
-    command: list[str | Path] = ["/bin/bash", "-c", script, "-", ROOT / "deploy/install.sh", domain, caddyfile]
-    result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
-    assert (result.returncode, "already has a site" in result.stderr) == (status, status == 1)
+@pytest.mark.parametrize(
+    "options", ["", "# mine\n{\n\tadmin off\n}\n", f"{{\n{caddy.LIMITS}}}\n"], ids=["none", "others", "limits"]
+)
+def test_installer_shares_a_caddyfile(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: str) -> None:
+    caddyfile, own = tmp_path / "Caddyfile", "example.org, www.example.org {\n\trespond hello\n}\n"
+    caddyfile.write_text(options + own)
+    monkeypatch.setattr(caddy, "CADDYFILE", caddyfile)
+    monkeypatch.setattr(caddy, "LIMITS_FILE", tmp_path / "limits")
+
+    def apply(steps: list[str]) -> list[dict[str, Any]]:
+        script = "\n".join(step for step in steps if not step.startswith("systemctl"))
+        subprocess.run(["/bin/sh", "-ec", script], check=True)
+        result = host.run("caddy", "adapt", "--config", caddyfile)
+        assert result.returncode == 0, result.stderr
+        return list(json.loads(result.stdout)["apps"]["http"]["servers"].values())
+
+    with pytest.raises(StartupError, match="already has a site"):
+        host.plan_proxy(Service("node", "node", domain="example.org"), tmp_path / "staging")
+    node = Service("node", "node", domain="bus.example.org")
+    servers = apply(host.plan_proxy(node, tmp_path / "staging"))
+    limits = {(server["listen"][0], server["max_header_bytes"], server["read_header_timeout"]) for server in servers}
+    assert limits == {(port, 16_000, 10 * 10**9) for port in (":80", ":443")}
+    (server,) = apply(caddy.plan_removal(caddy.site_path(node)) + caddy.plan_removal(caddy.LIMITS_FILE))
+    assert ("bus." in str(server), "hello" in str(server)) == (False, True)
+
+
+@pytest.mark.parametrize("proxy", ["nginx", "caddy"])
+def test_example_refuses_large_headers(site: Site, proxy: str) -> None:
+    getattr(site, proxy)()
+    assert site.get("/", a="a" * 7000)[0] == 404
+    assert site.get("/", **dict.fromkeys("abcd", "a" * 6000))[0] in {400, 431}
 
 
 def after(wait: Callable[[], object], function: Callable[..., Any]) -> Callable[..., Any]:

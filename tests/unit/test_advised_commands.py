@@ -53,6 +53,8 @@ FOLLOWED_BY = {
     "test_copied_identity_file_is_reported_until_confirmed": ["device confirm", "recovery check"],
     "test_delete_and_erase_later": ["delete"],
     "test_dry_run_then_idempotent_install": ["cluster env"],
+    "test_eight_commands_then_restore_on_a_new_host": ["backup", "service install", "service status"],
+    "test_upgrade_is_killed_at_each_step": ["service upgrade"],
     "test_revoked_machine_is_linked_again_as_advised": ["device link"],
     "test_rollback_error_explains_recovery": ["rollback accept"],
     "test_stolen_token_is_useless_and_withdrawn": ["device add"],
@@ -65,7 +67,7 @@ _PROSE = {"accepts", "and", "control", "errors", "exception", "is", "job", "mana
 _PROSE |= {"for", "log", "notifications", "on", "private", "run", "source", "to", "wrote"}
 # Files that also name the options of other programs, or style variables.
 _FOREIGN_OPTIONS = re.compile(
-    r"_util/age|deploy/(bundle|host_facts|pins|release|remote|workspace)|apps/ui/static/components"
+    r"_util/age|deploy/(bundle|host_facts|pins|release|remote|services|workspace)|apps/ui/static/components"
 )
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*\*?")
 _INVOCATION = re.compile(

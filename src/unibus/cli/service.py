@@ -125,7 +125,7 @@ def install_ui(cli: CliContext, domain: str, on_bus_host: bool) -> None:
 def install_bot(cli: CliContext, name: str, words: tuple[str, ...]) -> None:
     """Run a bot or a worker in the current directory, with the profile NAME unless you pass --profile.
 
-    A COMMAND that starts with unibus or python runs from the services' release, and is upgraded with it. Its
+    A COMMAND that starts with python or `unibus` runs from the services' release, and is upgraded with it. Its
     environment variables go in ~/.config/unibus/NAME.env.
     """
     if not re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,31}", name) or name in {*KINDS, "membershipd"} - {"bot"}:
@@ -280,10 +280,8 @@ def _install(cli: CliContext, manager: "ServiceManager", service: Service, *, up
     manager.install(service, upgrade=upgrade)
     if service.kind == "backup":
         manager.report("taking a backup")
-        if host.run("systemctl", "--user", "start", service.unit).returncode:
-            raise StartupError(
-                f"the timer is installed, but the backup failed: see journalctl --user -u {service.unit}"
-            )
+        if not host.try_systemctl("start", service.unit):
+            raise StartupError(f"the timer is installed, but the backup failed: {service.log_hint}")
     if not service.domain:
         for step in host.plan_linger():
             print_note(f"services run only while you are logged in. to keep them running:\n  sudo {step}")
@@ -330,7 +328,7 @@ def _print_status(cli: CliContext, manager: "ServiceManager", services: Sequence
         elif state == "running" and (unit.problems or not service.digest):
             state = "degraded" if unit.problems else "outdated"
         if state not in {"running", "scheduled", "stopped"}:
-            detail = unit.status or f"see journalctl --user -u {service.unit}"
+            detail = unit.status or service.log_hint
             notes.append(f"{service.name}: {'run unibus service upgrade' if state == 'outdated' else detail}")
         listener = re.match(r"(https?) ([^,]+)", unit.status) if service.kind == "node" else None
         address = f"https://{service.domain}" if service.domain else listener and f"{listener[1]}://{listener[2]}"

@@ -5,6 +5,7 @@ import shlex
 from itertools import count
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import pytest
 
@@ -83,7 +84,9 @@ def running_releases(server: Server) -> set[str]:
 
 def wait_for_release(server: Server) -> str:
     """Wait until the bot answers, check that everything runs the current release, and return that."""
-    wait_until(lambda: "pong" in server.as_alice("unibus request ops echo '/echo pong' || true"), "the bot", 120)
+    word = uuid4().hex
+    ask = f"unibus send ops '/echo {word}' && unibus --json tail ops --since start --no-follow || true"
+    wait_until(lambda: f'"{word}"' in server.as_alice(ask), "the bot", 120)
     current = Path(server.as_alice(f"ls {RELEASES}/current/complete >&2 && readlink {RELEASES}/current").strip()).name
     assert running_releases(server) == {current}
     return current

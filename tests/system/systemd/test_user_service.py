@@ -2,6 +2,8 @@
 
 import json
 import os
+import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -13,13 +15,14 @@ import pytest
 
 from tests.support.paths import ROOT
 from tests.support.user_manager import HOST_ADDRESS, PYTHON, UID, UserManager, wait_until
+from tests.system.deploy.image import get_wheels
 from tests.system.deploy.runbook import parse_commands
 
-pytestmark = [pytest.mark.deploy, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.deploy, pytest.mark.timeout(300)]
 
 UNIT = "unibus-membershipd.service"
+UNCHANGED = "SERVICE "  # the table of services follows any changes
 PARTS = ("src", "deploy", "Makefile", "requirements.lock", "pyproject.toml", "README.md", "LICENSE")
-BUILD_REQUIREMENTS = ("hatchling>=1.27", "editables")
 
 
 def run(*command: str | Path) -> None:
@@ -48,16 +51,7 @@ def workspace() -> Iterator[Path]:
         checkout = workspace / "a checkout"
         copy_checkout(checkout)
         run("make", "--silent", "install", f"PYTHON={PYTHON}", "-C", checkout)
-        run(
-            checkout / ".venv/bin/python",
-            "-m",
-            "pip",
-            "download",
-            "-q",
-            "-d",
-            workspace / "wheels",
-            *BUILD_REQUIREMENTS,
-        )
+        shutil.copytree(get_wheels(), workspace / "wheels")
         run("chown", "-R", f"{UID}:{UID}", workspace)
         yield workspace
 
@@ -70,10 +64,16 @@ class ServiceHost:
         self.checkout = checkout
         self.data = checkout / "local_files"
 
-    def install(self, *flags: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-        """Run install.sh offline."""
-        offline = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(self.checkout.parent / "wheels"), "PYTHON": str(PYTHON)}
-        return self.manager.run(self.checkout / "deploy/install.sh", *flags, check=check, **offline)
+    @property
+    def offline(self) -> dict[str, str]:
+        return {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(self.checkout.parent / "wheels"), "PYTHON": str(PYTHON)}
+
+    def install(self, *flags: str, status: int = 0) -> str:
+        """Run install.sh, and return all its output."""
+        command = ("sh", "-c", '"$@" 2>&1', "-", self.checkout / "deploy/install.sh", *flags)
+        result = self.manager.run(*command, check=False, **self.offline)
+        assert result.returncode == status, result.stdout
+        return result.stdout
 
     def unibus(self, *arguments: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run the client, with an identity in the user's home."""
@@ -90,7 +90,7 @@ class ServiceHost:
     def shell(self, script: str) -> str:
         """Run commands in the checkout, with `unibus` on the path."""
         path = f"{self.checkout}/.venv/bin:/usr/bin:/bin"
-        return self.manager.run("bash", "-euc", f'cd "$0"\n{script}', self.checkout, PATH=path).stdout
+        return self.manager.run("bash", "-euc", f'cd "$0"\n{script}', self.checkout, PATH=path, **self.offline).stdout
 
     def healthy(self) -> bool:
         return self.unibus("health", check=False).returncode == 0
@@ -124,15 +124,20 @@ class ServiceHost:
 
 
 @pytest.fixture
-def host(workspace: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServiceHost]:
-    """A fresh session of a user who has a checkout, built and never installed."""
-    checkout = workspace / "a checkout"
-    home = workspace / tmp_path_factory.mktemp("home").name
+def host(workspace: Path) -> Iterator[ServiceHost]:
+    """A fresh session of a user who has a checkout, built and never installed. Built releases are reused."""
+    checkout, home, cache = workspace / "a checkout", workspace / "home", workspace / "releases"
+    releases = home / ".local/share/unibus/releases"
+    if cache.exists():
+        releases.parent.mkdir(parents=True)
+        run("chown", "-R", f"{UID}:{UID}", home)
+        cache.rename(releases)
     with UserManager(home) as manager:
         yield ServiceHost(manager, checkout)
+    if releases.exists():
+        releases.rename(cache)
     shutil.rmtree(home)
     shutil.rmtree(checkout / "local_files", ignore_errors=True)
-    (checkout / ".venv/.deployed").unlink(missing_ok=True)
 
 
 def snapshot(*directories: Path) -> dict[Path, tuple[int, int]]:
@@ -142,12 +147,12 @@ def snapshot(*directories: Path) -> dict[Path, tuple[int, int]]:
 
 
 def test_install_is_idempotent(host: ServiceHost) -> None:
-    output = host.install().stdout
+    output = host.install()
     assert f"started {UNIT}" in output
-    assert "http 0.0.0.0:8470, nats 0.0.0.0:4250, bus-auth enforce" in output
-    assert "sandbox  yes" in output
-    assert ".venv/bin/unibus init YOUR-HANDLE" in output
-    assert "loginctl enable-linger" in output
+    assert host.show("StatusText") == "http 0.0.0.0:8470, nats 0.0.0.0:4250, bus-auth enforce"
+    assert host.show("PrivateUsers") == "yes"
+    assert " init YOUR-HANDLE" in output
+    assert "sudo loginctl enable-linger" in output
     assert "warning: without TLS" in output
     assert not (host.checkout / ".venv/bin/pytest").exists()
     assert (host.show("ActiveState"), host.show("UnitFileState")) == ("active", "enabled")
@@ -161,9 +166,9 @@ def test_install_is_idempotent(host: ServiceHost) -> None:
 
     before = snapshot(host.manager.services, host.checkout / "deploy", host.checkout / "src", host.checkout / ".venv")
     invocation = host.show("InvocationID")
-    rerun_output = host.install().stdout
-    assert rerun_output.startswith("nothing to change\n")
-    assert "init" not in rerun_output
+    rerun_output = host.install()
+    assert rerun_output.startswith(UNCHANGED)
+    assert " init " not in rerun_output
     assert host.show("InvocationID") == invocation
     after = snapshot(host.manager.services, host.checkout / "deploy", host.checkout / "src", host.checkout / ".venv")
     assert {path for path in after if after[path] != before.get(path)} == set()
@@ -171,15 +176,17 @@ def test_install_is_idempotent(host: ServiceHost) -> None:
 
 def test_manual_install_steps(host: ServiceHost) -> None:
     section = (ROOT / "deploy/README.md").read_text().partition("### Manual installation\n")[2]
-    steps = section.split("```sh\n")[1].split("```")[0]
-    output = host.manager.run("sh", "-euc", f'cd "$0"\n{steps}', host.checkout).stdout
+    steps, rebuild = (block.partition("```")[0] for block in section.split("```sh\n")[1:3])
+    output = host.shell(steps)
     assert "status" in output
     assert (host.show("ActiveState"), host.show("UnitFileState")) == ("active", "enabled")
     assert host.data.stat().st_mode & 0o777 == 0o700
     host.unibus("init", "ada")
     invocation = host.show("InvocationID")
-    assert "sandbox  yes" in host.install().stdout
+    host.shell(rebuild)
     assert host.show("InvocationID") != invocation
+    assert f"started {UNIT}" in host.install()
+    assert host.show("PrivateUsers") == "yes"
     assert "ada" in host.unibus("user", "list").stdout
 
 
@@ -208,14 +215,15 @@ def test_external_nats_steps(host: ServiceHost) -> None:
 
 def test_install_without_sandbox(host: ServiceHost) -> None:
     host.manager.run_as_root("rmdir", "/run/systemd/unit-root")
-    output = host.install().stdout
-    assert "sandbox  no: user namespaces are unavailable" in output
-    assert host.install().stdout.startswith("nothing to change\n")
+    output = host.install()
+    assert "user namespaces are unavailable" in output
+    assert "started" not in host.install()
     host.manager.run_as_root("mkdir", "/run/systemd/unit-root")
-    assert "sandbox  yes" in host.install().stdout
-    output = host.install("--no-sandbox").stdout
+    assert "no sandbox" not in host.install()
+    assert host.show("PrivateUsers") == "yes"
+    output = host.install("--no-sandbox")
     assert f"started {UNIT}" in output
-    assert "sandbox  no: disabled by --no-sandbox" in output
+    assert host.show("PrivateUsers") == "no"
 
 
 def test_killed_processes_are_restarted(host: ServiceHost) -> None:
@@ -265,8 +273,8 @@ def test_reload_stop_and_uninstall_keep_data(host: ServiceHost) -> None:
     host.systemctl("stop", UNIT)
     assert (host.show("ActiveState"), host.show("Result")) == ("inactive", "success")
     host.systemctl("start", UNIT)
-    output = host.install("--uninstall").stdout
-    assert f"the data is still in {host.data}" in output
+    output = host.install("--uninstall")
+    assert f"kept {host.data}" in output
     assert host.show("LoadState") == "not-found"
     assert [path for path in host.manager.services.rglob("*") if path.is_file() or path.is_symlink()] == []
     assert (host.data / "unibus.sqlite3").exists()
@@ -283,61 +291,56 @@ def test_disable_then_enable(host: ServiceHost) -> None:
     assert (host.show("ActiveState"), autostart.exists()) == ("inactive", False)
     host.systemctl("enable", "--now", UNIT)
     assert (host.show("ActiveState"), host.show("UnitFileState"), autostart.exists()) == ("active", "enabled", True)
-    assert host.install().stdout.startswith("nothing to change\n")
+    assert host.install().startswith(UNCHANGED)
 
     host.systemctl("disable", UNIT)
-    assert host.install().stdout.startswith(f"enabled {UNIT}\n")
+    assert host.install().startswith(f"enabled {UNIT}\n")
     host.systemctl("disable", UNIT)
     host.install("--uninstall")
     assert (host.show("LoadState"), host.show("ActiveState")) == ("not-found", "inactive")
 
 
-def test_source_change_restarts_and_lock_change_rebuilds(host: ServiceHost) -> None:
+def test_stopped_service_stays_stopped_and_a_bot_gets_its_arguments(host: ServiceHost) -> None:
     host.install()
-    edited, lock = host.checkout / "src/unibus/edited.py", host.checkout / "requirements.lock"
-    original = lock.read_bytes()
+    words = ['100% "$HOME" ${HOME}', "a\\n\nb", ";", "é"]
+    bot = shlex.join(["sh", "-c", 'printf "%s|" "$@" >~/words; exec sleep infinity', "-", *words])
+    host.shell(f"unibus init ada && unibus --profile default service install bot words -- {bot}")
+    assert (host.manager.home / "words").read_text() == "".join(f"{word}|" for word in words)
+    host.systemctl("stop", "unibus-words")
+    edited = host.checkout / "src/unibus/edited.py"
     try:
         edited.write_text('"""An edit."""\n')
-        invocation = host.show("InvocationID")
-        assert host.install().stdout.startswith(f"started {UNIT}\n")
-        assert host.show("InvocationID") != invocation
-        lock.write_bytes(original + b"# edited\n")
-        output = host.install().stdout
-        assert "built the environment" in output
-        assert f"started {UNIT}" in output
-        assert host.install().stdout.startswith("nothing to change\n")
+        assert re.findall("started .*", host.install()) == [f"started {UNIT}"]
     finally:
         edited.unlink()
-        lock.write_bytes(original)
+    assert host.manager.show("unibus-words", "ActiveState") == "inactive"
 
 
 def test_failed_start_is_explained_and_retried(host: ServiceHost) -> None:
     port_hog = "import socket, time; s = socket.create_server(('0.0.0.0', 8470)); time.sleep(600)"
     host.manager.run("systemd-run", "--user", "--unit=taker", PYTHON, "-c", port_hog)
-    result = host.install(check=False)
-    assert result.returncode == 1
-    assert "cannot listen on --http-bind 0.0.0.0:8470" in result.stderr
+    assert "cannot listen on --http-bind 0.0.0.0:8470" in host.install(status=1)
     host.systemctl("stop", "taker")
     wait_until(host.healthy, "a healthy node")
-    assert f"started {UNIT}" in host.install().stdout
+    assert f"started {UNIT}" in host.install()
 
 
 def test_settings_take_effect_or_are_rejected(host: ServiceHost) -> None:
     host.install()
     host.write_settings("UNIBUS_HTTP_BIND=127.0.0.1:8471", "UNIBUS_NATS_BIND=127.0.0.1:4250")
-    output = host.install().stdout
-    assert "http 127.0.0.1:8471, nats 127.0.0.1:4250" in output
+    output = host.install()
+    assert "http://127.0.0.1:8471" in output
     assert "warning" not in output
     host.shell(advice(output, " init ").replace("YOUR-HANDLE", "ada"))
 
     invocation = host.show("InvocationID")
     host.write_settings("export UNIBUS_HTTP_BIND=127.0.0.1:8470")
-    assert "must have the form NAME=VALUE" in host.install(check=False).stderr
+    assert "must have the form NAME=VALUE" in host.install(status=1)
     assert host.show("InvocationID") == invocation
 
     for line, message in {"UNIBUS_STORE=kv": "migrate-to-kv", "UNIBUS_STORE=other": "'--store'"}.items():
         host.write_settings(line)
-        assert message in host.install(check=False).stderr
+        assert message in host.install(status=1)
         assert (host.show("ActiveState"), host.show("NRestarts")) == ("failed", "0")
 
     host.write_settings("UNIBUS_HTTP_BIND=127.0.0.1:8471")
@@ -352,16 +355,15 @@ def advice(output: str, word: str) -> str:
     return command
 
 
-@pytest.mark.timeout(300)
 def test_enable_tls_then_upgrade_and_restore(host: ServiceHost) -> None:
-    host.shell(advice(host.install().stdout, " init ").replace("YOUR-HANDLE", "ada"))
-    output = host.install("--tls", "auto").stdout
+    host.shell(advice(host.install(), " init ").replace("YOUR-HANDLE", "ada"))
+    output = host.install("--tls", "auto")
     assert "warning" not in output
     host.shell(advice(output, "profile save"))
     host.shell(
         f"unibus user invite --handle bob --public-url https://{HOST_ADDRESS}:8470 | unibus join - --profile bob"
     )
-    assert host.install().stdout.startswith("nothing to change\n")
+    assert host.install().startswith(UNCHANGED)
 
     guide = parse_commands((ROOT / "docs/how-to/backup-and-restore.md").read_text())
     try:
@@ -375,16 +377,11 @@ def test_enable_tls_then_upgrade_and_restore(host: ServiceHost) -> None:
 def test_other_checkout_cannot_change_service(host: ServiceHost) -> None:
     host.install()
     other = host.checkout.parent / "another"
-    copy_checkout(other)
-    try:
-        invocation = host.show("InvocationID")
-        for flags in ([], ["--uninstall"]):
-            result = host.manager.run(other / "deploy/install.sh", *flags, check=False)
-            assert result.returncode == 1
-            assert f"is installed from {host.checkout}/deploy/{UNIT}" in result.stderr
-        assert host.show("InvocationID") == invocation
-    finally:
-        shutil.rmtree(other)
+    invocation = host.show("InvocationID")
+    for action in ("install", "uninstall"):
+        result = host.unibus("service", action, "--checkout", str(other), check=False)
+        assert f"keeps its data in {host.data}" in result.stderr
+    assert host.show("InvocationID") == invocation
 
 
 ATTACK = """
@@ -411,9 +408,9 @@ found = {
     "read an identity": outcome(lambda: (home / "ada.nk").read_text()),
     "see the home": sorted(p.name for p in home.iterdir()),
     "write into the home": outcome(lambda: (home / ".profile").write_text("evil")),
-    "change the program": outcome(lambda: Path("src/unibus/evil.py").write_text("evil")),
-    "change the environment": outcome(lambda: Path(".venv/evil").write_text("evil")),
-    "change the unit": outcome(lambda: Path("deploy/evil").write_text("evil")),
+    "change the program": outcome(lambda: Path(sys.prefix, "evil.py").write_text("evil")),
+    "change the services": outcome(lambda: Path("services.json").write_text("evil")),
+    "see the checkout": os.listdir(Path("local_files").resolve().parent),
     "connect to systemd": outcome(lambda: dial(runtime + "/systemd/private")),
     "connect to dbus": outcome(lambda: dial(runtime + "/bus")),
     "make namespaces": call("unshare", 0x10000000),
@@ -435,17 +432,17 @@ def test_sandbox_confines_compromised_daemon(host: ServiceHost) -> None:
     attack = host.data / "attack.py"
     attack.write_text(ATTACK)
     os.chown(attack, UID, UID)
-    host.write_drop_in("ExecStartPost=/usr/bin/env --chdir=.. .venv/bin/python local_files/attack.py $MAINPID")
+    host.write_drop_in("ExecStartPost=%h/.local/share/unibus/current/bin/python local_files/attack.py $MAINPID")
     host.systemctl("restart", UNIT)
     results = json.loads((host.data / "attack.json").read_text())
     not_found, read_only, denied = "No such file or directory", "Read-only file system", "Operation not permitted"
     assert results == {
         "read an identity": not_found,
-        "see the home": [],
+        "see the home": [".local"],
         "write into the home": read_only,
         "change the program": read_only,
-        "change the environment": read_only,
-        "change the unit": read_only,
+        "change the services": read_only,
+        "see the checkout": ["local_files"],
         "connect to systemd": not_found,
         "connect to dbus": not_found,
         "make namespaces": denied,
@@ -462,7 +459,7 @@ def test_web_interface_unit(host: ServiceHost) -> None:
     unit = "unibus-ui.service"
     host.install()
     host.shell("unibus init ada")
-    host.shell(f'systemctl --user enable --now "$PWD/deploy/{unit}"')
+    host.shell("unibus service install ui")
 
     def find_link() -> str:
         ports = "src 127.0.0.1 and sport ge 20000 and sport lt 32768"

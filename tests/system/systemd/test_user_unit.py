@@ -1,4 +1,4 @@
-"""Checks of the user unit and install.sh that need no running systemd."""
+"""Checks of the user units and `unibus service` that need no running systemd."""
 
 import os
 import re
@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.cli import UNIBUS
 from tests.support.paths import ROOT
+from unibus.deploy.services.units import ROOT as RELEASES
+from unibus.deploy.services.units import Service, backup_script, render_units
 
 DEPLOY = ROOT / "deploy"
 UNIT = "unibus-membershipd.service"
@@ -19,7 +22,9 @@ MAX_EXPOSURE, MAX_SANDBOXED_EXPOSURE = 64, 18
 @pytest.fixture
 def analyze(tmp_path: Path) -> list[str]:
     """The `systemd-analyze` command for user units, which needs a runtime directory."""
-    return ["env", f"XDG_RUNTIME_DIR={tmp_path}", "systemd-analyze", "--user", "--no-pager"]
+    (tmp_path / RELEASES / "current").mkdir(parents=True)
+    (tmp_path / RELEASES / "current/bin").symlink_to(Path(UNIBUS).parent)
+    return ["env", f"HOME={tmp_path}", f"XDG_RUNTIME_DIR={tmp_path}", "systemd-analyze", "--user", "--no-pager"]
 
 
 def run(*command: str | Path, **variables: str) -> tuple[int, str]:
@@ -59,81 +64,58 @@ def test_security_settings_are_fixed_in_unit() -> None:
     settings = [line for line in (DEPLOY / UNIT).read_text().splitlines() if "=" in line and not line.startswith("#")]
     [command] = [line for line in settings if line.startswith("ExecStart=")]
     # Any other flag would override the operator's variable.
-    assert re.findall(r" --(?!chdir)\S+ \S+", command) == [" --data-dir local_files", " --bus-auth enforce"]
+    assert re.findall(r" --\S+ \S+", command) == [" --data-dir local_files", " --bus-auth enforce"]
     for expected in ("Type=notify", "WatchdogSec=30", "Restart=always", "StartLimitIntervalSec=0", "LimitCORE=0"):
         assert expected in settings
 
 
-INSTALL = str(DEPLOY / "install.sh")
+INSTALL = (str(UNIBUS), "service", "install")
 AS_ROOT = ("unshare", "--user", "--map-root-user", "--mount")
 AS_USER = ("unshare", "--user", "--map-user=4250", "--map-group=4250")
 BOOTED = "mount -t tmpfs tmpfs /run && mkdir -p /run/systemd/system && exec "
+NOT_BOOTED = "mount -t tmpfs tmpfs /run && exec "
 
 
-def build_path(tmp_path: Path, **scripts: str) -> str:
-    """Return a PATH that contains the installer's basic tools and the given fake programs."""
-    for tool in ("bash", "env", "dirname", "id", "sed", "getent"):
-        (tmp_path / tool).symlink_to(shutil.which(tool) or tool)
-    for name, script in scripts.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
-        (tmp_path / name).chmod(0o755)
-    return str(tmp_path)
-
-
-def test_rejects_root() -> None:
-    status, output = run(*AS_ROOT, INSTALL)
-    assert (status, output.count("\n")) == (1, 1)
-    assert "install.sh: do not run as root" in output
-
-
-def test_reports_missing_systemd(tmp_path: Path) -> None:
-    path = build_path(tmp_path)
-    unshare = shutil.which("unshare") or "unshare"
-    status, output = run(unshare, *AS_USER[1:], INSTALL, PATH=path)
-    assert (status, output.count("\n")) == (1, 1)
-    assert "systemd is not installed" in output
-
-
-def test_reports_systemd_not_running() -> None:
-    not_booted = "mount -t tmpfs tmpfs /run && exec "
-    status, output = run(*AS_ROOT, "sh", "-c", f'{not_booted} {" ".join(AS_USER)} "$0"', INSTALL)
-    assert (status, output.count("\n")) == (1, 1)
-    assert "systemd is installed but not running" in output
-
-
-def test_reports_old_systemd(tmp_path: Path) -> None:
-    path = build_path(tmp_path, systemctl="echo 'systemd 249 (249.11-0ubuntu3)'") + ":" + os.environ["PATH"]
-    status, output = run(*AS_ROOT, "sh", "-c", f'{BOOTED} {" ".join(AS_USER)} env PATH="$1" "$0"', INSTALL, path)
-    assert (status, output.count("\n")) == (1, 1)
-    assert "found systemd 249: 251 or newer is required" in output
-
-
-def test_reports_missing_session() -> None:
-    status, output = run(*AS_ROOT, "sh", "-c", f'{BOOTED} {" ".join(AS_USER)} "$0"', INSTALL)
-    assert status == 1
-    assert "no systemd session for" in output
-    assert "loginctl enable-linger" in output
+@pytest.mark.parametrize("command", [INSTALL, [DEPLOY / "install.sh"]])
+def test_rejects_root(command: list[str]) -> None:
+    status, output = run(*AS_ROOT, *command)
+    assert (status, output.count("\n"), "as root" in output) == (1, 1, True)
 
 
 @pytest.mark.parametrize(
-    "arguments",
-    [["--force"], ["--uninstall", "now"], ["install"], ["--domain"], ["--tls", "on"], ["--tls=auto", "--domain=a.org"]],
+    ("mounts", "systemctl", "message"),
+    [
+        (BOOTED, None, "systemd is not installed"),
+        (NOT_BOOTED, "true", "systemd is installed but not running"),
+        (BOOTED, "echo 'systemd 249 (249.11-0ubuntu3)'", "found systemd 249: 251 or newer is required"),
+        (BOOTED, f'{shutil.which("systemctl")} "$@"', "sudo loginctl enable-linger"),
+    ],
 )
-def test_rejects_unknown_arguments(arguments: list[str]) -> None:
-    status, output = run(INSTALL, *arguments)
-    assert status == 2
-    assert output.startswith("usage: deploy/install.sh")
+def test_reports_unsuitable_host(tmp_path: Path, mounts: str, systemctl: str | None, message: str) -> None:
+    (tmp_path / "env").symlink_to("/usr/bin/env")
+    if systemctl:
+        (tmp_path / "systemctl").write_text(f"#!/bin/sh\n{systemctl}\n")
+        (tmp_path / "systemctl").chmod(0o755)
+    status, output = run(*AS_ROOT, "sh", "-c", f'{mounts} "$@"', "-", *AS_USER, "env", f"PATH={tmp_path}", *INSTALL)
+    assert (status, output.count("\n"), message in output) == (1, 1, True), output
 
 
-@pytest.mark.parametrize("name", ["https://a.org", "192.0.2.1", "localhost", "a.org {", "a.org\nb.org", ""])
-def test_rejects_invalid_domain(name: str) -> None:
-    status, output = run(INSTALL, "--domain", name)
-    assert (status, "--domain must be a DNS name" in output) == (1, True)
-
-
-@pytest.mark.parametrize("name", ["unibus-gateway.service", "unibus-ui.service"])
-def test_app_unit_is_valid_and_hardened(analyze: list[str], tmp_path: Path, name: str) -> None:
-    unit = shutil.copy(DEPLOY / name, tmp_path)
-    assert run(*analyze, "verify", unit) == (0, "")
-    status, output = run(*analyze, "security", "--offline=true", f"--threshold={MAX_EXPOSURE}", unit)
-    assert status == 0, output
+@pytest.mark.parametrize(
+    "service",
+    [
+        Service("gateway", "gateway", "gateway"),
+        Service("ui", "ui", "default"),
+        Service("backup", "backup", "backup", (backup_script(["ssh-ed25519 AAAA"], 30),), "/tmp"),  # noqa: S108 - exists
+        Service("echo", "bot", "echo", ("/bin/echo", '100% "$HOME"\n', ";")),
+    ],
+    ids=lambda service: service.kind,
+)
+def test_generated_units_are_valid_and_hardened(analyze: list[str], tmp_path: Path, service: Service) -> None:
+    files = render_units(service)
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    assert run(*analyze, "verify", *(tmp_path / name for name in files)) == (0, "")
+    if service.kind != "bot":
+        limit = f"--threshold={MAX_EXPOSURE}"
+        status, output = run(*analyze, "security", "--offline=true", limit, tmp_path / service.unit)
+        assert status == 0, output

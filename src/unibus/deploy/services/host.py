@@ -67,7 +67,7 @@ def check_host() -> None:
     if version < MIN_SYSTEMD:
         raise StartupError(f"found systemd {version}: {MIN_SYSTEMD} or newer is required")
     os.environ.setdefault("XDG_RUNTIME_DIR", f"/run/user/{os.getuid()}")
-    if run("systemctl", "--user", "show-environment").returncode:
+    if not try_systemctl("show-environment"):
         raise StartupError(
             "no systemd session for this user: log in over ssh or on the console (su and sudo do not create one), "
             f"or run: sudo loginctl enable-linger {os.getuid()}"
@@ -79,6 +79,11 @@ def systemctl(*arguments: str) -> str:
     if (result := run("systemctl", "--user", *arguments)).returncode:
         raise StartupError(f"systemctl {' '.join(arguments)} failed: {' '.join(result.stderr.split())}")
     return result.stdout
+
+
+def try_systemctl(*arguments: str) -> bool:
+    """Run `systemctl --user` and return whether it succeeded."""
+    return not run("systemctl", "--user", *arguments).returncode
 
 
 def show(unit: str) -> UnitState:

@@ -117,8 +117,8 @@ class ServiceManager:
             for unit in {service.enabled_unit: None, service.unit: None}:
                 if host.show(unit).file_state or host.show(unit).state != "inactive":
                     host.systemctl("stop", unit)
-                    host.run("systemctl", "--user", "disable", unit)
-                host.run("systemctl", "--user", "reset-failed", unit)
+                    host.try_systemctl("disable", unit)
+                host.try_systemctl("reset-failed", unit)
                 for directory in (self._unit_dir, self.root.parent / "systemd/user"):  # the second has manual links
                     (directory / unit).unlink(missing_ok=True)
             if service.kind == "node":
@@ -225,7 +225,7 @@ class ServiceManager:
                 continue
             host.systemctl("daemon-reload")
             if problem := self._start(service, degraded=degraded):
-                errors.append(f"{service.unit} {problem} (see journalctl --user -u {service.unit})")
+                errors.append(f"{service.unit} {problem} ({service.log_hint})")
             else:
                 service.release, service.digest = current.name, digest
                 self._save()
@@ -236,7 +236,7 @@ class ServiceManager:
     def _start(self, service: Service, *, degraded: bool) -> str:
         """Restart a service, wait until it works, and return what is wrong."""
         unit = service.enabled_unit
-        failed = host.run("systemctl", "--user", "restart", unit).returncode != 0
+        failed = not host.try_systemctl("restart", unit)
         invocation = host.show(unit).invocation
         port = KINDS[service.kind].port if service.domain else 0
 

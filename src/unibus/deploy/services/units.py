@@ -101,6 +101,11 @@ class Service:
         """The unit that starts at boot."""
         return "unibus-backup.timer" if self.kind == "backup" else self.unit
 
+    @property
+    def log_hint(self) -> str:
+        """Where to find its log."""
+        return f"see journalctl --user -u {self.unit}"
+
 
 def render_units(service: Service) -> dict[str, str]:
     """Return the unit files of any service but the node, by name."""

@@ -98,6 +98,21 @@ async def test_messaging_through_the_cli(tmp_path: Path, data_dir: Path, externa
 
 
 @pytest.mark.system
+async def test_invite_carries_the_private_ca_of_the_external_server(tmp_path: Path, data_dir: Path) -> None:
+    authority, home = LocalCA(tmp_path / "pki"), tmp_path / "operator"
+    tls = 'tls {{ cert_file: "{}", key_file: "{}", handshake_first: true }}'.format(*authority.server())
+    async with (
+        nats_server(home, configuration(home, await generate_config(tmp_path, data_dir), tls)) as server,
+        run_daemon(data_dir, f"tls://127.0.0.1:{server.port}", "--nats-ca", str(authority.ca)) as daemon,
+    ):
+        ada, bob = CliUser(tmp_path / "ada", daemon.url), CliUser(tmp_path / "bob")
+        await run(ada, "--ca", str(authority.ca), "init", "ada", "--token-file", str(data_dir / "bootstrap-token"))
+        await run(bob, "join", json.loads(await run(ada, "--json", "user", "invite", "--handle", "bob"))["token"])
+        await run(bob, "room", "create", "ops")
+        await run(bob, "send", "ops", "hello")
+
+
+@pytest.mark.system
 @pytest.mark.parametrize("scheme", ["nats", "tls"])
 async def test_relay_survives_a_crash_and_ends_on_revocation(tmp_path: Path, data_dir: Path, scheme: str) -> None:
     authority, home = LocalCA(tmp_path / "pki"), tmp_path / "operator"

@@ -5,7 +5,9 @@ import os
 import shutil
 import socket
 import time
+from contextlib import nullcontext
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,12 +18,15 @@ from tests.support.node_options import node_options
 from tests.support.processes import nats_server_pids
 from unibus._errors import StartupError
 from unibus.crypto.encoding import b64u
+from unibus.deploy.release import read_data_formats
+from unibus.errors import UpgradeRequiredError
 from unibus.server.backup.migration_source import export_bus
 from unibus.server.daemon.node import open_node
 from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey as BlobPlace
 from unibus.server.store.sqlite.engine import SqliteStore
+from unibus.server.store.sqlite.schema import MIGRATIONS
 
 
 async def test_failed_start_leaves_nothing_running(tmp_path: Path) -> None:
@@ -31,6 +36,26 @@ async def test_failed_start_leaves_nothing_running(tmp_path: Path) -> None:
             await open_node(settings).__aenter__()
     assert asyncio.all_tasks() == {asyncio.current_task()}
     assert nats_server_pids(tmp_path / "data") == []
+
+
+@pytest.mark.parametrize("served", [False, True])
+async def test_migration_is_undone_unless_the_node_served(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, served: bool
+) -> None:
+    settings, newer = node_options(tmp_path / "data"), (*MIGRATIONS, ("CREATE TABLE later (a INTEGER)",))
+    with DataDir(settings.data_dir):
+        await (await SqliteStore.open(settings.data_dir / STORE_FILE)).close()
+        before = read_data_formats(settings.data_dir)
+        await (await SqliteStore.open(settings.data_dir / STORE_FILE, migrations=newer)).close()
+    if served:
+        with monkeypatch.context() as patch:
+            patch.setattr(SqliteStore, "open", partial(SqliteStore.open, migrations=newer))
+            async with open_node(settings):
+                pass
+    assert (read_data_formats(settings.data_dir) != before) == served
+    with pytest.raises(UpgradeRequiredError) if served else nullcontext():
+        async with open_node(settings):
+            pass
 
 
 async def test_sweep_runs_after_clock_rollback(tmp_path: Path) -> None:

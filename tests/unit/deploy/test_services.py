@@ -1,0 +1,111 @@
+"""Units, settings and Caddy's configuration for `unibus service`, and the list of services."""
+
+import json
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from unibus.cli.main import group
+from unibus.deploy.services import caddy
+from unibus.deploy.services.host import UnitState
+from unibus.deploy.services.manager import ServiceManager
+from unibus.deploy.services.settings import configure
+from unibus.deploy.services.units import Service, check_path, render_sandbox, render_units
+from unibus.errors import InvalidInputError, UpgradeRequiredError
+
+SETTINGS = Path("membershipd.env")
+
+
+@pytest.mark.parametrize(
+    ("words", "line"),
+    [
+        (("python", "a b.py"), '%h/.local/share/unibus/current/bin/python "a b.py"'),
+        (("./run", '5% "$x"\nUser=root'), r'env "./run" "5%% \x22$$x\x22\x0aUser=root"'),
+    ],
+)
+def test_bot_command_is_passed_verbatim(words: tuple[str, ...], line: str) -> None:
+    lines = render_units(Service("echo", "bot", "echo", words))["unibus-echo.service"].splitlines()
+    assert {f"ExecStart={line}", "KillMode=mixed", "NotifyAccess=all"} <= set(lines)
+
+
+@pytest.mark.parametrize("path", ["/a:b", "/a\nb", '/a"b', "/a%h"])
+def test_path_that_a_unit_cannot_name(path: str) -> None:
+    with pytest.raises(InvalidInputError, match="cannot use"):
+        check_path(Path(path))
+
+
+def test_sandbox_shows_each_private_python_and_hides_the_checkout() -> None:
+    pythons = map(Path, ["/usr", "/opt/py", "/opt/py"])
+    assert render_sandbox("", Path("/r"), Path("/srv/c/local_files"), pythons).splitlines() == [
+        'BindReadOnlyPaths="/r"',
+        'BindPaths="/srv/c/local_files"',
+        'BindReadOnlyPaths="-/opt/py"',
+        'TemporaryFileSystem="/srv/c:ro"',
+    ]
+
+
+def test_domain_keeps_other_settings_and_is_idempotent() -> None:
+    text = configure("# UNIBUS_TLS=auto\nUNIBUS_HTTP_BIND=:1\nUNIBUS_NATS_URL=nats://a", SETTINGS, "a.org", tls=False)
+    assert text.splitlines() == [
+        *("# UNIBUS_TLS=auto", "UNIBUS_NATS_URL=nats://a", "UNIBUS_HTTP_BIND=127.0.0.1:8470"),
+        *("UNIBUS_PUBLIC_URL=https://a.org", "UNIBUS_TRUSTED_PROXY=127.0.0.1"),
+    ]
+    assert configure(text, SETTINGS, "a.org", tls=False) == text
+
+
+@pytest.mark.parametrize(
+    ("text", "domain", "tls", "message"),
+    [
+        ("UNIBUS_TLS=auto", "a.org", False, "remove UNIBUS_TLS from"),
+        ("UNIBUS_MEMBERSHIPD_FLAGS=--http-bind :1", "a.org", False, "remove --http-bind from"),
+        ("UNIBUS_TLS_KEY=a", "", True, "remove UNIBUS_TLS_KEY from"),
+        ("", "a.org", True, "Caddy handles TLS for this node"),
+    ],
+)
+def test_conflicting_settings(text: str, domain: str, tls: bool, message: str) -> None:
+    with pytest.raises(InvalidInputError, match=message):
+        configure(text, SETTINGS, domain, tls=tls)
+
+
+@pytest.mark.parametrize("text", ["{\n\tlog {\n\t}\n\tservers :443 {\n\t}\n}\n", "{\nimport mine\n}", "import all/*"])
+def test_limits_are_not_added_beside_unknown_server_options(text: str) -> None:
+    with pytest.raises(InvalidInputError, match="max_header_size"):
+        caddy.plan_imports(text, Path("site"), has_limits=False)
+    assert len(caddy.plan_imports(text, Path("site"), has_limits=True)) == 1
+
+
+@pytest.mark.parametrize(
+    ("status", "healthy", "serving"),
+    [
+        ("http a, nats b", True, True),
+        ("http a, nats b; the disk is nearly full", False, True),
+        ("http a, nats b; starting", False, False),
+        ("http a, nats b; the broker is down: exited", False, False),
+        ("", False, False),
+    ],
+)
+def test_readiness(status: str, healthy: bool, serving: bool) -> None:
+    state = UnitState("active", status)
+    assert (state.is_ready(degraded=False), state.is_ready(degraded=True)) == (healthy, serving)
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        *(["--domain", name] for name in ("https://a.org", "192.0.2.1", "localhost", "a.org {", "a.org\nb.org", "")),
+        ["--tls=auto", "--domain=a.org"],
+        ["--domain=a.org", "gateway"],
+    ],
+)
+def test_invalid_options(arguments: list[str]) -> None:
+    assert CliRunner().invoke(group, ["service", "install", *arguments]).exit_code == 2
+
+
+def test_list_of_services_from_a_newer_release(tmp_path: Path) -> None:
+    services = {"echo": {"name": "echo", "kind": "bot", "later": 1}, "other": {"kind": "later"}}
+    (tmp_path / "services.json").write_text(json.dumps({"version": 1, "services": services}))
+    assert ServiceManager(tmp_path, print).services == {"echo": Service("echo", "bot")}
+    (tmp_path / "services.json").write_text('{"version": 2}')
+    with pytest.raises(UpgradeRequiredError):
+        ServiceManager(tmp_path, print)

@@ -47,7 +47,7 @@ class Server:
         self.hosts, self._home, self._name, self._address = hosts, home, name, address
         self.directory = "unibus"
         self.as_operator(f"tar -C {origin.parent} -c origin | {self.ssh} tar -C /opt -x")
-        self.as_root(f"echo '{address} {NAMES} {name}' >>/etc/hosts\n{PREPARE}")
+        self.as_root(f"printf '127.0.0.1 localhost\\n{address} {NAMES} {name}\\n' >>/etc/hosts\n{PREPARE}")
         self.as_root("runuser -l alice -c 'git clone --quiet /opt/origin unibus'")
         (home / "root.crt").write_text(self.as_root("cat /usr/local/share/ca-certificates/pebble-root.crt"))
         (home / "etc-hosts").write_text(f"{address} {NAMES}\n")

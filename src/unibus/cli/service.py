@@ -190,8 +190,7 @@ def install_backup(
 @pass_cli
 def status(cli: CliContext) -> None:
     """List the services and the directories with their state. The exit status is 1 unless all of them work."""
-    with _open_manager(cli, lock=False) as manager:
-        _require_services(manager)
+    with _open_manager(cli, lock=False, installed=True) as manager:
         if not _print_status(cli, manager, list(manager.services.values())):
             raise click.exceptions.Exit(1)
 
@@ -205,8 +204,7 @@ def upgrade(cli: CliContext, wheel: Path | None) -> None:
     The release is built beside the current one. If the node does not become ready on it, the services go back. This
     also repairs them after Python was replaced. Repeat it if it is interrupted.
     """
-    with _open_manager(cli) as manager:
-        _require_services(manager)
+    with _open_manager(cli, installed=True) as manager:
         manager.upgrade(wheel)
         _print_status(cli, manager, list(manager.services.values()))
 
@@ -215,8 +213,7 @@ def upgrade(cli: CliContext, wheel: Path | None) -> None:
 @pass_cli
 def rollback(cli: CliContext) -> None:
     """Move all services back to the previous release. This refuses if a write would be lost."""
-    with _open_manager(cli) as manager:
-        _require_services(manager)
+    with _open_manager(cli, installed=True) as manager:
         manager.rollback()
         _print_status(cli, manager, list(manager.services.values()))
 
@@ -230,6 +227,8 @@ def uninstall(cli: CliContext, names: tuple[str, ...], checkout: Path | None) ->
     with _open_manager(cli) as manager:
         if checkout:
             manager.check_checkout(checkout)
+        if host.show(units.NODE_UNIT).file_state:  # it may have been installed by hand
+            manager.services.setdefault("node", Service("node", "node"))
         if unknown := [name for name in names if name not in manager.services]:
             raise NotFoundError(f"there is no service named {unknown[0]}: see unibus service status")
         removed = list(dict.fromkeys(names or reversed(manager.services)))
@@ -239,7 +238,7 @@ def uninstall(cli: CliContext, names: tuple[str, ...], checkout: Path | None) ->
 
 
 @contextmanager
-def _open_manager(cli: CliContext, *, lock: bool = True) -> "Iterator[ServiceManager]":
+def _open_manager(cli: CliContext, *, lock: bool = True, installed: bool = False) -> "Iterator[ServiceManager]":
     if not LINUX:
         raise StartupError("services need Linux with systemd")
     from unibus.deploy import release
@@ -248,12 +247,10 @@ def _open_manager(cli: CliContext, *, lock: bool = True) -> "Iterator[ServiceMan
     host.check_host()
     root = units.check_path((Path.home() / units.ROOT).resolve())
     with release.lock(root) if lock else nullcontext():
-        yield ServiceManager(root, print_note if cli.json else print_line)
-
-
-def _require_services(manager: "ServiceManager") -> None:
-    if not manager.services:
-        raise NotFoundError("no services are installed: run unibus service install")
+        manager = ServiceManager(root, print_note if cli.json else print_line)
+        if installed and not manager.services:
+            raise NotFoundError("no services are installed: run unibus service install")
+        yield manager
 
 
 def _check_overrides(cli: CliContext) -> None:

@@ -111,7 +111,7 @@ def test_reports_unsuitable_host(tmp_path: Path, mounts: str, systemctl: str | N
     ids=lambda service: service.kind,
 )
 def test_generated_units_are_valid_and_hardened(analyze: list[str], tmp_path: Path, service: Service) -> None:
-    files = render_units(service)
+    files = render_units(service, (DEPLOY / UNIT).read_text())
     for name, text in files.items():
         (tmp_path / name).write_text(text)
     assert run(*analyze, "verify", *(tmp_path / name for name in files)) == (0, "")

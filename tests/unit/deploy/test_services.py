@@ -25,7 +25,7 @@ SETTINGS = Path("membershipd.env")
     ],
 )
 def test_bot_command_is_passed_verbatim(words: tuple[str, ...], line: str) -> None:
-    lines = render_units(Service("echo", "bot", "echo", words))["unibus-echo.service"].splitlines()
+    lines = render_units(Service("echo", "bot", "echo", words), "")["unibus-echo.service"].splitlines()
     assert {f"ExecStart={line}", "KillMode=mixed", "NotifyAccess=all"} <= set(lines)
 
 

@@ -112,27 +112,29 @@ class ServiceManager:
 
     def uninstall(self, names: Iterable[str]) -> list[str]:
         """Stop and remove services but not their data. Return the commands with which root removes their sites."""
-        steps = []
         for service in [self.services[name] for name in names]:
-            for unit in {service.enabled_unit: None, service.unit: None}:
-                if host.show(unit).file_state or host.show(unit).state != "inactive":
+            for unit in dict.fromkeys([service.enabled_unit, service.unit]):
+                if host.show(unit).state != "inactive":
                     host.systemctl("stop", unit)
-                    host.try_systemctl("disable", unit)
+                host.try_systemctl("disable", unit)
                 host.try_systemctl("reset-failed", unit)
                 for directory in (self._unit_dir, self.root.parent / "systemd/user"):  # the second has manual links
                     (directory / unit).unlink(missing_ok=True)
             if service.kind == "node":
                 host.write_text(self._unit_dir / _SANDBOX, "")
             host.systemctl("daemon-reload")
-            del self.services[service.name], self._saved[service.name]
+            del self.services[service.name]
+            self._saved.pop(service.name, None)
             self._save()
             self.report(f"removed {service.enabled_unit}")
-        sites = {caddy.site_path(Service(kind, kind)): kind for kind in KINDS}
-        for path, name in sites.items():
-            if name not in self.services and path.exists() and (self.root / path.name).exists():
-                steps += caddy.plan_removal(path)
-        if steps and caddy.LIMITS_FILE.exists() and len(steps) == 2 * sum(path.exists() for path in sites):
-            steps += caddy.plan_removal(caddy.LIMITS_FILE)
+        sites = {kind: path for kind in KINDS if (path := caddy.site_path(Service(kind, kind))).exists()}
+        # A site without a staged copy belongs to another user.
+        unused = [
+            path for kind, path in sites.items() if kind not in self.services and (self.root / path.name).exists()
+        ]
+        if len(unused) == len(sites) and caddy.LIMITS_FILE.exists():
+            unused.append(caddy.LIMITS_FILE)
+        steps = [step for path in unused for step in caddy.plan_removal(path)]
         return [*steps, "systemctl try-reload-or-restart caddy"] if steps else []
 
     def _parse(self, members: dict[str, Any]) -> dict[str, Service]:
@@ -159,7 +161,7 @@ class ServiceManager:
     def _activate(self, new: Path) -> None:
         node = self.services.get("node")
         # A problem that the node has already, such as a nearly full disk, does not stop an upgrade.
-        degraded = bool(node and node.digest and node.release != new.name and host.show(NODE_UNIT).problems)
+        degraded = bool(node and node.release not in {"", new.name} and host.show(NODE_UNIT).problems)
         if new != release.find(self.root):
             self._schedule_restarts()
             if node:
@@ -200,17 +202,14 @@ class ServiceManager:
         self._save()
 
     def _write_units(self, service: Service, source: Path) -> list[str]:
-        """Install the service's unit files, and return their texts. The node's come from the release `source`."""
+        """Install the service's unit files, based on those of the release `source`, and return their texts."""
+        (templates,) = source.glob("lib/python*/site-packages/unibus/_source/deploy")
+        files = units.render_units(service, (templates / NODE_UNIT).read_text())
         if service.kind == "node":
-            (templates,) = source.glob("lib/python*/site-packages/unibus/_source/deploy")
-            files = {NODE_UNIT: (templates / NODE_UNIT).read_text(), _SANDBOX: ""}
-            if service.sandbox:
-                releases = (source, *(release.find(self.root, link) for link in (release.CURRENT, release.PREVIOUS)))
-                pythons = [(path / "bin/python").resolve().parents[1] for path in releases if path]
-                template = (templates / "sandbox.conf").read_text()
-                files[_SANDBOX] = units.render_sandbox(template, self.root, self.data_dir, pythons)
-        else:
-            files = units.render_units(service)
+            releases = (source, *(release.find(self.root, link) for link in (release.CURRENT, release.PREVIOUS)))
+            pythons = [(path / "bin/python").resolve().parents[1] for path in releases if path]
+            sandbox = units.render_sandbox((templates / "sandbox.conf").read_text(), self.root, self.data_dir, pythons)
+            files[_SANDBOX] = sandbox if service.sandbox else ""
         for name, text in files.items():
             host.write_text(self._unit_dir / name, text)
         return list(files.values())
@@ -221,15 +220,16 @@ class ServiceManager:
         for service in sorted(services, key=lambda service: service.kind != "node"):
             texts = [current.name, *self._write_units(service, current), host.read_text(self.settings_path(service))]
             digest, before = sha256(repr(texts).encode()).hexdigest(), host.show(service.enabled_unit)
-            if service.digest and (before.state == "inactive" or (before.state, service.digest) == ("active", digest)):
+            if (before.state, service.digest) == ("active", digest):
                 continue
             host.systemctl("daemon-reload")
-            if problem := self._start(service, degraded=degraded):
-                errors.append(f"{service.unit} {problem} ({service.log_hint})")
-            else:
-                service.release, service.digest = current.name, digest
-                self._save()
+            if before.state != "inactive" or not service.digest:
+                if problem := self._start(service, degraded=degraded):
+                    errors.append(f"{service.unit} {problem} ({service.log_hint})")
+                    continue
                 self.report(f"started {service.enabled_unit}")
+            service.release, service.digest = current.name, digest
+            self._save()
         if errors:
             raise StartupError("; ".join(errors))
 
@@ -248,10 +248,12 @@ class ServiceManager:
             if (state := host.show(unit)).is_ready(degraded=degraded) and not has_exited():
                 return ""
             hidden = service.sandbox and "no such file" in state.status
-            advice = f"; the sandbox hides your files, except those in {self.data_dir}" if hidden else ""
-            return (
-                f"is not ready: {state.status or state.result}{advice}; settings are in {self.settings_path(service)}"
+            advice = (
+                f"; the sandbox hides your files, except those in {self.data_dir}"
+                if hidden
+                else f"; settings are in {self.settings_path(service)}"
             )
+            return f"is not ready: {state.status or state.result}{advice}"
         if port:
             host.wait(lambda: has_exited() or host.is_listening(port), _READY_TIMEOUT)
         elif service.kind != "backup":

@@ -14,21 +14,6 @@ NODE_UNIT = "unibus-membershipd.service"
 RELEASE_PROGRAMS = ("unibus", "python", "python3")
 """A command that starts with one of these runs it from the current release."""
 _BIN = f"%h/{ROOT}/current/bin"
-_HARDENING = """\
-LimitNOFILE=65536
-UMask=0077
-NoNewPrivileges=yes
-KeyringMode=private
-LockPersonality=yes
-MemoryDenyWriteExecute=yes
-RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
-RestrictNamespaces=yes
-RestrictRealtime=yes
-RestrictSUIDSGID=yes
-SystemCallArchitectures=native
-SystemCallFilter=@system-service
-SystemCallFilter=~@resources @privileged
-SystemCallErrorNumber=EPERM"""
 _TIMER = "[Timer]\nOnCalendar=03:00\nRandomizedDelaySec=30min\nPersistent=yes\n\n[Install]\nWantedBy=timers.target\n"
 
 
@@ -45,18 +30,18 @@ KINDS = {
     "node": Kind(port=8470),  # its unit is a file of the release
     "gateway": Kind(
         f"{_BIN}/unibus gateway $UNIBUS_GATEWAY_FLAGS",
-        ("Type=exec", "Restart=always", "ExecReload=/bin/kill -HUP $MAINPID", _HARDENING),
+        ("Type=exec", "Restart=always", "ExecReload=/bin/kill -HUP $MAINPID"),
         8471,
     ),
     # It prints a secret link, and other users may be able to read the journal.
     "ui": Kind(
         f"{_BIN}/unibus ui --no-browser",
-        ("Type=exec", "Restart=on-failure", "StandardOutput=null", "StandardError=journal", _HARDENING),
+        ("Type=exec", "Restart=on-failure", "StandardOutput=null", "StandardError=journal"),
         8472,
     ),
-    # Not hardened, because jobs may need sudo or a JIT compiler. A worker stops its own jobs, and asks for the time.
+    # A worker stops its own jobs, and asks for the time.
     "bot": Kind("", ("Type=exec", "Restart=always", "KillMode=mixed", "NotifyAccess=all")),
-    "backup": Kind("/bin/sh -ec", ("Type=oneshot", "Environment=TMPDIR=/var/tmp", _HARDENING)),
+    "backup": Kind("/bin/sh -ec", ("Type=oneshot", "Environment=TMPDIR=/var/tmp")),
 }
 
 
@@ -72,7 +57,7 @@ class Service:
         directory: Its working directory, if that is not the home directory.
         domain: The name under which Caddy serves it.
         sandbox: Whether the node's sandbox is on.
-        release: The release on which it last started successfully.
+        release: The release on which it last started successfully, or to which it moved while stopped.
         digest: A digest of that release and of its settings then. It is empty while a restart is due.
     """
 
@@ -107,8 +92,11 @@ class Service:
         return f"see journalctl --user -u {self.unit}"
 
 
-def render_units(service: Service) -> dict[str, str]:
-    """Return the unit files of any service but the node, by name."""
+def render_units(service: Service, node_unit: str) -> dict[str, str]:
+    """Return the unit files of a service, by name. The others take their hardening from the text of the node's."""
+    if service.kind == "node":
+        return {NODE_UNIT: node_unit}
+    hardening = node_unit.partition("\n# Hardening")[2].partition("\n\n")[0].splitlines()[1:]
     kind, words = KINDS[service.kind], list(map(_quote, service.arguments))
     if not kind.command:  # systemd would take some first characters as prefixes, and rejects others
         words[:1] = [f"{_BIN}/{name}"] if (name := service.arguments[0]) in RELEASE_PROGRAMS else ["env", words[0]]
@@ -122,7 +110,9 @@ def render_units(service: Service) -> dict[str, str]:
         f"SyslogIdentifier=unibus-{service.stem}",
         "RestartSec=2",
         "LimitCORE=0",  # a core dump would contain keys
+        "LimitNOFILE=65536",
         *kind.settings,
+        *(hardening if kind.command else ()),  # a bot may need sudo or a JIT compiler
     ]
     if service.kind == "backup":
         return {service.unit: "\n".join([*lines, ""]), service.enabled_unit: _TIMER}

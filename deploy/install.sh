@@ -15,11 +15,10 @@ python=${PYTHON:-python3}
 command -v make >/dev/null || fail "make is missing: install it"
 "$python" -c 'import ensurepip' 2>/dev/null ||
 	fail "$python cannot create virtual environments: install Python 3.11 or newer with python3-venv, or set PYTHON"
-# An environment that was copied from another checkout would install that one's code, and one for another PYTHON
-# would keep its interpreter.
-code='import os, sys, unibus; print(unibus.__path__[0], os.path.realpath(sys.base_prefix))'
-[ ! -e .venv ] || [ "$(.venv/bin/python -c "$code" 2>&1)" = "$(PYTHONPATH=$PWD/src "${PYTHON:-.venv/bin/python}" -c "$code" 2>/dev/null)" ] ||
-	rm -rf .venv
+# Rebuild an environment that was copied from another checkout, or made for another PYTHON.
+origin='import os, sys, unibus; print(unibus.__path__[0], os.path.realpath(sys.base_prefix))'
+expected=$(PYTHONPATH=$PWD/src "${PYTHON:-.venv/bin/python}" -c "$origin" 2>/dev/null) || true
+[ "$(.venv/bin/python -c "$origin" 2>&1)" = "$expected" ] || rm -rf .venv
 make --silent install PYTHON="$python" || fail "cannot build the environment (see above); no service was changed"
 
 action=install

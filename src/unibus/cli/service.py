@@ -231,7 +231,7 @@ def uninstall(cli: CliContext, names: tuple[str, ...], checkout: Path | None) ->
             manager.services.setdefault("node", Service("node", "node"))
         if unknown := [name for name in names if name not in manager.services]:
             raise NotFoundError(f"there is no service named {unknown[0]}: see unibus service status")
-        removed = list(dict.fromkeys(names or reversed(manager.services)))
+        removed = list(dict.fromkeys(names or [*manager.services][::-1]))
         kept = sorted({path for name in removed for path in _state_directories(manager, manager.services[name])})
         _run_as_root(manager, manager.uninstall(removed), "to remove the sites from Caddy")
         cli.print_result({"removed": removed, "kept": kept}, *(f"kept {path}" for path in kept))
@@ -316,7 +316,8 @@ def _state_directories(manager: "ServiceManager", service: Service) -> list[str]
 
 def _print_status(cli: CliContext, manager: "ServiceManager", services: Sequence[Service]) -> bool:
     """Print a table of `services`, and return whether all of them work."""
-    values, rows, notes = [], [], []
+    values: list[dict[str, object]] = []
+    rows, notes = [], []
     for service in services:
         unit, enabled = host.show(service.unit), host.show(service.enabled_unit)
         state = {"active": "running", "inactive": "stopped"}.get(enabled.state, "failing")
@@ -330,10 +331,8 @@ def _print_status(cli: CliContext, manager: "ServiceManager", services: Sequence
         listener = re.match(r"(https?) ([^,]+)", unit.status) if service.kind == "node" else None
         address = f"https://{service.domain}" if service.domain else listener and f"{listener[1]}://{listener[2]}"
         directories = _state_directories(manager, service)
-        values.append(
-            {"name": service.name, "kind": service.kind, "unit": service.enabled_unit, "state": state}
-            | {"release": service.release or None, "address": address, "state_directories": directories}
-        )
+        value = {"name": service.name, "kind": service.kind, "unit": service.enabled_unit, "state": state}
+        values.append({**value, "release": service.release, "address": address, "state_directories": directories})
         short = ", ".join(re.sub(f"^{re.escape(str(Path.home()))}/", "~/", path) for path in directories)
         rows.append([service.name, state, service.release or "-", address or "-", short])
     cli.print_table(values, ("SERVICE", "STATE", "RELEASE", "ADDRESS", "STATE DIRECTORIES"), rows)

@@ -70,7 +70,7 @@ class ServiceHost:
 
     def install(self, *flags: str, status: int = 0) -> str:
         """Run install.sh, and return all its output."""
-        command = ("sh", "-c", '"$@" 2>&1', "-", self.checkout / "deploy/install.sh", *flags)
+        command = ("sh", "-c", '"$@" 2>&1', "-", str(self.checkout / "deploy/install.sh"), *flags)
         result = self.manager.run(*command, check=False, **self.offline)
         assert result.returncode == status, result.stdout
         return result.stdout
@@ -90,7 +90,9 @@ class ServiceHost:
     def shell(self, script: str) -> str:
         """Run commands in the checkout, with `unibus` on the path."""
         path = f"{self.checkout}/.venv/bin:/usr/bin:/bin"
-        return self.manager.run("bash", "-euc", f'cd "$0"\n{script}', self.checkout, PATH=path, **self.offline).stdout
+        return self.manager.run(
+            "bash", "-euc", f'cd "$0"\n{script}', self.checkout, check=True, PATH=path, **self.offline
+        ).stdout
 
     def healthy(self) -> bool:
         return self.unibus("health", check=False).returncode == 0

@@ -279,10 +279,9 @@ def _install(cli: CliContext, manager: "ServiceManager", service: Service, *, up
         manager.report("taking a backup")
         if not host.try_systemctl("start", service.unit):
             raise StartupError(f"the timer is installed, but the backup failed: {service.log_hint}")
-    if not service.domain:
-        for step in host.plan_linger():
-            print_note(f"services run only while you are logged in. to keep them running:\n  sudo {step}")
-    elif not _run_as_root(manager, host.plan_proxy(service, manager.root) + host.plan_linger(), "to finish"):
+    if service.domain and not _run_as_root(
+        manager, host.plan_proxy(service, manager.root) + host.plan_linger(), "to finish"
+    ):
         host.wait(lambda: not host.probe_domain(service.domain), _CERTIFICATE_TIMEOUT)
         if problem := host.probe_domain(service.domain):
             raise StartupError(
@@ -290,6 +289,8 @@ def _install(cli: CliContext, manager: "ServiceManager", service: Service, *, up
                 "caddy). point the name's DNS records at this host, open TCP ports 80 and 443, and repeat this command"
             )
     _print_status(cli, manager, list(manager.services.values()) if upgrade else [service])
+    for step in () if service.domain else host.plan_linger():
+        print_note(f"services run only while you are logged in. to keep them running:\n  sudo {step}")
 
 
 def _run_as_root(manager: "ServiceManager", steps: list[str], purpose: str) -> list[str]:

@@ -19,7 +19,14 @@ export PYTHONDONTWRITEBYTECODE :=
 help: ## show this list
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 16
 
-$(RUNTIME): requirements.lock pyproject.toml
+# An environment stops working when the distribution replaces its Python.
+FINDS_UNIBUS := $(BIN)/python -I -c 'import importlib.util as u; exit(not u.find_spec("unibus"))'
+BROKEN := $(shell [ ! -e $(RUNTIME) ] || $(FINDS_UNIBUS) 2>/dev/null || echo remove-broken-venv)
+.PHONY: remove-broken-venv
+remove-broken-venv:
+	rm -rf $(VENV)
+
+$(RUNTIME): requirements.lock pyproject.toml $(BROKEN)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "unibus needs python 3.11 or newer: make run PYTHON=python3.12")'
 	$(PYTHON) -m venv $(VENV)
 	PYTHONPATH=src $(BIN)/python -m unibus.deploy.pins >$(VENV)/runtime.txt
@@ -28,7 +35,7 @@ $(RUNTIME): requirements.lock pyproject.toml
 	@touch $@
 
 # The development tools, in addition.
-$(STAMP): requirements.lock pyproject.toml
+$(STAMP): requirements.lock pyproject.toml $(BROKEN)
 	@$(MAKE) --no-print-directory $(RUNTIME)
 	$(PIP) --no-compile --require-hashes -r requirements.lock
 	@touch $@

@@ -29,8 +29,8 @@ def check_has_secrets(base: Path, facts: Mapping[str, HostFacts]) -> None:
     missing = [str(base / name) for name in names if not (base / name).exists()]
     if missing and any(host.has_data for host in facts.values()):
         raise ForbiddenError(
-            f"the hosts already have a cluster, but this checkout lacks {', '.join(missing)}: copy {base / 'tls'} and "
-            f"{base / layout.SECRETS} from the checkout that deployed it. if they are lost, "
+            f"the hosts already have a cluster, but this directory lacks {', '.join(missing)}: copy {base / 'tls'} and "
+            f"{base / layout.SECRETS} from where it was deployed. if they are lost, "
             "see 'Replace a CA' in deploy/cluster/README.md"
         )
 
@@ -98,4 +98,4 @@ def _predict(name: str, facts: HostFacts, steps: list[DeployStep]) -> HostFacts:
         return HostFacts(installed_at=1, started_at=2)
     if only_reloads([step for step in steps if step.node.name == name]):
         return facts
-    return replace(facts, installed_at=facts.started_at)
+    return replace(facts, pending=True, python_replaced=False)

@@ -85,7 +85,7 @@ def plan(
         steps += node_steps
         problems = _check_requirements(node, facts) + _check_settings(cluster, node, facts)
         reasons += problems
-        idle = will_start and facts.installed_at and not facts.started_at
+        idle = (will_start or facts.python_replaced) and facts.installed_at and not facts.started_at
         if problems or idle or (only_reloads(node_steps) and not stopped):
             continue
         if reason := _check_safe_to_change(cluster, node, remote, health, stopped=stopped):

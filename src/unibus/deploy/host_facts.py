@@ -14,11 +14,19 @@ set -eu
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 cd / && path=$1 && shift
 echo "machine $(uname -m)"
-command -v python3 >/dev/null &&
+python=$(command -v python3) &&
 	python3 -c 'import sys; print("python", ".".join(map(str, sys.version_info[:2])))'
 python3 -c 'import ensurepip, venv' 2>/dev/null && echo "venv yes"
 command -v rsync >/dev/null || echo "lacks rsync"
-echo "release $(basename "$(readlink "$path/current" || echo -)")"
+# A release counts only if it was built for the python3 that the host has now.
+release=$(readlink "$path/deployed" || true) deployed=$path/deployed/bin/python
+if [ "$(realpath -q "$deployed")" = "$(realpath -q "$python")" ] &&
+	"$deployed" -I -c 'import unibus' 2>/dev/null; then
+	echo "release $(basename "${{release%-*}}")"
+elif [ -n "$release" ]; then
+	echo "replaced python"
+fi
+[ -d "$path/pending" ] || [ "$release" != "$(readlink "$path/current")" ] && echo "pending yes"
 [ -d {DATA_DIR} ] && [ -n "$(ls -A {DATA_DIR})" ] && echo "data yes"
 [ -f "$path/installed" ] && echo "installed $(stat -c %Y "$path/installed")"
 [ -f "$path/rekeyed" ] && echo "rekeyed $(stat -c %Y "$path/rekeyed")"
@@ -32,13 +40,14 @@ if [ -d /run/systemd/system ] && systemctl is-active --quiet {SERVICE}; then
 fi
 for name in "$@" {UNIT_PATH}; do
 	case $name in /*) file=$name ;; *) file=$path/$name ;; esac
+	[ -f "$path/pending/${{name##*/}}" ] && file=$path/pending/${{name##*/}}
 	[ -f "$file" ] && [ ! -L "$file" ] && echo "sum $(sha256sum <"$file" | cut -d ' ' -f 1) $name"
 done
 exit 0
 """
 """Read-only. Takes the installation path, followed by the relative names of the files to hash."""
 
-_KINDS = "machine|python|venv|release|data|installed|rekeyed|interrupted|lacks|setting|started|sum"
+_KINDS = "machine|python|venv|release|replaced|pending|data|installed|rekeyed|interrupted|lacks|setting|started|sum"
 _LINE = re.compile(rf"(?P<kind>{_KINDS}) (?P<value>[A-Za-z0-9_.-]+)(?: (?P<name>[A-Za-z0-9_./-]+))?")
 
 
@@ -50,15 +59,17 @@ class HostFacts:
         machine: The CPU architecture.
         python: The version of python3, as "major.minor".
         venv: Whether Python can create virtual environments.
-        release: The id of the installed bundle, or "".
+        release: The id of the last deployed bundle, or "" if there is none for this Python.
         has_data: Whether the data directory is non-empty.
-        installed_at: Unix time of the last installation that needs a restart, by the host's clock, or 0.
+        installed_at: Unix time of the last change that needs a restart, by the host's clock, or 0.
         started_at: Unix time at which the service started, or 0 if it is not running.
         digests: Hexadecimal SHA-256 digests by file name.
         rekeyed_at: Unix time at which the cluster secret or the route CA was last replaced, or 0.
         interrupted: Whether an upload is waiting to be installed.
         settings: The installed `CLUSTER_NAME`, `NODE_NAME`, `HTTP_PORT` and `ROUTE_PORT`.
         rsync: Whether rsync is installed.
+        pending: Whether a deployed release or settings are waiting for the node's next start.
+        python_replaced: Whether python3 is no longer the one that the deployed release was built for.
     """
 
     machine: str = ""
@@ -73,6 +84,8 @@ class HostFacts:
     interrupted: bool = False
     settings: dict[str, str] = field(default_factory=dict)
     rsync: bool = True
+    pending: bool = False
+    python_replaced: bool = False
 
 
 def parse_facts(text: str) -> HostFacts:
@@ -97,7 +110,7 @@ def parse_facts(text: str) -> HostFacts:
             values.get("machine", ""),
             values.get("python", ""),
             "venv" in values,
-            values.get("release", "-").removeprefix("-"),
+            values.get("release", ""),
             "data" in values,
             int(values.get("installed", "0")),
             int(values.get("started", "0")),
@@ -106,6 +119,8 @@ def parse_facts(text: str) -> HostFacts:
             "interrupted" in values,
             named["setting"],
             "lacks" not in values,
+            "pending" in values,
+            "replaced" in values,
         )
     except ValueError as error:
         raise InvalidInputError("unexpected output from the host: invalid timestamp") from error

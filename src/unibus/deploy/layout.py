@@ -1,8 +1,10 @@
 """Paths of a cluster's files on the operator's machine and on the nodes, and which of them are secret."""
 
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from unibus.crypto.issuing import CertificateKind
+if TYPE_CHECKING:  # nodes import this module with only the standard library
+    from unibus.crypto.issuing import CertificateKind
 
 NODES = "cluster/nodes.env"
 LOCAL_NODES = "cluster/nodes.local.env"
@@ -10,12 +12,15 @@ SECRETS = "cluster/secrets"
 CLUSTER_SECRET = "cluster/secrets/cluster.pass"  # noqa: S105 - a file's name
 BUNDLE = "cluster/build/bundle"
 NATS_SERVER = "cluster/nats-server"
-INSTALLER = "cluster/install-node"
 UNIT = "cluster/membershipd-cluster.service"
+STANDALONE_NODES = "nodes.env"
+"""Replaces `NODES` in a directory that is not part of a checkout."""
 
-KINDS: tuple[CertificateKind, ...] = ("route", "server")
+KINDS: tuple["CertificateKind", ...] = ("route", "server")
 RELOADABLE = frozenset(f"tls/{kind}.{suffix}" for kind in KINDS for suffix in ("crt", "key"))
 """The files on a node that its daemon loads without a restart."""
+SHARED_SECRETS = ("cluster.pass", "tls/route-ca.crt")
+"""The files on a node that must match those of its peers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,10 +33,10 @@ class PairPaths:
 
 ROUTE_CA = PairPaths("cluster/secrets/route-ca.crt", "cluster/secrets/route-ca.key")
 CLIENT_CA = PairPaths("tls/ca.crt", "tls/ca.key")
-AUTHORITIES: dict[CertificateKind, PairPaths] = {"route": ROUTE_CA, "server": CLIENT_CA}
+AUTHORITIES: dict["CertificateKind", PairPaths] = {"route": ROUTE_CA, "server": CLIENT_CA}
 
 
-def pair_paths(node: str, kind: CertificateKind) -> PairPaths:
+def pair_paths(node: str, kind: "CertificateKind") -> PairPaths:
     """Return the paths of a node's certificate and key."""
     return PairPaths(f"cluster/out/{node}/{kind}.crt", f"cluster/out/{node}/{kind}.key")
 

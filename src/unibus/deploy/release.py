@@ -77,8 +77,12 @@ def release_id(wheel: Path) -> str:
     """Return VERSION-CODE-INTERPRETER for `wheel` on this interpreter. Repacking a wheel does not change it."""
     files = _read_package(wheel)
     code = sha256(repr(sorted((name, sha256(data).digest()) for name, data in files.items())).encode())
-    python = sha256(os.fsencode(f"{_base_python()} {sysconfig.get_config_var('SOABI')}"))
-    return f"{_read_version(files)}-{code.hexdigest()[:12]}-{python.hexdigest()[:6]}"
+    return f"{_read_version(files)}-{code.hexdigest()[:12]}-{interpreter_id()}"
+
+
+def interpreter_id() -> str:
+    """Return a digest of this interpreter's location and ABI, on which a virtual environment depends."""
+    return sha256(os.fsencode(f"{_base_python()} {sysconfig.get_config_var('SOABI')}")).hexdigest()[:6]
 
 
 @contextlib.contextmanager
@@ -134,6 +138,14 @@ def find(root: Path, link: str = CURRENT) -> Path | None:
     return release if release and (release / _COMPLETE).exists() else None
 
 
+def runs(release: Path) -> bool:
+    """Return whether a release exists and its interpreter still finds it."""
+    with contextlib.suppress(InvalidInputError):
+        run_step("python", [release / "bin/python", "-I", "-c", "import unibus"])
+        return True
+    return False
+
+
 def set_link(root: Path, link: str, release: Path) -> None:
     """Point `link` at `release`, atomically and durably."""
     partial = root / f".new-{link}"
@@ -175,10 +187,8 @@ def check_previous(root: Path, data_dir: Path | None = None) -> Path:
     previous = find(root, PREVIOUS)
     if previous is None or previous == find(root):
         raise ConstraintError("there is no previous release to go back to")
-    try:
-        run_step("running it", [previous / "bin/python", "-I", "-c", "import unibus"])
-    except InvalidInputError as error:
-        raise ConstraintError(f"cannot go back to {previous.name}: its Python has been replaced") from error
+    if not runs(previous):
+        raise ConstraintError(f"cannot go back to {previous.name}: its Python has been replaced")
     before = json.loads(path.read_bytes()) if (path := previous / _DATA_FORMATS).exists() else {}
     for name, version in read_data_formats(data_dir).items() if data_dir else ():
         if version > before.get(name, version):

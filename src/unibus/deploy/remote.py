@@ -15,10 +15,10 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Literal
 
-from unibus._errors import UnreachableError, describe_os_error
+from unibus._errors import UnreachableError
 from unibus._util.files import write_new
-from unibus.deploy import layout
-from unibus.deploy.bundle import current_bundle_id
+from unibus.deploy import layout, release
+from unibus.deploy.bundle import WHEELS, current_bundle_id
 from unibus.deploy.deployment import DeployStep, DesiredState, StepKind
 from unibus.deploy.host_facts import FACTS_SCRIPT, SERVICE, UNIT_PATH, HostFacts, parse_facts
 from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
@@ -29,9 +29,12 @@ from unibus.errors import InvalidInputError
 
 CommandRunner = Callable[[list[str], str], str]
 """The signature of `run`."""
-ServiceVerb = Literal["start", "restart", "stop"]
+ServiceVerb = Literal["start", "restart", "stop", "switch back"]
 
 _UNIT_NAME = Path(UNIT_PATH).name
+_INSTALLER, _WHEEL = "unibus.deploy.node_installer", "unibus.whl"
+# The service user cannot run a Python from a home directory, and the host's pip configuration could add an index.
+_ENV = ("env", "-i", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "PIP_CONFIG_FILE=/dev/null")
 _MODES = "--chmod=D0700,F0600"
 
 
@@ -82,7 +85,7 @@ def run(command: list[str], stdin: str) -> str:
         command, input=stdin, capture_output=True, encoding="utf-8", errors="replace", check=False
     )
     if result.returncode:
-        reason = " ".join(result.stderr.split())[-300:] or f"status {result.returncode}"
+        reason = " ".join(result.stderr.split())[-1000:] or f"status {result.returncode}"
         raise UnreachableError(f"{command[0]} failed: {reason}")
     return result.stdout
 
@@ -121,10 +124,7 @@ def desired_state(base: Path, cluster: ClusterSpec) -> DesiredState:
 
 def read_upload_files(base: Path, node: NodeSpec) -> dict[str, bytes]:
     """Return a node's generated files and systemd unit, keyed by their remote paths."""
-    try:
-        unit = (base / layout.UNIT).read_text("utf-8")
-    except OSError as error:
-        raise InvalidInputError(f"cannot read {base / layout.UNIT}: {describe_os_error(error)}") from error
+    unit = (release.SOURCE / "deploy" / layout.UNIT).read_text("utf-8")
     return {**read_node_files(base, node.name), UNIT_PATH: render_unit(read_cluster(base), node, unit).encode()}
 
 
@@ -137,17 +137,21 @@ def step_command(step: DeployStep, base: Path, bundle: str, upload_dir: Path, ss
         case StepKind.SEND_FILES:
             return ssh.copy_command(upload_dir, step.node, "incoming/files")
         case StepKind.INSTALL:
-            return ssh.root_command(step.node, "sh", f"{path}/incoming/files/install-node", path, bundle)
+            python = [*_ENV, "PIP_NO_CACHE_DIR=1", f"PYTHONPATH={path}/incoming/files/{_WHEEL}", "python3", "-sP"]
+            return ssh.root_command(step.node, *python, "-m", _INSTALLER, "install", path, bundle)
 
 
 def service_command(verb: ServiceVerb, node: NodeSpec, ssh: Ssh) -> list[str]:
-    """Return the command that controls a node's service. Starting also enables it at boot."""
-    return ssh.root_command(node, "systemctl", *(["enable", "--now"] if verb == "start" else [verb]), SERVICE)
+    """Return the command that controls a node's service. Starting enables it, and applies what was deployed."""
+    if verb == "stop":
+        return ssh.root_command(node, "systemctl", verb, SERVICE)
+    action = "switch-back" if verb == "switch back" else "start"
+    return ssh.root_command(node, f"{node.path}/deployed/bin/python", "-I", "-m", _INSTALLER, action, str(node.path))
 
 
 @contextmanager
 def stage_upload(base: Path, node: NodeSpec) -> Iterator[Path]:
-    """Yield a private temporary directory with a node's files and the installer."""
+    """Yield a private temporary directory with a node's files, and the wheel that contains the installer."""
     with tempfile.TemporaryDirectory(dir=base / layout.SECRETS, prefix=UPLOAD_PREFIX) as name:
         directory = Path(name)
         contents: Mapping[str, bytes] = {
@@ -155,7 +159,7 @@ def stage_upload(base: Path, node: NodeSpec) -> Iterator[Path]:
                 _UNIT_NAME if path == UNIT_PATH else path: content
                 for path, content in read_upload_files(base, node).items()
             },
-            "install-node": (base / layout.INSTALLER).read_bytes(),
+            _WHEEL: next((base / layout.BUNDLE / WHEELS).glob("unibus-*")).read_bytes(),
         }
         for path, content in contents.items():
             (directory / path).parent.mkdir(exist_ok=True)

@@ -64,11 +64,11 @@ class ClusterRunner:
                 command = remote.step_command(step, self.base, bundle, files, self.ssh)
                 self._run(step.node, f"{step.kind} {', '.join(step.names)}".strip(), command)
 
-    def control(self, verb: remote.ServiceVerb, name: str) -> None:
-        """Start, restart or stop a node."""
+    def control(self, verb: remote.ServiceVerb, name: str) -> str:
+        """Start, restart, stop or switch back a node. The output of a start is empty unless the node switched."""
         node = self.cluster.node(name)
         try:
-            self._run(node, verb, remote.service_command(verb, node, self.ssh))
+            return self._run(node, verb, remote.service_command(verb, node, self.ssh))
         except UnreachableError as error:
             raise UnreachableError(f"{error.message}; {rollout.log_advice(self.cluster, name)}") from error
 
@@ -86,18 +86,30 @@ class ClusterRunner:
     def roll(self, *, restart_all: bool = False, started: Sequence[str] = ()) -> bool:
         """Start stopped nodes and restart outdated ones. Return False if a dry run has left something to do.
 
+        A node that switches to a new release or settings, and then does not rejoin the cluster, is switched back.
+
         Raises:
             ForbiddenError: Continuing is unsafe.
         """
         self.fetch_facts()  # fail before the slower health checks if a host is unreachable
         done, was_healthy = list(started), [name for name, state in self.fetch_health().items() if state.ok]
-        while not isinstance(action := self._next_action(done, was_healthy, restart_all), rollout.Finished):
+        switched = ""
+        while True:
+            try:
+                action = self._next_action(done, was_healthy, restart_all)
+            except (ForbiddenError, UnreachableError) as error:
+                if not switched or self.fetch_health()[switched].quorum:
+                    raise
+                raise UnreachableError(
+                    f"{error.message}; {switched}: {self.control('switch back', switched)}"
+                ) from error
+            if isinstance(action, rollout.Finished):
+                return True
             if not self.apply:
                 self.preview(self.fetch_facts(), restart_all=restart_all)
                 return False
-            self._perform(action)
+            switched = action.node if self._perform(action) else ""
             done.append(action.node)
-        return True
 
     def preview(self, facts: Mapping[str, HostFacts], *, restart_all: bool = False) -> None:
         """Report the steps of a rollout in a dry run."""
@@ -124,13 +136,12 @@ class ClusterRunner:
         self.wait(poll)
         return ready[0]
 
-    def _perform(self, action: rollout.Start | rollout.Restart) -> None:
-        self.control("start" if isinstance(action, rollout.Start) else "restart", action.node)
+    def _perform(self, action: rollout.Start | rollout.Restart) -> str:
+        return self.control("start" if isinstance(action, rollout.Start) else "restart", action.node)
 
-    def _run(self, node: NodeSpec, summary: str, command: list[str]) -> None:
+    def _run(self, node: NodeSpec, summary: str, command: list[str]) -> str:
         self.on_step(node, summary, command)
-        if self.apply:
-            try:
-                remote.run(command, "")
-            except UnreachableError as error:
-                raise UnreachableError(f"{node.name}: {error.message}") from error
+        try:
+            return remote.run(command, "") if self.apply else ""
+        except UnreachableError as error:
+            raise UnreachableError(f"{node.name}: {error.message}") from error

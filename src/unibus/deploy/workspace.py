@@ -36,6 +36,11 @@ def find_nodes_file(path: Path) -> Path:
     return local
 
 
+def _find_inventory(base: Path) -> Path:
+    standalone = base / layout.STANDALONE_NODES
+    return standalone if standalone.exists() else find_nodes_file(base / layout.NODES)
+
+
 def _is_modified(path: Path) -> bool:
     """Return whether git tracks `path` and sees changes in it."""
     command = ["git", "-C", str(path.parent), "status", "--porcelain", "--untracked-files=no", "--", path.name]
@@ -52,12 +57,13 @@ def read_cluster(base: Path) -> ClusterSpec:
         InvalidInputError: The file is unreadable or invalid.
     """
     template = base / layout.NODES
-    path, copy = find_nodes_file(template), f"cp {shell_quote(template)} {shell_quote(base / layout.LOCAL_NODES)}"
+    path, copy = _find_inventory(base), f"cp {shell_quote(template)} {shell_quote(base / layout.LOCAL_NODES)}"
     try:
         text = path.read_text("utf-8")
     except (OSError, UnicodeDecodeError) as error:
         reason = describe_os_error(error) if isinstance(error, OSError) else "not a text file"
-        raise InvalidInputError(f"cannot read {path}: {reason}; run this from the checkout, or pass --dir") from error
+        advice = "run this from the checkout or a directory with a nodes.env, or pass --dir"
+        raise InvalidInputError(f"cannot read {path}: {reason}; {advice}") from error
     try:
         cluster = parse(text)
     except InvalidInputError as error:
@@ -154,7 +160,7 @@ def check_up_to_date(base: Path, cluster: ClusterSpec, *, now: float) -> None:
     """
     texts = {layout.settings_path(node.name): settings.render(cluster, node).encode() for node in cluster.nodes}
     errors = [
-        f"{name} does not match {find_nodes_file(base / layout.NODES).name}: run unibus cluster env"
+        f"{name} does not match {_find_inventory(base).name}: run unibus cluster env"
         for name, text in texts.items()
         if read(base / name) != text
     ]

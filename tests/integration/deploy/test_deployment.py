@@ -12,7 +12,7 @@ from unibus.deploy.certificate_plan import RenewalMode
 from unibus.deploy.deployment import DesiredState, StepKind, plan
 from unibus.deploy.health import HealthCheckResult
 from unibus.deploy.host_facts import UNIT_PATH, HostFacts, parse_facts
-from unibus.deploy.layout import BUNDLE, INSTALLER, UNIT, node_files
+from unibus.deploy.layout import BUNDLE, node_files
 from unibus.deploy.nodes import parse
 from unibus.deploy.remote import Ssh, collect_facts, desired_state, read_upload_files, run, stage_upload, step_command
 from unibus.deploy.workspace import check_up_to_date, generate_certs, generate_settings
@@ -189,7 +189,7 @@ def test_parse_facts() -> None:
         f"started 200\nsum {'a' * 64} cluster.env\nsum {'b' * 64} {UNIT_PATH}\n"
     )
     assert parse_facts(text) == HostFacts("x86_64", "3.11", True, DESIRED.bundle, True, 100, 200, SUMS)
-    assert parse_facts("release -\n").release == ""
+    assert parse_facts("pending yes\nreplaced python\n") == HostFacts(pending=True, python_replaced=True)
 
 
 @pytest.fixture
@@ -198,9 +198,8 @@ def base(tmp_path: Path) -> Path:
     base = create_deploy_dir(tmp_path / "deploy")
     generate_certs(base, RenewalMode.KEEP, now=1.8e9, random=random_bytes())
     generate_settings(base, new_secret=False, random=random_bytes())
-    (base / UNIT).write_text("EnvironmentFile=/opt/unibus/cluster.env\n")
-    (base / INSTALLER).write_text("#!/bin/sh\n")
-    (base / BUNDLE).mkdir(parents=True)
+    (base / BUNDLE / "wheels").mkdir(parents=True)
+    (base / BUNDLE / "wheels/unibus-0.1.0-py3-none-any.whl").touch()
     (base / BUNDLE / "SHA256SUMS").write_text("")
     return base
 

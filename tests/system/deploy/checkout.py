@@ -19,17 +19,25 @@ _GENERATED = {
     "deploy": ("build", "nats-server", "nodes.local.env", "out", "secrets", "tls"),
 }
 _MOUNT_SCRIPT = f"""\
-mkdir -p "$0{HOME}"
+mount --mkdir --bind "$1" "$0{HOME}"
 mount --mkdir --rbind -o ro "$0" "$0.ro"
 cd "$0.ro"
 mount -t tmpfs tmpfs tmp
 mount --rbind /dev dev
 mount --rbind /proc proc
-mount --bind "$1" ".{HOME}"
 mkdir -p "$0$1" ".$1"
 mount --bind "$1" ".$1"
 """
 """Makes the system read-only. The home is at `HOME`, so that it can be copied, and also where the test sees it."""
+_BUILD_RELEASE = f"""\
+set -e
+cd {HOME}/checkout
+python3 -B -c 'import sys; sys.path.insert(0, "src")
+from unibus.deploy.bundle import Path, build_release, current_bundle_id
+bundle = Path("deploy/cluster/build/bundle").absolute()
+build_release(bundle, current_bundle_id(bundle), Path("/opt/unibus"))'
+mv /opt/unibus/releases {HOME}
+"""
 
 
 def create_origin(path: Path) -> None:
@@ -56,12 +64,13 @@ def git(path: Path, *arguments: str | Path) -> None:
 
 
 def prepare_home(home: Path) -> None:
-    """Create an operator's home, with the `origin` repository and an installed `checkout` that has built its bundle."""
+    """Create an operator's home, with the `origin` repository and an installed `checkout`, and its `releases`."""
     create_origin(home / "origin")
     with Hosts(home / "hosts", {}) as hosts:
         operator = Operator(home, None, hosts)
         operator.checkout.mkdir()
         operator.run_ok(f"git clone --quiet ~/origin . && make install && {CLUSTER} bundle")
+        operator.run_as_root(_BUILD_RELEASE)
 
 
 class Operator:
@@ -80,6 +89,12 @@ class Operator:
         self._root = hosts.mount_image("operator")
         self.run_as_root("useradd --uid 1000 ada && echo '127.0.0.1 localhost' >/etc/hosts")
         hosts.run("sh", "-e", "-c", _MOUNT_SCRIPT, self._root, home).check_returncode()
+
+    def copy_release(self, prepared: Path) -> None:
+        """Put the checkout's release on every host, which saves each of them from building it."""
+        for name in self.hosts.running:
+            path = self.hosts.home / "scratch" / name / "opt/unibus"
+            self.hosts.run("sh", "-c", 'mkdir "$1" && cp -a "$0" "$1"', prepared / "releases", path).check_returncode()
 
     def run_as_root(self, script: str) -> None:
         """Change the operator's system."""

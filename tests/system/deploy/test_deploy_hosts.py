@@ -43,6 +43,7 @@ def operator(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     home = tmp_path_factory.mktemp("operator")
     with Hosts(home / "hosts", ADDRESSES) as hosts:
         operator = Operator(home, source, hosts)
+        operator.copy_release(source)
         hosts.run_on(
             "datardos",
             "useradd --create-home --password '*' carol && echo 'carol ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/carol",
@@ -85,7 +86,7 @@ def test_dry_run_then_idempotent_install(operator: Operator) -> None:
             "disabled",
         ]
         # The service user must not be able to modify the installation.
-        write = f"touch {prefix}/x {prefix}/tls/x {prefix}/current/venv/x"
+        write = f"touch {prefix}/x {prefix}/tls/x {prefix}/current/x"
         output = operator.hosts.run_on(name, f"setpriv --reuid unibus --clear-groups sh -c '{write}' 2>&1 || echo no")
         assert output.count("Permission denied") == 3
         assert output.endswith("no\n")
@@ -101,13 +102,12 @@ def test_dry_run_then_idempotent_install(operator: Operator) -> None:
         "HUMAN  homer: upload files cluster.env",
         "HUMAN  homer: install",
     ]
-    assert "UNIBUS_BUS_AUTH=off" not in operator.hosts.run_on("homer", "cat /opt/unibus/cluster.env")
 
 
 def test_stopped_cluster_requires_confirmation(operator: Operator) -> None:
-    operator.hosts.run_on("homer", "mkdir -p /var/lib/unibus/nats && echo >>/opt/unibus/cluster.env")
+    operator.hosts.run_on("homer", "mkdir -p /var/lib/unibus/nats && echo >>/opt/unibus/pending/cluster.env")
     assert "lacks quorum" in operator.run_error("deploy/cluster/deploy-cluster --yes")
-    assert operator.hosts.run_on("homer", "tail -c 1 /opt/unibus/cluster.env | od -An -c").split() == ["\\n"]
+    assert operator.hosts.run_on("homer", "tail -n 1 /opt/unibus/pending/cluster.env") == "\n"
     operator.run_ok("deploy/cluster/deploy-cluster --yes --cluster-is-stopped")
     operator.hosts.run_on("homer", "rm -r /var/lib/unibus")
 
@@ -128,6 +128,7 @@ def test_roll_starts_nodes_in_order(operator: Operator) -> None:
     for name in NAMES:
         health = operator.run_ok(f".venv/bin/unibus --json --ca deploy/tls/ca.crt --url {url(name)} health").stdout
         assert '"replicas":3' in health.replace(" ", "")
+        assert "UNIBUS_BUS_AUTH=off" not in operator.hosts.run_on(name, f"cat {PATHS[name]}/cluster.env")
         assert operator.hosts.run_on(name, "systemctl is-enabled membershipd-cluster") == "enabled\n"
 
     token = operator.hosts.run_on("homer", "cat /var/lib/unibus/bootstrap-token").strip()

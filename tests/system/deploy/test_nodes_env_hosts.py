@@ -1,12 +1,13 @@
 """Clusters with unusual `nodes.env` files start under the real unit."""
 
 import os
+import sys
 from pathlib import Path
 
 import pytest
 
 from tests.support.user_manager import wait_until
-from tests.system.deploy.checkout import CLUSTER, POSTURE, PROGRAMS, Operator
+from tests.system.deploy.checkout import CLUSTER, POSTURE, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
 from unibus.crypto.nkeys import SigningKey, encode_seed
 
@@ -34,6 +35,7 @@ def test_port_443_no_wireguard_and_an_operator_key(source: Path, tmp_path: Path)
     settings = ("HTTP_PORT=443", "KV_REPLICAS=1", f"NATS_OPERATOR={key.public}")
     with Hosts(tmp_path / "hosts", addresses) as hosts:
         operator = Operator(tmp_path, source, hosts)
+        operator.copy_release(source)
         operator.generate_files(*settings)
         operator.deploy_and_roll()
         operator.create_bus("n1", "https://10.88.0.1")
@@ -44,7 +46,9 @@ def test_port_443_no_wireguard_and_an_operator_key(source: Path, tmp_path: Path)
         operator.deploy_and_roll()
         assert "not highly available" in operator.run_error(f"{POSTURE} --require-ha")
         (tmp_path / "scale.py").write_text(SCALE_WITH_STOCK_CLIENT)
-        operator.run_ok(f"{PROGRAMS}/python ~/scale.py tls://10.88.0.2:993 {encode_seed('U', key.seed)}")
+        # nats-py needs the package nkeys for this, which only the development environment has.
+        scale = (sys.executable, tmp_path / "scale.py", "tls://10.88.0.2:993", encode_seed("U", key.seed))
+        hosts.run("env", "-C", operator.checkout, *scale).check_returncode()
         wait_until(lambda: operator.run(f"{POSTURE} --require-ha").returncode == 0, "three replicas", 60)
         assert "hello" in operator.read_first_message("https://10.88.0.3:443")
 
@@ -54,6 +58,7 @@ def test_two_ipv6_nodes(source: Path, tmp_path: Path) -> None:
     addresses = {"n1": HostAddresses("fd88::1", "fd99::1"), "n2": HostAddresses("fd88::2", "fd99::2")}
     with Hosts(tmp_path / "hosts", addresses) as hosts:
         operator = Operator(tmp_path, source, hosts)
+        operator.copy_release(source)
         operator.generate_files()
         operator.deploy_and_roll()
         operator.create_bus("n1", "https://[fd88::1]:8470")

@@ -1,6 +1,6 @@
 """Runs every command of the runbook verbatim against test hosts.
 
-The hosts use the addresses in the `nodes.env` template. Each test covers one section and checks that it ran all of that
+The hosts use the runbook's example addresses. Each test covers one section and checks that it ran all of that
 section's commands. The tests depend on running in order.
 """
 
@@ -21,13 +21,13 @@ pytestmark = [pytest.mark.deploy, pytest.mark.timeout(900)]
 
 RUNBOOK = parse_commands((ROOT / "deploy/cluster/README.md").read_text())
 ADDRESSES = {
-    "magnus": HostAddresses("192.0.2.7", "10.9.0.1"),
-    "homer": HostAddresses("141.94.69.66", "10.9.0.2"),
-    "datardos": HostAddresses("51.91.100.142", "10.9.0.3"),
+    "magnus": HostAddresses("192.0.2.1", "10.9.0.1"),
+    "homer": HostAddresses("192.0.2.2", "10.9.0.2"),
+    "datardos": HostAddresses("192.0.2.3", "10.9.0.3"),
     "new-homer": HostAddresses("203.0.113.9", "10.9.0.4"),
 }
 NAMES = ("magnus", "homer", "datardos")
-EXAMPLE_LOGIN = "root@51.91.100.142"
+EXAMPLE_LOGIN = "root@192.0.2.3"
 
 
 class SectionRunner:
@@ -60,7 +60,9 @@ class SectionRunner:
 def operator(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
     home = tmp_path_factory.mktemp("operator")
     with Hosts(home / "hosts", ADDRESSES) as hosts:
-        yield Operator(home, source, hosts)
+        operator = Operator(home, source, hosts)
+        operator.copy_release(source)
+        yield operator
 
 
 @contextmanager
@@ -99,7 +101,9 @@ def test_prerequisites(operator: Operator) -> None:
     error = operator.run_error(".venv/bin/unibus cluster up --yes")
     assert len(re.findall(r"<[A-Z_]+>", error)) == 4
     edits = [f"-e s/<{name.upper()}_WIREGUARD_ADDRESS>/{ADDRESSES[name].wireguard}/" for name in NAMES]
-    operator.environment["EDITOR"] = f"sed -i -e s/<MAGNUS_PUBLIC_ADDRESS>/192.0.2.7/ {' '.join(edits)}"
+    template = re.findall(r"^NODE=(\S+) +(\S+)", (operator.base / "cluster/nodes.env").read_text(), re.MULTILINE)
+    edits += [f"-e s/{address}/{ADDRESSES[name].public}/" for name, address in template]
+    operator.environment["EDITOR"] = f"sed -i {' '.join(edits)}"
     with section(operator, "Prerequisites") as run:
         run("make install")
         run("export PATH=$PWD/.venv/bin:$PATH")
@@ -110,7 +114,7 @@ def test_prerequisites(operator: Operator) -> None:
 def test_create_cluster(operator: Operator) -> None:
     with section(operator, "Create the cluster") as run:
         preview = host_steps(run("unibus cluster up"))
-        assert all(operator.hosts.run_on(name, "ls /opt") == "" for name in NAMES)
+        assert all(operator.hosts.run_on(name, "ls /opt/unibus") == "releases\n" for name in NAMES)
         output = run("unibus cluster up --yes --admin YOUR-HANDLE", YOUR_HANDLE="ada")
         invite = run("unibus user invite")
     assert host_steps(output) == [step.replace("would ", "") for step in preview]
@@ -124,7 +128,7 @@ def test_verify(operator: Operator) -> None:
     with section(operator, "Verify") as run:
         assert run("unibus cluster posture --require-ha deploy/cluster/nodes.local.env").count("enforce") == 3
         run("unibus cluster certs --check")
-        status = run("ssh root@51.91.100.142 systemctl status membershipd-cluster")
+        status = run("ssh root@192.0.2.3 systemctl status membershipd-cluster")
     assert "active (running)" in status
     assert 'Status: "' in status
 
@@ -148,7 +152,7 @@ def test_upgrade(operator: Operator) -> None:
         release = operator.hosts.run_on(name, "basename $(readlink /opt/unibus/current)").strip()
         assert release in operator.hosts.run_on(name, f"tr '\\0' '\\n' </proc/{pid}/cmdline; ls -l /proc/{pid}/exe")
         assert "# newer" in operator.hosts.run_on(
-            name, "cat /opt/unibus/current/venv/lib/python*/site-packages/unibus/__init__.py"
+            name, "cat /opt/unibus/current/lib/python*/site-packages/unibus/__init__.py"
         )
     assert "ada" in operator.run_ok("unibus user list").stdout
 
@@ -209,23 +213,23 @@ def test_replace_dead_node(operator: Operator) -> None:
 
 def test_restore_backup(operator: Operator) -> None:
     with section(operator, "Restore from a backup") as run:
-        stop = "ssh root@51.91.100.142 'systemctl stop membershipd-cluster; mv /var/lib/unibus /var/lib/unibus-old'"
+        stop = "ssh root@192.0.2.3 'systemctl stop membershipd-cluster; mv /var/lib/unibus /var/lib/unibus-old'"
         run.on_each(stop, "magnus", "new-homer", "datardos")
         assert "has no bus yet" in run("unibus cluster up --yes")
-        run("ssh root@51.91.100.142 'install -m 600 -o unibus /dev/stdin /var/lib/unibus/bus.backup' < bus.backup")
-        run("ssh root@51.91.100.142 'echo UNIBUS_IMPORT=/var/lib/unibus/bus.backup > /opt/unibus/import.env'")
-        run("ssh root@51.91.100.142 systemctl restart membershipd-cluster")
+        run("ssh root@192.0.2.3 'install -m 600 -o unibus /dev/stdin /var/lib/unibus/bus.backup' < bus.backup")
+        run("ssh root@192.0.2.3 'echo UNIBUS_IMPORT=/var/lib/unibus/bus.backup > /opt/unibus/import.env'")
+        run("ssh root@192.0.2.3 systemctl restart membershipd-cluster")
         wait_until(lambda: "the bus was just restored" in operator.run("unibus --json health").stdout, "the import", 90)
         wait_until(lambda: operator.run("unibus user list").returncode == 0, "the minute after a restore", 90)
         operator.wait_healthy()
         run("unibus cluster posture --require-ha deploy/cluster/nodes.local.env")
-        run("ssh root@51.91.100.142 rm /opt/unibus/import.env /var/lib/unibus/bus.backup")
+        run("ssh root@192.0.2.3 rm /opt/unibus/import.env /var/lib/unibus/bus.backup")
     assert "before the backup" in operator.run_ok("unibus tail ops --since start --limit 1").stdout
 
 
 def test_failure_drill(operator: Operator) -> None:
     with section(operator, "Test failover") as run:
-        run("ssh root@51.91.100.142 systemctl stop membershipd-cluster")
+        run("ssh root@192.0.2.3 systemctl stop membershipd-cluster")
         assert ADDRESSES["datardos"].public in run(
             "unibus cluster posture --require-ha deploy/cluster/nodes.local.env", 1
         )

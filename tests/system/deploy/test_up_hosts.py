@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from tests.support.user_manager import wait_until
-from tests.system.deploy.checkout import CLUSTER, POSTURE, PROGRAMS, Operator
+from tests.system.deploy.checkout import CLUSTER, POSTURE, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
 from unibus.crypto.issuing import NODE_VALIDITY
 from unibus.deploy.certificate_plan import RenewalMode
@@ -28,7 +28,9 @@ UNIBUS, UP = ".venv/bin/unibus", f"{CLUSTER} up --yes"
 def operator(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
     home = tmp_path_factory.mktemp("operator")
     with Hosts(home / "hosts", ADDRESSES) as hosts:
-        yield Operator(home, source, hosts)
+        operator = Operator(home, source, hosts)
+        operator.copy_release(source)
+        yield operator
 
 
 def issue_certificates(operator: Operator, *, days_left: int) -> None:
@@ -44,9 +46,9 @@ def follow_advice(operator: Operator, error: str) -> None:
 def test_first_run_can_be_repeated_after_failures(operator: Operator) -> None:
     operator.write_nodes_file()
     issue_certificates(operator, days_left=-30)  # so that later tests can backdate certificates under these CAs
-    operator.hosts.run_on("n2", "touch /opt/unibus")
+    operator.hosts.run_on("n2", "touch /opt/unibus/incoming")
     assert "n2: rsync failed" in operator.run_error(f"{UP} --admin ada")
-    operator.hosts.run_on("n2", "rm /opt/unibus")
+    operator.hosts.run_on("n2", "rm /opt/unibus/incoming")
 
     nodes = operator.base / "cluster/nodes.local.env"
     nodes.write_text(nodes.read_text().replace("10.99.0.2", "10.99.0.22"))
@@ -136,7 +138,7 @@ def test_migration_guide(operator: Operator) -> None:
         operator.hosts.run_on(name, "systemctl stop membershipd-cluster; rm -rf /var/lib/unibus")
     operator.write_nodes_file()
     operator.run_ok(f"rm -rf ~/.config && {UP} && cp deploy/tls/ca.crt .")
-    operator.environment["PATH"] += f":{PROGRAMS}"
+    operator.environment["PATH"] += f":{operator.checkout}/.venv/bin"
     operator.run_ok(
         "unibus-membershipd & trap 'kill $!; wait' EXIT; timeout 60 sh -c 'until unibus health; do sleep 1; done' && "
         "unibus init ada && unibus room create ops && unibus send ops moved"

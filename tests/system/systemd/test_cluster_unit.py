@@ -23,7 +23,7 @@ def test_unit_is_valid(tmp_path: Path) -> None:
     text = (ROOT / "deploy" / UNIT).read_text()
     # On this host nothing is installed in /opt/unibus.
     unit = tmp_path / "membershipd-cluster.service"
-    unit.write_text(text.replace("/opt/unibus/current/venv/bin/unibus-membershipd", "/bin/true"))
+    unit.write_text(text.replace("/opt/unibus/current/bin/unibus-membershipd", "/bin/true"))
     result = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)  # noqa: S607 - as Debian installs it
     assert [line for line in result.stderr.splitlines() if str(unit) in line or unit.name in line] == []
 
@@ -33,7 +33,7 @@ def test_security_flags_are_fixed_in_unit(flag: str) -> None:
     assert flag in (ROOT / "deploy" / UNIT).read_text()
 
 
-@pytest.mark.parametrize("name", ["deploy-cluster", "generate-cluster-certs", "generate-cluster-env", "install-node"])
+@pytest.mark.parametrize("name", ["deploy-cluster", "generate-cluster-certs", "generate-cluster-env"])
 def test_scripts_pass_shellcheck_and_are_executable(name: str) -> None:
     result = subprocess.run(["shellcheck", CLUSTER / name], capture_output=True, text=True, check=False)  # noqa: S607 - as Debian installs it
     assert result.returncode == 0, result.stdout

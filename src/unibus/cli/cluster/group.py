@@ -20,21 +20,21 @@ from unibus.cli.output import repeat_in_advice
     "--dir",
     "deploy_dir",
     type=click.Path(path_type=Path, file_okay=False),
-    default=Path("deploy"),
-    show_default=True,
     callback=repeat_in_advice("cluster"),
-    help="Directory that contains cluster/nodes.env and tls/.",
+    help="Directory that contains nodes.env or cluster/nodes.env. Default: . if it has a nodes.env, or else deploy.",
 )
 @click.pass_context
-def command(context: click.Context, deploy_dir: Path) -> None:
-    """Configure, deploy, check and restart the cluster described by cluster/nodes.env, or try one on this machine.
+def command(context: click.Context, deploy_dir: Path | None) -> None:
+    """Configure, deploy, check and restart the cluster described by nodes.env, or try one on this machine.
 
     If cluster/nodes.local.env exists, it is used instead. Git ignores it.
     """
     name = context.invoked_subcommand
     if name in {"local", "demo"} or (WINDOWS and name not in {"posture", "scale", "remove"}):
         require_server_support()
-    context.meta["unibus.deploy"] = deploy_dir
+    if deploy_dir is None and Path("nodes.env").exists():
+        deploy_dir = Path(".." if Path("deploy-cluster").exists() else ".")  # a checkout's files belong in deploy
+    context.meta["unibus.deploy"] = deploy_dir or Path("deploy")
 
 
 for subcommand in (up, nodes, certs, env, bundle, deploy, roll, posture, scale, remove, local, demo):

@@ -13,7 +13,6 @@ from unibus._util.files import shell_quote
 from unibus.cli.cluster.generate import pass_base, print_warnings
 from unibus.cli.cluster.hosts import (
     build_bundle,
-    checkout_option,
     print_progress,
     ssh_config_option,
     timeout_option,
@@ -34,7 +33,6 @@ if TYPE_CHECKING:
 )
 @click.option("--admin", metavar="HANDLE", help="Create the bus if there is none, with you as its first admin.")
 @click.option("--allow-downtime", is_flag=True, help="Stop all nodes first, for changes that cannot be rolled out.")
-@checkout_option
 @timeout_option
 @ssh_config_option
 @yes_option
@@ -46,7 +44,6 @@ def up(
     *,
     admin: str | None,
     allow_downtime: bool,
-    checkout: Path | None,
     timeout: int,
     ssh_config: Path | None,
     yes: bool,
@@ -79,7 +76,7 @@ def up(
     check_has_secrets(base, runner.fetch_facts())
     report("certificates", "issued" if renew_due_certs(base, now=time.time(), random=os.urandom) else "up to date")
     report("settings", "generated" if generate_settings(base, new_secret=False, random=os.urandom) else "up to date")
-    report("bundle", build_bundle(base, checkout))
+    report("bundle", build_bundle(base))
     with lock_directory(base, base / layout.SECRETS):
         converge(runner, remote.desired_state(base, cluster), allow_downtime=allow_downtime)
     if yes:

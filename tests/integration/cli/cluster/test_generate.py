@@ -138,9 +138,9 @@ def test_bundle_reports_unreachable_registry(operator: CliUser) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         registry = f"http://127.0.0.1:{listener.getsockname()[1]}/simple"
     operator.environment |= {"PIP_INDEX_URL": registry, "PIP_RETRIES": "0"}
-    result = operator.run("cluster", "bundle", "--checkout", str(ROOT))
+    result = operator.run("cluster", "bundle")
     assert result.status == 1
-    assert result.err.splitlines()[-1].startswith("unibus: pip cannot reach the package registry")
+    assert result.err.splitlines()[-1].endswith("check the connection to the package index")
 
 
 @pytest.mark.system

@@ -1,0 +1,64 @@
+"""Tests for packing wheels and switching releases. `make test-deploy` builds and runs real ones."""
+
+import contextlib
+import sqlite3
+import sys
+from pathlib import Path
+
+import pytest
+
+from unibus.deploy import release
+from unibus.errors import ConstraintError, InvalidInputError
+from unibus.server.data_dir import FORMAT_FILE, STORE_FILE
+
+
+def create_release(root: Path, name: str) -> Path:
+    path = root / "releases" / name
+    (path / "bin").mkdir(parents=True)
+    (path / "bin/python").write_text(f'#!/bin/sh\nexec "{sys.executable}" "$@"\n')
+    (path / "bin/python").chmod(0o755)
+    (path / "complete").touch()
+    return path
+
+
+def set_store_version(data: Path, version: int) -> None:
+    with contextlib.closing(sqlite3.connect(data / STORE_FILE)) as db:
+        db.execute(f"PRAGMA user_version = {version}")
+
+
+def test_wheel_is_reproducible_and_carries_its_pins(tmp_path: Path) -> None:
+    first = release.write_wheel(tmp_path).read_bytes()
+    wheel = release.write_wheel(tmp_path)
+    assert wheel.read_bytes() == first
+    names = {pin.name for pin in release.read_pins(wheel)}
+    assert "nats-py" in names
+    assert "pytest" not in names
+    wheel.write_bytes(first[:1000])
+    with pytest.raises(InvalidInputError, match="is not a wheel of unibus"):
+        release.read_pins(wheel)
+
+
+def test_switch_prune_and_switch_back(tmp_path: Path) -> None:
+    releases = [create_release(tmp_path, name) for name in "abc"]
+    assert [release.switch(tmp_path, path) for path in (*releases, releases[2])] == [True, True, True, False]
+    release.prune(tmp_path)
+    assert sorted(tmp_path.glob("releases/*")) == releases[1:]
+    assert release.switch_back(tmp_path) == release.find(tmp_path) == releases[1]
+    with pytest.raises(ConstraintError, match="no previous release"):
+        release.switch_back(tmp_path)
+
+
+def test_switch_back_needs_readable_data_and_an_interpreter(tmp_path: Path) -> None:
+    old, new, data = create_release(tmp_path, "old"), create_release(tmp_path, "new"), tmp_path / "data"
+    data.mkdir()
+    (data / FORMAT_FILE).touch()
+    set_store_version(data, 1)
+    for path in (old, new):
+        release.switch(tmp_path, path, data)
+    set_store_version(data, 2)
+    with pytest.raises(ConstraintError, match="the SQLite store was migrated from format 1 to 2"):
+        release.switch_back(tmp_path, data)
+    (old / "bin/python").unlink()
+    with pytest.raises(ConstraintError, match="its Python has been replaced"):
+        release.switch_back(tmp_path)
+    assert release.find(tmp_path) == new

@@ -227,6 +227,8 @@ class CursorInUseError(UnibusError):
 class JobError(UnibusError):
     """Raise this in a queue's handler to fail the job with a message, and without a traceback in the log.
 
+    `Queue.submit` raises it for a job that has failed or was dropped.
+
     Attributes:
         retry: Whether the job may use its remaining attempts.
     """

@@ -201,6 +201,10 @@ class Queue(_Wrapper[queues.Queue]):
 
     name: str = _attribute()
 
+    submit = _converted(queues.Queue.submit, lambda queue, reply: reply and _message(queue, reply))
+    cancel = _blocking(queues.Queue.cancel)
+    purge = _blocking(queues.Queue.purge)
+
     def work(
         self,
         handler: Callable[[Message], Payload | None],
@@ -213,7 +217,8 @@ class Queue(_Wrapper[queues.Queue]):
 
         Args:
             handler: Called in a thread with each job's message, and returns the reply or None. A thread cannot be
-                cancelled, so after a timeout or a lost lease it runs to its end, and its result is dropped.
+                cancelled, so after a timeout, `cancel` or a lost lease it runs to its end, and its result is
+                dropped.
             concurrency: The number of threads.
             stop: Once it is set, take no more jobs, and return when the running ones have ended.
             **options: See `unibus.queues.Queue.work`.
@@ -289,6 +294,7 @@ class Room(_Wrapper[unibus.Room]):
 
     send_nowait = _converted(_in_loop(unibus.Room.send_nowait), lambda room, it: PublishFuture(room._thread, it))
     queue = _converted(_in_loop(unibus.Room.queue), lambda room, queue: Queue(room._thread, queue))
+    queues = _blocking(unibus.Room.queues)
     history = _converted(unibus.Room.history, _messages)
     frame_messages = _converted(unibus.Room.frame_messages, _messages)
     send = _blocking(unibus.Room.send)

@@ -232,8 +232,13 @@ def run_queue_commands(ada: CliUser) -> None:
         assert worker.stderr is not None
         try:
             assert any(b"working on queue" in line for line in worker.stderr)
+            ada.run_ok("queue", "submit", "ops", "--queue", "idle", "job")
         finally:
             interrupt(worker)
+    position = ada.run_ok("send", "ops", "unwanted").split()[-1]
+    assert "1 job" in ada.run_ok("queue", "cancel", "ops", "--queue", "idle", position)
+    assert "0 jobs" in ada.run_ok("queue", "purge", "ops", "--queue", "idle")
+    assert "idle" in ada.run_ok("queue", "list", "ops")
     assert "0 failed" in ada.run_ok("queue", "show", "ops", "--queue", "idle")
     assert "0 jobs" in ada.run_ok("queue", "retry", "ops", "--queue", "idle", "--all")
 

@@ -44,7 +44,7 @@ _SECTIONS = {
         "request": ("unibus.cli.rooms.request", "Send a request to a room member and print the reply."),
         "signal": ("unibus.cli.rooms.signal", "Send a message that is not stored."),
         "work": ("unibus.cli.rooms.work", "Run a command for each job of a queue."),
-        "queue": ("unibus.cli.rooms.queue", "List and retry the jobs of a queue."),
+        "queue": ("unibus.cli.rooms.queue", "Submit, list, retry and cancel jobs."),
         "blob": ("unibus.cli.rooms.blob", "Upload and download encrypted files."),
     },
     "Rooms and users": {

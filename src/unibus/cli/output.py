@@ -17,6 +17,7 @@ import click
 from click.core import ParameterSource
 
 from unibus._util.files import shell_quote
+from unibus._util.text import sanitize as sanitize  # noqa: PLC0414 - commands import it from here
 
 # `json.dumps` escapes only the C0 controls. `print_json` also escapes DEL, the C1 controls and format characters.
 _ESCAPED = re.compile(r"[^\x20-\x7e]")
@@ -44,13 +45,6 @@ def _display_width(text: str) -> int:
     """Return the width in terminal cells: two for wide East Asian characters, zero for combining marks."""
     wide = sum(unicodedata.east_asian_width(char) in {"F", "W"} for char in text)
     return len(text) + wide - sum(unicodedata.category(char) in {"Me", "Mn"} for char in text)
-
-
-def sanitize(text: str) -> str:
-    """Replace unprintable characters with backslash escapes."""
-    return "".join(
-        char if char == " " or unicodedata.category(char)[0] not in "CZ" else ascii(char)[1:-1] for char in text
-    )
 
 
 def repeat_in_advice(*commands: str) -> Callable[[click.Context, click.Parameter, object], object]:

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, Unpack
 
@@ -16,10 +17,12 @@ from unibus._errors import (
     NodeOutdatedError,
     UnreachableError,
 )
+from unibus._util.sd_notify import extend_stop_timeout
 from unibus._util.tasks import BackgroundTasks, running_loop, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._backoff import backoff_delays
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
+from unibus.client._bots.handlers import call_with_timeout
 from unibus.client._bots.policy import (
     DEFAULT_HANDLER_TIMEOUT,
     AllowList,
@@ -29,11 +32,12 @@ from unibus.client._bots.policy import (
 )
 from unibus.client._config.profiles import Profile, ProfileSettings, resolve_profile
 from unibus.client._internals import directory_of, state_of
+from unibus.client._logs.invitations import RoomInvitation
 from unibus.client._queues.queue import check_queue_name
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, bookmark_after
-from unibus.client.outages import retry_outages
+from unibus.client.outages import find_outage, retry_outages
 from unibus.client.room import Room
 from unibus.errors import (
     CursorInUseError,
@@ -51,7 +55,6 @@ from unibus.errors import (
 )
 from unibus.model.names import HANDLE
 
-SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
 RECOVERY_SECONDS = 5.0
 """A room that failed counts as served again once a retry has run for this long."""
 _FATAL_ERRORS = (UnknownUserError, CursorInUseError)
@@ -70,7 +73,8 @@ class Bot:
     """A program that reacts to messages and requests. Register handlers with the decorators, then call `run`.
 
     It serves accepted rooms only. Each room's messages are handled in order and at least once, starting from the bot's
-    first run or from when it joined the room, whichever is later. Skipped messages are logged with the reason.
+    first run or from when it joined the room, whichever is later. In a direct room, it also handles what was sent
+    before it accepted. Invitations are logged, and so are skipped messages, with the reason.
 
     A failing handler is logged and skipped, unless it failed because the bus was down: then the message is handled
     again. A failing room is logged and retried while the others are served. If the server's logs were rolled back, the
@@ -81,10 +85,13 @@ class Bot:
         rooms: The names or ids of the only rooms to serve. Defaults to all accepted rooms.
         allow: Whose messages, commands and requests to handle: handles, and minimum room roles such as "role:owner".
             Defaults to everyone in the room.
+        accept_direct: Accept and serve direct rooms, in addition to `rooms`: those of the handles in `allow`, or of
+            every user if there is no `allow`.
         max_command_age: Seconds after its signed time, plus 300 for clock skew, until a command is skipped. None is
             no limit, for commands that are queued jobs. It does not apply to `on_message`.
         prefix: What commands start with.
         handler_timeout: Seconds until a handler is cancelled, or None for no limit.
+        shutdown_timeout: Seconds that running handlers get to finish when the bot stops. Docker allows ten.
         include_bots: Also handle messages from bots and AI agents; see `Message.bot`.
         max_bot_depth: With `include_bots`, the length at which a chain of bot replies is cut off.
         include_own: Also handle this identity's own messages. Those that a bot sent need `include_bots` too.
@@ -102,9 +109,11 @@ class Bot:
         *,
         rooms: Sequence[str] | None = None,
         allow: Sequence[str] | None = None,
+        accept_direct: bool = False,
         max_command_age: float | None = 3600.0,
         prefix: str = "/",
         handler_timeout: float | None = DEFAULT_HANDLER_TIMEOUT,
+        shutdown_timeout: float = 8.0,
         include_bots: bool = False,
         max_bot_depth: int = DEFAULT_MAX_DEPTH,
         include_own: bool = False,
@@ -125,10 +134,12 @@ class Bot:
         self._concurrency, self._attempts = concurrency, attempts
         self._name = name
         self._allow = AllowList(allow)
+        self._accept_direct = accept_direct
         self._max_command_age = max_command_age
         self._rooms = [rooms] if isinstance(rooms, str) else rooms
         self._prefix = prefix
         self._handler_timeout = handler_timeout
+        self._shutdown_timeout = shutdown_timeout
         self._include_bots = include_bots
         self._chains = BotChains(max_bot_depth)
         self._include_own = include_own
@@ -191,8 +202,13 @@ class Bot:
 
         async def main() -> None:
             task = asyncio.create_task(self.serve(resolve_profile(profile, **settings)))
+
+            def shut_down() -> None:
+                extend_stop_timeout(self._shutdown_timeout)
+                task.cancel()
+
             with suppress(NotImplementedError, RuntimeError, ValueError):  # Windows, or not the main thread
-                asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+                asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, shut_down)
             await task
 
         if running_loop() is not None:
@@ -207,7 +223,7 @@ class Bot:
     async def serve(
         self, profile: Profile | str | None = None, *, on_ready: Callable[[], object] = lambda: None
     ) -> None:
-        """Serve until cancelled, waiting out any outage. Running handlers then get a few seconds to finish.
+        """Serve until cancelled, waiting out any outage. Running handlers then get `shutdown_timeout` to finish.
 
         Args:
             profile: A profile or its name. Defaults to the environment and the current profile.
@@ -235,7 +251,7 @@ class Bot:
                     self._first_run = await asyncio.to_thread(
                         _record_first_run, settings.state_path, self._name, started
                     )
-                    await self._workers.run(self._follow_rooms(on_ready))
+                    await self._workers.run(self._follow_rooms(on_ready), self._shutdown_timeout)
             except WrongUrlError as error:
                 if has_connected:  # some proxies respond with 404 while the node is stopped
                     raise UnreachableError(error.message) from error
@@ -254,13 +270,36 @@ class Bot:
         handle = directory_of(self.client).handle_of(self.client.user_id)
         log.info("running as %s in %s", handle, ", ".join(room.name for room in rooms) or "no rooms yet")
         on_ready()
-        await wait_first(self._follow_events(), self._retry_invalid_rooms())
+        invited = asyncio.Event()
+        await wait_first(self._follow_events(invited), self._answer_invitations(invited), self._retry_invalid_rooms())
 
-    async def _follow_events(self) -> None:
-        async with aclosing(self.client.events(on_invalid=lambda *_: self._log_failed.set())) as events:
+    async def _follow_events(self, invited: asyncio.Event) -> None:
+        async with aclosing(
+            self.client.events(invitations=True, on_invalid=lambda *_: self._log_failed.set())
+        ) as events:
             async for event in events:
-                if event.user_id == self.client.user_id and event.kind != "deleted":
+                if event.kind == "invited":
+                    invited.set()
+                elif event.user_id == self.client.user_id and event.kind not in {"deleted", "uninvited"}:
                     await self._start_workers()
+
+    async def _answer_invitations(self, invited: asyncio.Event) -> None:
+        seen: list[RoomInvitation] = []
+        while await invited.wait():
+            invited.clear()
+            previous, seen = set(seen), await retry_outages(self.client.invitations)
+            for invitation in (item for item in seen if item not in previous):
+                inviter, is_direct = invitation.inviter, invitation.name == f"@{invitation.inviter}"
+                if not (is_direct and self._accept_direct and self._allow.permits(inviter, None)):
+                    advice = f"run unibus room accept {invitation.room_id} as the bot's user"
+                    advice += ", or see accept_direct and allow" if is_direct else ""
+                    log.warning("%s has invited the bot to %r; to serve it, %s", inviter, invitation.name, advice)
+                    continue
+                try:
+                    await retry_outages(partial(self.client.accept, invitation))
+                    log.info("accepted the direct room of %s", inviter)
+                except UnibusError as error:  # an inviter must not be able to stop the bot
+                    log.warning("cannot accept the direct room of %s: %s", inviter, error.message)
 
     async def _retry_invalid_rooms(self) -> None:
         for delay in backoff_delays(0.5, 60.0):
@@ -284,7 +323,9 @@ class Bot:
         errors: dict[str, UnibusError] = {}
         rooms = await self.client.rooms(on_invalid=errors.__setitem__)  # also the baseline for `events`
         if self._rooms is not None:
+            direct = [room for room in rooms if room.is_direct and self._accept_direct]
             rooms, errors = await self._open_named_rooms(self._rooms)
+            rooms += [room for room in direct if room not in rooms]
         for name, error in errors.items():
             log.error("cannot serve %s: %s", name, error.message)
             self._log_failed.set()
@@ -312,7 +353,9 @@ class Bot:
         return rooms, errors
 
     async def _read_messages(self, room: Room) -> None:
-        joined = datetime.fromtimestamp(min(state_of(room).added_at[self.client.user_id], time.time()), UTC)
+        # Everything in a direct room is meant for the bot, and nobody joins one twice.
+        added_at = 0 if room.is_direct else state_of(room).added_at[self.client.user_id]
+        joined = datetime.fromtimestamp(min(added_at, time.time()), UTC)
         if self._queue is not None:
             await self._work(room, self._queue, joined)
             return
@@ -408,14 +451,14 @@ class Bot:
     async def _call(self, label: str, handler: _Handler, *arguments: object) -> bool:
         """Run a handler and return whether it succeeded."""
         try:
-            async with asyncio.timeout(self._handler_timeout):
-                await handler(*arguments)
-        except (UnavailableError, WrongUrlError, RollbackError):  # not the handler's fault, so it runs again
-            raise
-        except (Exception, asyncio.CancelledError, SystemExit):  # argparse exits on a mistyped command
+            await call_with_timeout(handler(*arguments), self._handler_timeout)
+        except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
             if (task := asyncio.current_task()) is not None and task.cancelling():
                 raise
-            log.exception("the handler for %s failed", label)
+            if (outage := find_outage(error)) is not None:  # not the handler's fault, so it runs again
+                raise outage from None
+            cause = f": {error}" if isinstance(error, JobError) else ""
+            log.exception("the handler for %s failed%s", label, cause)
             return False
         return True
 
@@ -432,7 +475,7 @@ class _Workers:
         self._errors: asyncio.Queue[Exception] = asyncio.Queue()
         self._tasks = BackgroundTasks(lambda _, error: self._errors.put_nowait(error))
 
-    async def run(self, main: Coroutine[Any, Any, None]) -> None:
+    async def run(self, main: Coroutine[Any, Any, None], shutdown_timeout: float) -> None:
         self._tasks.spawn(main, "bot", endless=True)
         try:
             raise await self._errors.get()
@@ -440,7 +483,9 @@ class _Workers:
             self.stop.set()
             try:
                 if self._busy:
-                    await asyncio.wait(self._busy, timeout=SHUTDOWN_TIMEOUT)
+                    log.info("stopping: running handlers get %g s to finish", shutdown_timeout)
+                    if (await asyncio.wait(self._busy, timeout=shutdown_timeout))[1]:
+                        log.warning("cancelling the handlers that are still running; their messages are handled again")
             finally:
                 await self._tasks.close()
 

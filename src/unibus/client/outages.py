@@ -7,12 +7,20 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from unibus.client._backoff import backoff_delays
-from unibus.errors import RollbackError, UnavailableError, UnibusError
+from unibus.errors import RollbackError, UnavailableError, UnibusError, WrongUrlError
 
 REPEAT_WARNING_AFTER = 60.0  # seconds
 T = TypeVar("T")
 
 log = logging.getLogger("unibus.client")
+
+
+def find_outage(error: BaseException) -> UnibusError | None:
+    """Return the error, or the one in its exception group, that was the bus's fault and not a handler's."""
+    if isinstance(error, BaseExceptionGroup):
+        return next(filter(None, map(find_outage, error.exceptions)), None)
+    # Some proxies respond with 404 while the node is stopped.
+    return error if isinstance(error, UnavailableError | WrongUrlError | RollbackError) else None
 
 
 async def retry_outages(operation: Callable[[], Awaitable[T]]) -> T:
@@ -33,8 +41,9 @@ async def retry_outages(operation: Callable[[], Awaitable[T]]) -> T:
     while True:
         try:
             return await operation()
-        except UnibusError as error:
-            if not isinstance(error, UnavailableError | RollbackError) and error.code != UnibusError.code:
+        except (UnibusError, ExceptionGroup) as raised:
+            error = raised if isinstance(raised, UnibusError) else find_outage(raised)
+            if error is None or not (isinstance(error, UnavailableError | RollbackError) or error.code == "internal"):
                 raise
             needs_action = isinstance(error, RollbackError)
             if needs_action or error.message != last_warning or time.monotonic() >= repeat_at:

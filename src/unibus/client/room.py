@@ -18,6 +18,7 @@ from unibus.client._deletion import build_deletion, count_remaining, delete_atta
 from unibus.client._logs.history import RoomChange, fetch_changes
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.topic import check_topic
+from unibus.client._queues.log import QueueLog
 from unibus.client._queues.queue import Queue
 from unibus.client._reading.cursor import RewindRange
 from unibus.client._reading.history import read_page
@@ -356,7 +357,15 @@ class Room:
             InvalidInputError: The name is invalid, or a worker is not a user.
         """
         # Unmarked replies would loop with a bot that reacts to every message, and could pass as a person's.
-        return Queue(self._context, self._session, Room(self._context, self._session, bot=True), name, workers)
+        return Queue(self._context, self._session, Room(self._context, self._session, bot=True), self, name, workers)
+
+    async def queues(self) -> dict[str, list[str]]:
+        """Find the room's queue groups, which reads the whole room.
+
+        Returns:
+            By queue name, the handles that have worked on it. Any writer can appear there, so do not trust the list.
+        """
+        return await QueueLog(self._context, self._session, self, "", set()).find_queues()
 
     async def signal(self, data: str | bytes) -> None:
         """Send an ephemeral message, such as a typing indicator, to the members who are listening.

@@ -147,8 +147,32 @@ async def test_long_messages_are_cut_and_can_be_read_in_full(app_bus: AppBus, li
             page = await agent.call("read_history", before=before[0])
         assert [message["id"] for message in page["messages"]] + ids == [receipt.id for receipt in sent]
 
-        assert await agent.read_all("read_message", position=str(sent[3])) == text
+        assert await agent.read_all("read_message", position=str(sent[3])) == text.replace("\x01", "\\x01")
         assert json.loads(await agent.read_all("read_message", position=str(sent[3]), part="headers")) == headers
+
+
+async def test_reading_the_latest_message_skips_no_unread_ones(app_bus: AppBus) -> None:
+    async with open_agent(app_bus) as agent:
+        for text in ("one", "two", "three"):
+            await agent.room.send(text)
+        await agent.call("read_history", limit=1)
+        await agent.room.send("four")
+        pages = [await agent.call("wait_for_message", timeout=10) for _ in range(3)]
+        assert [message["text"] for page in pages for message in page["messages"]] == ["one", "two", "four"]
+
+
+async def test_invisible_characters_are_escaped(app_bus: AppBus) -> None:
+    text = "\u00e9\n\t\u2764\ufe0f\u200b\u202e\U000e0041\U000e0100\ufe00\ufe01"
+    shown = "\u00e9\n\t\u2764\ufe0f" + r"\u200b\u202e\U000e0041\U000e0100\ufe00\ufe01"
+    async with open_agent(app_bus) as agent:
+        blob = await agent.room.put_blob(io.BytesIO(text.encode()), "file")
+        position = str(await agent.room.send(text, headers={"title": text}, attachment=blob))
+        result = await agent.session.call_tool("read_history", {"room": agent.room.name})
+        (message,) = result.structured_content["messages"]
+        assert json.loads(result.content[0].text)["messages"] == [message]
+        assert (message["text"], message["headers"]) == (shown, {"title": shown})
+        for tool in ("read_message", "read_attachment"):
+            assert await agent.read_all(tool, position=position) == shown
 
 
 async def test_attachments(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:

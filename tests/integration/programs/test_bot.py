@@ -154,6 +154,27 @@ def test_allow_rejects_what_anyone_could_become(bus: TemporaryBus, handle: str) 
         pass
 
 
+def test_direct_rooms_of_allowed_users_are_accepted_with_their_first_message(
+    bus: TemporaryBus, room: sync.Room, handle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    bot = echo_bot(rooms=[room.name], allow=["bob", "role:member"], accept_direct=True)
+    stranger = bus.add_user(f"{handle}-x")
+    with bus.run_bot(bot, handle):
+        assert replies(room) == []
+    with sync.connect(profile=bus.profile("bob")) as bob, sync.connect(profile=stranger) as other:
+        unwanted = [other.direct(handle), bob.create_room(f"bob-{handle}")]
+        unwanted[1].add(handle)
+        sent = bob.direct(handle).send("first")
+        time.sleep(1.05 - time.time() % 1)  # records have whole seconds
+        with bus.run_bot(bot, handle):
+            assert next(bob.direct(handle).messages(sent, timeout=TIMEOUT)).text == "first"
+            while caplog.text.count("has invited the bot") < len(unwanted):
+                time.sleep(0.01)
+        assert all(f"unibus room accept {item.id}" in caplog.text for item in unwanted)
+    with sync.connect(profile=bus.profile(handle)) as client:
+        assert len(client.invitations()) == len(unwanted)
+
+
 def test_bots_skip_each_other(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     room.add("bob")
     with bus.run_bot(echo_bot(), handle), bus.run_bot(echo_bot(name=handle, rooms=[room.id]), "bob"):
@@ -245,7 +266,8 @@ def test_help_lists_the_senders_commands(bus: TemporaryBus, room: sync.Room, han
 
 def test_failing_handlers(bus: TemporaryBus, room: sync.Room, handle: str, caplog: pytest.LogCaptureFixture) -> None:
     bot = echo_bot()
-    failures = [ValueError(), asyncio.CancelledError(), SystemExit(), BrokerUnavailableError()]
+    group = ExceptionGroup("tasks", [ValueError(), ExceptionGroup("more tasks", [BrokerUnavailableError()])])
+    failures = [ValueError(), asyncio.CancelledError(), SystemExit(), group, BrokerUnavailableError()]
 
     @bot.command("fail")
     async def fail(message: Message, text: str) -> None:
@@ -267,7 +289,9 @@ def test_failing_handlers(bus: TemporaryBus, room: sync.Room, handle: str, caplo
     assert sum(record.name == "unibus.bot" and bool(record.exc_info) for record in caplog.records) == 4
 
 
-def test_hanging_handler_is_cancelled(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+def test_hanging_handler_is_cancelled(
+    bus: TemporaryBus, room: sync.Room, handle: str, caplog: pytest.LogCaptureFixture
+) -> None:
     bot, calls = Bot(handler_timeout=0.01), threading.Semaphore(0)
 
     @bot.on_message
@@ -279,6 +303,7 @@ def test_hanging_handler_is_cancelled(bus: TemporaryBus, room: sync.Room, handle
         for _ in range(2):
             room.send("")
             assert calls.acquire(timeout=TIMEOUT)
+    assert "failed: timed out after 0.01 s" in caplog.text
 
 
 @pytest.mark.system

@@ -3,16 +3,19 @@
 import asyncio
 import re
 import runpy
+import shlex
 import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from examples import approval, test_echo, thermometer
+from examples import approval, heartbeat, test_echo, thermometer
 
 import unibus.sync
+from tests.support.cli import UNIBUS
 from tests.support.paths import ROOT
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import NotFoundError
 from unibus.testing import TemporaryBus
 
@@ -43,6 +46,7 @@ def test_every_example_is_tested() -> None:
         *OUTPUT,
         "approval.py",
         "echo.py",
+        "heartbeat.py",
         "test_echo.py",
         "thermometer.py",
     }
@@ -102,6 +106,38 @@ async def test_approval(bus: TemporaryBus, room: unibus.sync.Room, handle: str) 
         assert not await approval.ask(agent, agents_room, "restart", ["alice"], timeout=0.1)
         with pytest.raises(NotFoundError):
             await approval.ask(agent, agents_room, "restart", ["nobody"])
+
+
+async def test_heartbeat(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(heartbeat, "MAX_SILENCE", {"web1": 0.2, "backup": 3600})
+    async with unibus.connect() as client:
+        beats, ops = await client.create_room("heartbeats"), await client.room("ops")
+        alerts = ops.messages(await ops.send("start"))
+        task = asyncio.create_task(heartbeat.main())
+        try:
+            alert = await anext(alerts)
+            assert (alert.text, alert.headers) == ("no heartbeat from web1 for 0.2 s", {"priority": "5"})
+            recovery = asyncio.ensure_future(anext(alerts))
+            while not (await asyncio.wait([recovery], timeout=0.05))[0]:
+                await beats.send("web1")
+            assert (recovery.result().text, (await anext(alerts)).text) == ("web1 is back", alert.text)
+        finally:
+            await cancel_tasks(task)
+            await alerts.aclose()
+
+
+@pytest.mark.system
+async def test_scheduled_job() -> None:
+    async def report(job: unibus.Message) -> str:
+        return f"{job.text} report"
+
+    (line,) = re.findall(r"^ExecStart=\S+/unibus (.*)", (EXAMPLES / "nightly-report.service").read_text(), re.MULTILINE)
+    async with unibus.connect() as client:
+        worker = asyncio.create_task((await client.create_room("jobs")).queue("reports").work(report))
+        try:
+            assert await asyncio.to_thread(subprocess.check_output, [UNIBUS, *shlex.split(line)]) == b"nightly report\n"
+        finally:
+            await cancel_tasks(worker)
 
 
 def test_echo_bot(bus: TemporaryBus) -> None:

@@ -17,10 +17,10 @@ from unibus import Bot, Message, Request, Room, connect, sync
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import new_identity
 from unibus.client._queues import backlog
-from unibus.client._queues.events import Failure, QueueEvent, Retry, Snapshot, Update
+from unibus.client._queues.events import Cancel, Failure, Purge, QueueEvent, Retry, Snapshot, Update
 from unibus.client._queues.log import QueueLog
 from unibus.client.messages import iter_frame_messages
-from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
+from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError, ReplyTimeoutError
 from unibus.queues import Job, Queue
 from unibus.testing import TemporaryBus
 
@@ -205,7 +205,10 @@ async def test_timeout_and_final_error(open_as: Open, handle: str) -> None:
     async with working(room.queue("q"), handler, attempts=2, backoff=0, handler_timeout=0.05):
         await send_all(room, ["slow", "bad"])
         jobs = await wait_for_jobs(room.queue("q"), ["failed"] * 2)
-    assert [(job.attempts, job.error) for job in jobs] == [(2, "timed out after 0.05 s"), (1, "not an image")]
+    assert [(job.attempts, job.error) for job in jobs] == [
+        (2, "timed out after 0.05 s; raise --timeout (in Python, handler_timeout)"),
+        (1, "not an image"),
+    ]
 
 
 async def test_cancelled_worker_gives_its_job_back_without_using_an_attempt(open_as: Open, handle: str) -> None:
@@ -249,6 +252,9 @@ async def test_a_member_cannot_finish_hold_or_skip_jobs(
         failure = Failure(id=sent.id, sender="", attempts=9, error="forged")
         await forge(bob, Update(worker="w", lease=1, failed=(failure,), done=(ref, (sent.id, far))))
         await forge(bob, Snapshot(through=ref[1], start=far, cursor=far))
+        await forge(bob, Update(worker="w", lease=1, count=1, claim=(ref,), reject=(failure,)))
+        await forge(bob, Purge(waiting=ref[1]))
+        await forge(bob, Cancel(job=sent.id))
 
     await attack("block before the start")
     async with working(queue, handler):
@@ -472,6 +478,128 @@ async def test_worker_survives_an_outage_and_a_restored_disk_snapshot(tmp_path: 
                 await asyncio.to_thread(bus.start)
                 await room.send("new")
                 await handler.wait_for("new")
+
+
+@pytest.mark.parametrize("lease", [pytest.param(3, marks=pytest.mark.system), pytest.param(10, marks=pytest.mark.slow)])
+async def test_outage_costs_no_lease_no_attempt_and_no_second_run(
+    bus: TemporaryBus, room: sync.Room, handle: str, monkeypatch: pytest.MonkeyPatch, lease: float
+) -> None:
+    monkeypatch.setattr("unibus.client._queues.worker.OUTAGE_DELAY", 0)
+    runs, is_down, is_back = list[str](), asyncio.Event(), asyncio.Event()
+
+    async def handler(message: Message) -> str:
+        runs.append(message.text)
+        await (is_back if message.text == "long" else is_down).wait()
+        if message.text == "sends":
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(message.reply("progress"))
+        return message.text
+
+    async with AsyncExitStack() as stack:
+        clients = [connect(profile=bus.profile(handle), send_timeout=lease) for _ in range(2)]
+        busy, idle = [(await (await stack.enter_async_context(item)).room(room.id)).queue("q") for item in clients]
+        for text in ("long", "replies", "sends"):
+            room.send(text)
+        await stack.enter_async_context(working(busy, handler, concurrency=3, attempts=1, lease=lease))
+        await wait_for_jobs(idle, ["running"] * 3)
+        await stack.enter_async_context(working(idle, handler, attempts=1))
+        await asyncio.to_thread(bus.stop)
+        is_down.set()
+        await asyncio.sleep(1.25 * lease)
+        await asyncio.to_thread(bus.start)
+        await wait_for_jobs(idle, ["running"])
+        is_back.set()
+        await wait_for_jobs(idle)
+    assert Counter(runs) == {"long": 1, "replies": 1, "sends": max(2, runs.count("sends"))}
+
+
+async def test_submit_returns_the_workers_result_or_failure(open_as: Open, handle: str) -> None:
+    alice, bob, room = await open_as("alice"), await open_as("bob"), await open_as(handle)
+    queue, calls = alice.queue("q", workers=[handle]), list[str]()
+
+    async def handler(message: Message) -> str | bytes | None:
+        calls.append(message.text)
+        await bob.send("forged", reply_to=message, headers={"queue": "q"})
+        await forge(bob, Update(worker="w", lease=1, done=((message.id, (*message.position,)),)))
+        if message.text == "fail" or calls == ["early", "flaky"]:
+            raise JobError("no luck")
+        return {"quiet": None, "huge": bytes(2**21)}.get(message.text, message.text.upper())
+
+    async def other_queue(_: Message) -> str:
+        return "from another queue"
+
+    with pytest.raises(ReplyTimeoutError, match="stays in the queue"):
+        await queue.submit("early", timeout=0)
+    async with working(room.queue("q"), handler, attempts=2, backoff=0), working(room.queue("r"), other_queue):
+        reply = await queue.submit("flaky")
+        assert (reply and reply.text, await queue.submit("quiet")) == ("FLAKY", None)
+        for text, error in {"fail": "failed: no luck", "huge": "its reply cannot be sent"}.items():
+            with pytest.raises(JobError, match=error):
+                await queue.submit(text)
+    assert calls == ["early", "flaky", "flaky", "quiet", "fail", "fail", "huge"]
+    assert await alice.queues() == {"q": sorted([handle, "bob"]), "r": [handle]}
+    with pytest.raises(NotFoundError, match=f"name {handle} as a worker"):
+        await alice.queue("r").submit("to nobody")
+
+
+async def test_cancel_and_purge(open_as: Open, handle: str) -> None:
+    alice, bob, room, handler = await open_as("alice"), await open_as("bob"), await open_as(handle), Recorder()
+    owners, bobs = alice.queue("q", workers=[handle]), bob.queue("q", workers=[handle])
+    async with working(room.queue("q"), handler, attempts=1):
+        await send_all(alice, ["fail"])
+        blocked = asyncio.create_task(owners.submit("block"))
+        await handler.wait_for("block")
+        await bob.send("cancelled")
+        purged = asyncio.create_task(bobs.submit("purged"))
+        _, running, waiting, _ = await wait_for_jobs(owners, ["failed", "running", "waiting", "waiting"])
+        for call in (bobs.cancel(waiting, running), bobs.purge()):
+            with pytest.raises(ForbiddenError):
+                await call
+        await bobs.cancel(waiting)
+        assert await owners.purge() == 1
+        with pytest.raises(JobError, match="was purged"):
+            await purged
+        await owners.cancel(running)
+        with pytest.raises(JobError, match="was cancelled"):
+            await blocked
+        await bobs.submit("next")
+    await bob.send("purged while no worker runs")
+    assert (await owners.purge(), await owners.purge(failed=True)) == (1, 1)
+    await wait_for_jobs(bobs)
+    async with working(room.queue("q"), handler):
+        await bobs.submit("last")
+    assert handler.texts == ["fail", "block", "next", "last"]
+
+
+async def test_flood_from_outside_the_allow_list_is_rejected_in_batches(open_as: Open, handle: str) -> None:
+    alice, bob, room, handler = await open_as("alice"), await open_as("bob"), await open_as(handle), Recorder()
+    first = await alice.send("first")
+    await asyncio.gather(*(bob.send_nowait("", reply_to=first if number % 2 else None) for number in range(1200)))
+    last = await alice.send("last")
+    async with working(room.queue("q"), handler, allow=["alice"]):
+        await handler.wait_for("last")
+        assert (await alice.send("marker")).sequence - last.sequence < 50
+        await wait_for_jobs(room.queue("q"), ["failed"] * 600)
+        with pytest.raises(JobError, match="bob is not in the allow list"):
+            await bob.queue("q", workers=[handle]).submit("more")
+    assert handler.texts == ["first", "last", "marker"]
+
+
+@pytest.mark.system
+async def test_jobs_that_retention_removed_are_reported(
+    open_as: Open, handle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    alice, room, handler = await open_as("alice"), await open_as(handle), Recorder()
+    async with working(room.queue("q"), handler):
+        await room.queue("q").submit("done")
+    lost = await alice.send("lost")
+    for _ in range(3):
+        await alice.send(bytes(40_000))
+    await alice.set_retention(max_age=None, max_bytes=2**16)
+    while await alice.frame_messages(lost):  # noqa: ASYNC110 - no event to wait for
+        await asyncio.sleep(0.1)
+    async with working(room.queue("q"), handler):
+        assert "removed jobs of queue q before they ran" in caplog.text
 
 
 async def test_invalid_arguments(bus: TemporaryBus, open_as: Open, handle: str) -> None:

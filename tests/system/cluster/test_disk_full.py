@@ -129,7 +129,7 @@ async def test_unequal_limits_are_lowered_below_usage(tmp_path: Path) -> None:
             eve_room = await eve.room("flood")
             with pytest.raises(StorageUnavailableError, match="out of storage for messages"):
                 await eve_room.send("more")
-            with pytest.raises(QuotaExceededError, match="no disk space for blobs"):
+            with pytest.raises(StorageUnavailableError, match="no disk space for blobs"):
                 await eve_room.put_blob(io.BytesIO(b"the messages have taken its share"), "blob")
             await ada.admin.revoke_user("mallory")
         with pytest.raises(UnknownUserError):

@@ -1,10 +1,11 @@
 """The queue's state machine."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unibus.client._queues.events import ClaimedJob, Failure, Snapshot, Update, encode_event, shorten_error
-from unibus.client._queues.state import MAX_ACTIVE, MAX_FAILED, QueueState, retry_delay
+from unibus.client._queues.events import ClaimedJob, Failure, Purge, Snapshot, Update, encode_event, shorten_error
+from unibus.client._queues.state import MAX_ACTIVE, MAX_FAILED, RECONNECT_TIME, QueueState, retry_delay
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 from unibus.model.numbering import MAX_NUMBER
 
@@ -30,11 +31,31 @@ def test_simultaneous_claims_get_different_jobs() -> None:
 
 def test_takeover_waits_for_the_lease_and_loses_to_a_renewal() -> None:
     state = claimed()
+    state.record_round_trip(15, 15)
     assert state.choose_candidates("b", 1, (), 29) == ((), ())
     takeover = Update(worker="b", lease=30, count=1, reclaim=state.choose_candidates("b", 1, (), 30)[0])
     state.apply(Update(worker="a", lease=30, renew=(IDS[0],)), 30)
     state.apply(takeover, 30)
-    assert (state.active[IDS[0]].worker, state.next_due("b")) == ("a", 60)
+    assert (state.active[IDS[0]].worker, state.next_due("b")) == ("a", 45)
+
+
+@pytest.mark.parametrize(("outage", "ends_at"), [(0, 30), (10, 50), (1000, 1045 + RECONNECT_TIME)])
+def test_an_outage_does_not_count_against_a_lease(outage: float, ends_at: float) -> None:
+    state = claimed()
+    state.record_round_trip(14, 14)
+    assert [state.needs_round_trip(*case) for case in (("b", 14), ("b", 15), ("a", 15))] == [False, True, False]
+    assert state.choose_candidates("b", 1, (), 9999) == ((), ())
+    state.record_round_trip(15, 15 + outage)
+    assert [bool(state.choose_candidates("b", 1, (), now)[0]) for now in (ends_at - 1, ends_at)] == [False, True]
+
+
+def test_rejections_use_no_slot_and_a_purge_spares_running_jobs() -> None:
+    state, reject = claimed(2), tuple(map(failure, IDS[:4] + IDS[6:7]))
+    state.apply(Update(worker="b", lease=30, count=1, claim=JOBS, reject=reject, skip=(IDS[4],)), 0)
+    assert (list(state.active), list(state.failed)) == ([*IDS[:2], IDS[5]], IDS[2:4])
+    state.apply(Update(worker="a", lease=30, failed=(failure(IDS[0], 4),)), 0)
+    state.purge(Purge(waiting=JOBS[9][1], failed=JOBS[2][1]))
+    assert (list(state.active), list(state.failed), state.cursor) == ([IDS[1], IDS[5]], IDS[3:4], JOBS[9][1])
 
 
 def test_former_holder_can_only_finish_a_job() -> None:
@@ -81,6 +102,8 @@ _updates = st.builds(
     count=st.integers(0, 2),
     reclaim=st.lists(st.tuples(st.sampled_from(IDS[:4]), st.integers(1, 3)), max_size=2).map(tuple),
     claim=st.just(JOBS[:4]),
+    reject=_ids.map(lambda ids: tuple(map(failure, ids))),
+    skip=_ids,
     leave=st.booleans(),
 )
 

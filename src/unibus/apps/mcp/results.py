@@ -3,14 +3,16 @@
 Whatever a member wrote is a field of a result, next to that member's verified handle. It is never part of an error.
 """
 
+import re
 from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import TypeVar
+from typing import Annotated, TypeVar
 
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, PlainSerializer
 
 from unibus import Message
+from unibus._util.text import sanitize
 
 MAX_RESULT_BYTES = 20_000
 """Of a result's JSON. Clients refuse more than 25,000 tokens, and a token is at least one byte."""
@@ -19,12 +21,22 @@ R = TypeVar("R", bound=BaseModel)
 E = TypeVar("E", bound="Excerpt")
 
 
+def _escape(text: str) -> str:
+    """Escape what the people in the room cannot see. Variation selectors in a row can spell out a whole text."""
+    text = re.sub(r"[^\n\t -~]+", lambda match: sanitize(match[0]), text)
+    return re.sub("[\ufe00-\ufe0f]{2,}|[\U000e0100-\U000e01ef]", lambda match: ascii(match[0])[1:-1], text)
+
+
+Untrusted = Annotated[str, PlainSerializer(_escape)]
+"""Escaped only on the way out, so offsets and lengths count the original characters."""
+
+
 class Content(BaseModel):
     """Text from a verified sender."""
 
     handle: str = Field(description="The verified sender's name.")
     sender: str = Field(description="The verified sender's id.")
-    text: str
+    text: Untrusted
 
 
 class Excerpt(Content):
@@ -50,8 +62,8 @@ class StoredMessage(Content):
     position: str
     sent_at: datetime
     reply_to: str | None = Field(description="The id of the message that this one answers.")
-    attachment: str | None = Field(description="The name of the attached file.")
-    headers: dict[str, str]
+    attachment: Untrusted | None = Field(description="The name of the attached file.")
+    headers: dict[str, Untrusted]
 
 
 class MessageList(BaseModel):

@@ -34,7 +34,7 @@ class Session:
 
     Attributes:
         rooms: By the name that the operator gave.
-        cursors: By room id: the last message that the agent has seen, or the time from which it has seen none.
+        cursors: By room id: the message, or the time, after which `wait_for_message` continues.
     """
 
     client: Client
@@ -61,7 +61,7 @@ class Tools:
     def __init__(self, session: Callable[[], Awaitable[Session]]) -> None:
         self._session = session
         self._chains = BotChains()
-        self._messages: dict[str, Message] = {}  # by id, so that a reply continues their chain
+        self._messages: dict[str, Message] = {}  # those that the agent has read, by id; a reply continues their chain
         self._replies: dict[str, Content] = {}
         self._attachment = "", ""  # the blob id and text of the last one, which is likely to be read further
 
@@ -83,15 +83,15 @@ class Tools:
         """Read a room's latest messages. For older ones, pass the first message's position as `before`."""
         session, warnings = await self._session(), list[str]()
         messages = await session.find(room).history(limit, before or None, on_rejected=partial(_warn, warnings))
-        for message in messages:
-            session.advance(message)
+        page = results.message_page(messages, warnings)
+        for message in messages[len(messages) - len(page.messages) :]:
             _put_bounded(self._messages, message.id, message)
-        return results.message_page(messages, warnings)
+        return page
 
     async def wait_for_message(self, room: str, timeout: Timeout = 30, after: str | None = None) -> MessageList:
         """Wait for the next message from another member. Returns no messages on timeout.
 
-        Continues after the newest message you have read, or the position `after`, so nothing is missed between calls.
+        Returns the oldest one that you have not read, or the first after the position `after`, so nothing is missed.
         """
         session, warnings = await self._session(), list[str]()
         target = session.find(room)
@@ -104,7 +104,7 @@ class Tools:
                         session.advance(message)
                     else:
                         session.cursors[target.id] = message  # its position is lower if the bus went back in time
-                    if message.sender_id == session.client.user_id:
+                    if message.sender_id == session.client.user_id or (not after and message.id in self._messages):
                         continue
                     if reason := self._chains.explain_cutoff(message):
                         warnings.append(f"skipped {message.position}: {reason}; do not continue the chain")

@@ -1,41 +1,132 @@
-"""`unibus queue`: list and retry the jobs of a queue."""
+"""`unibus queue`: submit and manage the jobs of a queue."""
 
+import os
+import sys
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 import click
 
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, format_table, print_json, print_line, print_note, text_or_base64
-from unibus.errors import NotFoundError
+from unibus.cli.output import (
+    examples,
+    format_table,
+    print_error,
+    print_json,
+    print_line,
+    print_note,
+    sanitize,
+    text_or_base64,
+)
+from unibus.cli.text_arguments import TextCommand
+from unibus.errors import JobError, NotFoundError, ReplyTimeoutError
 
 if TYPE_CHECKING:
-    from unibus import Room
-    from unibus.queues import Job
+    from unibus import Client, Message, Room
+    from unibus.queues import Job, Queue
 
 STATES = ("waiting", "running", "failed")
 MAX_SHOWN = 20  # per state
+FAILED_STATUS, TIMEOUT_STATUS = 3, 124  # the latter as in timeout(1)
 _TEXT_WIDTH = 30
 F = TypeVar("F", bound=Callable[..., None])
+
+_workers_option = click.option(
+    "--worker",
+    "workers",
+    multiple=True,
+    metavar="HANDLE",
+    help="A user who runs the queue's workers. Only their claims count. Repeatable; defaults to you.",
+)
 
 
 def queue_options(function: F) -> F:
     """Add the options that identify a queue."""
-    name = click.option("--queue", required=True, metavar="NAME", help="The queue's name.")
-    workers = click.option(
-        "--worker",
-        "workers",
-        multiple=True,
-        metavar="HANDLE",
-        help="A user who runs the queue's workers. Only their claims count. Repeatable; defaults to you.",
-    )
-    return name(workers(function))
+    return click.option("--queue", required=True, metavar="NAME", help="The queue's name.")(_workers_option(function))
 
 
 @click.group("queue")
 def command() -> None:
-    """List and retry the jobs of a queue. `unibus work` runs them."""
+    """Submit, list, retry and cancel jobs. `unibus work` runs them."""
+
+
+@command.command(
+    cls=TextCommand,
+    epilog=examples(
+        "unibus queue submit jobs --queue upper hello",
+        "unibus queue submit photos --queue sizes --file cat.jpg --timeout 60",
+    ),
+)
+@click.argument("room")
+@click.argument("text", nargs=-1)
+@queue_options
+@click.option("--file", type=Path, metavar="PATH", help="Upload this file and attach it. TEXT is then optional.")
+@click.option("--timeout", type=click.FloatRange(min=0), help="Seconds to wait. By default there is no limit.")
+@pass_cli
+def submit(
+    cli: CliContext,
+    room: str,
+    text: tuple[str, ...],
+    *,
+    queue: str,
+    workers: tuple[str, ...],
+    file: Path | None,
+    timeout: float | None,
+) -> None:
+    """Send TEXT, or else all of standard input, as a job. Wait until it ends, and print the worker's reply.
+
+    The exit status is 0 if the job is done, 3 if it failed or was dropped, and 124 after --timeout, which leaves it in
+    the queue. To send a job without waiting, use `unibus send`.
+    """
+    from unibus.cli.rooms.send import read_whole, upload_file
+
+    async def submit_job(target: "Room") -> "Message | None":
+        group = target.queue(queue, workers=workers)
+        data = os.fsencode(" ".join(text)) if text or file else await read_whole(sys.stdin.fileno())
+        attachment = await upload_file(cli, target, file) if file else None
+        return await group.submit(data, timeout=timeout, attachment=attachment)
+
+    try:
+        reply = cli.run_in_room(room, submit_job)
+    except (JobError, ReplyTimeoutError) as error:
+        print_error(error.code, error.message)
+        raise click.exceptions.Exit(FAILED_STATUS if isinstance(error, JobError) else TIMEOUT_STATUS) from error
+    if cli.json:
+        print_json({"reply": reply and {"id": reply.id, "handle": reply.handle, **text_or_base64(reply.data)}})
+    elif reply is not None and sys.stdout.isatty():
+        print_line("\n".join(map(sanitize, reply.text.expandtabs().split("\n"))))
+    elif reply is not None:
+        click.echo(reply.data, nl="text" in text_or_base64(reply.data))  # `unibus work` took the newline off
+
+
+@command.command("list", epilog=examples("unibus queue list jobs", "unibus queue list builds --worker builder"))
+@click.argument("room")
+@_workers_option
+@pass_cli
+def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
+    """List the queues in ROOM. Jobs are counted for those that you, or the users in --worker, have worked on."""
+    from unibus._facade import directory_of
+
+    values, rows = list[object](), list[tuple[str, ...]]()
+
+    async def count_jobs(client: "Client") -> None:
+        target, trusted = await client.room(room), workers or [directory_of(client).handle_of(client.user_id)]
+        for name, handles in (await target.queues()).items():
+            counts: dict[str, int | None] = dict.fromkeys(STATES)
+            with suppress(NotFoundError):
+                if set(trusted) & set(handles):
+                    found = Counter([job.state async for job in target.queue(name, workers=workers).jobs()])
+                    counts = {state: found[state] for state in STATES}
+            values.append({"queue": name, "workers": handles, **counts})
+            rows.append(
+                (name, ", ".join(handles), *("-" if count is None else str(count) for count in counts.values()))
+            )
+
+    cli.run_with_client(count_jobs)
+    cli.print_table(values, ("QUEUE", "WORKERS", *map(str.upper, STATES)), rows)
 
 
 @command.command(
@@ -76,31 +167,72 @@ def show(cli: CliContext, room: str, queue: str, workers: tuple[str, ...]) -> No
 def retry(
     cli: CliContext, room: str, positions: tuple[str, ...], *, queue: str, workers: tuple[str, ...], everything: bool
 ) -> None:
-    """Give failed jobs a new set of attempts. A job's sender, the workers and the room's owners can.
-
-    To drop a failed job instead, run `unibus delete ROOM POSITION`.
-    """
-    from unibus._facade import parse_position
-
+    """Give failed jobs a new set of attempts. A job's sender, the workers and the room's owners can."""
     if bool(positions) == everything:
         raise click.UsageError("pass either the positions of failed jobs or --all")
-    wanted = set(map(parse_position, positions))
 
     async def retry_jobs(target: "Room") -> "list[Job]":
-        group = target.queue(queue, workers=workers)
-        failed = {job.message.position: job async for job in group.jobs() if job.state == "failed"}
-        if unknown := wanted - failed.keys():
-            show = f"unibus queue show {target.id} --queue {queue}" + "".join(f" --worker {name}" for name in workers)
-            raise NotFoundError(f"queue {queue} has no failed job at {min(unknown)}: see `{show}`")
-        jobs = [job for position, job in failed.items() if everything or position in wanted]
+        group, jobs = await _find_jobs(target, queue, workers, positions, "failed")
         retried = await group.retry(*jobs)
         if left := len(jobs) - len(retried):
             print_note(f"not retried: {left:,}; run this again as a worker's user once the other jobs have finished")
         return retried
 
     jobs = cli.run_in_room(room, retry_jobs)
-    summary = "retrying 1 job" if len(jobs) == 1 else f"retrying {len(jobs):,} jobs"
+    summary = f"retrying {_count_jobs(len(jobs))}"
     cli.print_result({"room": room, "queue": queue, "retried": [job.message.id for job in jobs]}, summary)
+
+
+@command.command(epilog=examples("unibus queue cancel jobs --queue upper 21.0 22.0"))
+@click.argument("room")
+@click.argument("positions", nargs=-1, required=True, metavar="POSITION...")
+@queue_options
+@pass_cli
+def cancel(cli: CliContext, room: str, positions: tuple[str, ...], queue: str, workers: tuple[str, ...]) -> None:
+    """Delete jobs and their attachments, and stop those that are running. A job's sender and the room's owners can."""
+
+    async def cancel_jobs(target: "Room") -> "list[Job]":
+        group, jobs = await _find_jobs(target, queue, workers, positions, "unfinished")
+        await group.cancel(*jobs)
+        return jobs
+
+    ids = [job.message.id for job in cli.run_in_room(room, cancel_jobs)]
+    cli.print_result({"room": room, "queue": queue, "cancelled": ids}, f"cancelled {_count_jobs(len(ids))}")
+
+
+@command.command(
+    epilog=examples("unibus queue purge jobs --queue upper", "unibus queue purge jobs --queue upper --failed")
+)
+@click.argument("room")
+@queue_options
+@click.option("--failed", is_flag=True, help="Drop the failed jobs instead.")
+@pass_cli
+def purge(cli: CliContext, room: str, *, queue: str, workers: tuple[str, ...], failed: bool) -> None:
+    """Drop all waiting jobs. Their messages stay in ROOM. The workers and the room's owners can."""
+    count = cli.run_in_room(room, lambda target: target.queue(queue, workers=workers).purge(failed=failed))
+    cli.print_result({"room": room, "queue": queue, "purged": count}, f"purged {_count_jobs(count)}")
+
+
+async def _find_jobs(
+    room: "Room", queue: str, workers: tuple[str, ...], positions: tuple[str, ...], state: str
+) -> "tuple[Queue, list[Job]]":
+    """Return the queue and its "failed" or "unfinished" jobs at `positions`, or all of them if none are given."""
+    from unibus._facade import parse_position
+
+    group, wanted = room.queue(queue, workers=workers), set(map(parse_position, positions))
+    jobs = [
+        job
+        async for job in group.jobs()
+        if state in {job.state, "unfinished"} and (not wanted or job.message.position in wanted)
+    ]
+    if unknown := wanted - {job.message.position for job in jobs}:
+        show = f"unibus queue show {room.id} --queue {queue}" + "".join(f" --worker {name}" for name in workers)
+        raise NotFoundError(f"queue {queue} has no {state} job at {min(unknown)}: see `{show}`")
+    return group, jobs
+
+
+def _count_jobs(count: int) -> str:
+    return "1 job" if count == 1 else f"{count:,} jobs"
 
 
 def _describe(job: "Job") -> dict[str, object]:

@@ -103,12 +103,12 @@ def command(
                 f"{', '.join(target.invited)} has not accepted your invitation yet, and can read this afterwards"
             )
         if whole:
-            messages = _single_message(await _read_whole(sys.stdin.fileno()))
+            messages = _single_message(await read_whole(sys.stdin.fileno()))
         elif text or file is not None:
             messages = _single_message(os.fsencode(" ".join(text)))
         else:
             messages = _read_lines(sys.stdin.fileno())
-        options["attachment"] = None if file is None else await _upload(cli, target, Path(file))
+        options["attachment"] = None if file is None else await upload_file(cli, target, Path(file))
         return await send_all(target, messages, lambda: _diagnose_stall(cli, client), **options)
 
     count, position = cli.run_with_client(send)
@@ -140,7 +140,8 @@ def _alert_headers(title: str | None, priority: str | None, tags: tuple[str, ...
     return {name: value for name, value in headers.items() if value}
 
 
-async def _upload(cli: CliContext, room: "Room", path: Path) -> "Blob":
+async def upload_file(cli: CliContext, room: "Room", path: Path) -> "Blob":
+    """Upload a file under its own name, showing the progress."""
     import mimetypes
 
     from unibus.cli.progress import progress_bar
@@ -243,7 +244,8 @@ async def _single_message(message: bytes) -> AsyncIterator[bytes]:
     yield message
 
 
-async def _read_whole(descriptor: int) -> bytes:
+async def read_whole(descriptor: int) -> bytes:
+    """Read a file descriptor to its end, as one message."""
     data = bytearray()
     while len(data) <= MAX_LINE_BYTES:
         if not (chunk := await _read_chunk(descriptor)):

@@ -64,7 +64,10 @@ from unibus.errors import InvalidInputError
     help="Where a new queue begins, as for `unibus tail`. Defaults to start if no job is more than an hour old.",
 )
 @click.option(
-    "--allow", multiple=True, metavar="HANDLE", help="Run only the jobs of this user, or of role:owner. Repeatable."
+    "--allow",
+    multiple=True,
+    metavar="HANDLE",
+    help="Run the jobs of this user, or of role:owner, and fail all others. Repeatable. All workers need the same.",
 )
 @pass_cli
 def command(

@@ -1,12 +1,13 @@
 """The next unclaimed jobs of a queue, in bounded memory. No I/O."""
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from unibus.client._queues.events import JobRef
 from unibus.client.messages import Message
 
 MAX_BYTES = 32 * 2**20
+MAX_REFUSALS = 500  # in one update, which must fit in a frame
 _MESSAGE_OVERHEAD = 1024  # estimated bytes in addition to the payload and the headers
 
 
@@ -37,6 +38,23 @@ class Backlog:
             self._jobs.append(((message.id, place), message, size + _MESSAGE_OVERHEAD))
             self._bytes += size + _MESSAGE_OVERHEAD
             self.through = place
+
+    def screen(
+        self, count: int, limit: int, check: Callable[[Message], str | None]
+    ) -> tuple[tuple[JobRef, ...], list[tuple[Message, str]]]:
+        """Return the next jobs, with up to `limit` that pass `check`, and those that do not with its reasons.
+
+        Refusals after the first `count` passing jobs are left for later, because they would probably not apply yet.
+        """
+        claim, refused = list[JobRef](), list[tuple[Message, str]]()
+        for ref, message, _ in self._jobs:
+            reason = check(message)
+            if len(claim) - len(refused) >= (limit if reason is None else count) or len(refused) >= MAX_REFUSALS:
+                break
+            claim.append(ref)
+            if reason is not None:
+                refused.append((message, reason))
+        return tuple(claim), refused
 
     def take_through(self, place: tuple[int, int]) -> dict[str, Message]:
         """Remove the jobs up to a position, and return them by id."""

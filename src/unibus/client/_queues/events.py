@@ -44,7 +44,8 @@ class Update(_Tolerant):
     """A worker's results, renewals and claims, which apply in the order of the fields.
 
     The worker gets the first `count` jobs of `reclaim` and `claim` that are still free. It names more than it wants,
-    so workers that claim at the same moment all get work. `leave` gives back every job that it holds.
+    so workers that claim at the same moment all get work. Jobs of `claim` that are also in `reject` or `skip` are not
+    counted: they fail or are dropped instead. `leave` gives back every job that it holds.
     """
 
     type: Literal["update"] = "update"
@@ -56,6 +57,8 @@ class Update(_Tolerant):
     count: _Number = 0
     reclaim: tuple[tuple[_Id, _Number], ...] = ()
     claim: tuple[JobRef, ...] = ()
+    reject: tuple[Failure, ...] = ()
+    skip: tuple[_Id, ...] = ()
     leave: bool = False
 
 
@@ -65,6 +68,21 @@ class Retry(_Tolerant):
     type: Literal["retry"] = "retry"
     jobs: tuple[_Id, ...] = ()
     evicted: tuple[JobRef, ...] = ()
+
+
+class Cancel(_Tolerant):
+    """Asks the worker of a deleted job to interrupt it. It does not change the state."""
+
+    type: Literal["cancel"] = "cancel"
+    job: _Id
+
+
+class Purge(_Tolerant):
+    """Drops the waiting and the failed jobs up to these places. An owner's counts once a worker has repeated it."""
+
+    type: Literal["purge"] = "purge"
+    waiting: Place = (0, -1)
+    failed: Place = (0, -1)
 
 
 @dataclass(slots=True)
@@ -115,7 +133,8 @@ class RequestClaim(_Tolerant):
     request: str
 
 
-QueueEvent = Update | Retry | Snapshot | RequestClaim
+MemberEvent = Retry | Cancel | Purge
+QueueEvent = Update | Snapshot | RequestClaim | MemberEvent
 _EVENT: TypeAdapter[QueueEvent] = TypeAdapter(
     Annotated[QueueEvent, Field(discriminator="type")], config=ConfigDict(defer_build=True)
 )

@@ -8,7 +8,16 @@ from contextlib import aclosing
 from datetime import datetime
 
 from unibus.client._context import ClientContext
-from unibus.client._queues.events import QueueEvent, Retry, Snapshot, Update, encode_event, parse_event
+from unibus.client._queues.events import (
+    MemberEvent,
+    Purge,
+    QueueEvent,
+    Retry,
+    Snapshot,
+    Update,
+    encode_event,
+    parse_event,
+)
 from unibus.client._queues.state import QueueState
 from unibus.client._reading.cursor import RewindRange
 from unibus.client._reading.reader import Batch, RoomReader
@@ -25,7 +34,8 @@ from unibus.client.messages import (
     queue_of,
 )
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import InvalidInputError
+from unibus.errors import BusRestoredError, InvalidInputError
+from unibus.model.names import HANDLE
 from unibus.model.numbering import MAX_NUMBER
 
 CHECKPOINT_FRAMES = 64
@@ -54,6 +64,7 @@ class QueueLog:
         self.workers = workers
         self.strangers: set[str] = set()
         self._reported_devices: set[str] = set()
+        self._reported_expiry: tuple[int, int] | None = None
         self._room = room
 
     async def send(self, event: QueueEvent) -> Receipt:
@@ -79,6 +90,28 @@ class QueueLog:
                 async for batch in batches:
                     yield batch
 
+    async def follow(self, state: QueueState) -> AsyncGenerator[Iterable[Message], None]:
+        """Yield the messages of each frame after `state`. Raise `BusRestoredError` if the server loses any."""
+        started = False
+
+        def on_rejected(rejection: RejectedFrame) -> None:
+            log_rejection(rejection)
+            if started and isinstance(rejection.error, BusRestoredError):
+                raise rejection.error
+
+        async with aclosing(
+            self.read(Bookmark(Position(*state.through)), follow=True, on_rejected=on_rejected)
+        ) as frames:
+            async for _, messages in frames:
+                started = True
+                yield messages
+
+    async def _read_after(self, place: tuple[int, int]) -> AsyncGenerator[Message, None]:
+        async with aclosing(self.read(Bookmark(Position(*place)))) as frames:
+            async for _, messages in frames:
+                for message in messages:
+                    yield message
+
     def is_job(self, message: Message) -> bool:
         """Return whether a message is neither an event nor a worker's reply."""
         return queue_of(message) is None and (message.reply_to is None or message.handle not in self.workers)
@@ -86,20 +119,20 @@ class QueueLog:
     def event_in(self, message: Message) -> QueueEvent | None:
         """Return a message's event, if it is for this queue and its sender may send it."""
         event = parse_event(message) if queue_of(message) == self.name else None
-        if event is None or isinstance(event, Retry) or message.handle in self.workers:
+        if event is None or isinstance(event, MemberEvent) or message.handle in self.workers:
             return event
         if message.handle not in self.strangers:
             self.strangers.add(message.handle)
             log.warning("ignoring the claims of %s, who is not a listed worker of queue %s", message.handle, self.name)
         return None
 
-    def apply(self, state: QueueState, message: Message) -> None:
-        """Advance `state` past a message."""
+    def apply(self, state: QueueState, message: Message) -> QueueEvent | None:
+        """Advance `state` past a message, and return `event_in` of it."""
         state.frames_since_checkpoint += message.position.sequence != state.through[0]
         state.through = (message.position.sequence, message.position.offset)
         if self.is_job(message):
             state.last_job = state.through
-            return
+            return None
         event = self.event_in(message)
         if isinstance(event, Update | Snapshot):
             if revoked := self._is_revoked(message.device_id):
@@ -112,9 +145,18 @@ class QueueLog:
             elif all(place < state.through for _, place in event.done + event.claim):  # or it would skip future jobs
                 state.apply(event, time.monotonic(), revoked=revoked)
         elif isinstance(event, Retry):
-            state.retry(event.jobs, time.monotonic(), only_from=self.retry_restriction(message.sender_id))
+            state.retry(event.jobs, time.monotonic(), only_from=self.restriction_of(message.sender_id))
             if message.handle in self.workers:  # anyone else could name a finished job
                 state.retry_evicted(event.evicted, time.monotonic())
+        elif isinstance(event, Purge) and max(event.waiting, event.failed) < state.through:
+            self._apply_purge(state, message, event)
+        return event
+
+    def _apply_purge(self, state: QueueState, message: Message, purge: Purge) -> None:
+        if message.handle in self.workers:
+            state.purge(purge)
+        elif self.restriction_of(message.sender_id) is None and not self._is_revoked(message.device_id):
+            state.requested_purges.append(purge)  # roles change, so workers may disagree about who is an owner
 
     def _is_revoked(self, device_id: str) -> bool:
         return self.context.directory.active_user_of(DeviceId(device_id)) is None
@@ -154,8 +196,8 @@ class QueueLog:
         finally:
             observers.discard(on_records)
 
-    def retry_restriction(self, user: str) -> str | None:
-        """Return None if `user` may retry any job, as workers and owners may, or else whose jobs."""
+    def restriction_of(self, user: str) -> str | None:
+        """Return None if `user` may manage any job, as workers and owners may, or else whose jobs."""
         directory = self.context.directory
         is_owner = self.session.log.state.role(user, directory) == "owner"
         return None if is_owner or directory.handle_of(user) in self.workers else user
@@ -163,22 +205,55 @@ class QueueLog:
     async def open(self, since: Bookmark | datetime | None, *, refuse_old_jobs: bool = False) -> QueueState:
         """Return the current state, creating the queue if necessary. Workers that do so at once still agree."""
         # The start is fixed before the search, so it precedes the claims of any worker whose checkpoint is missed.
-        start = START if since == Bookmark(START) else await self._locate(since)
+        start = START if since == Bookmark(START) else await self.locate(since)
         if (snapshot := await self._find_checkpoint()) is None:
             if refuse_old_jobs:
                 await self._check_first_job()
             start_time = max(0, int(since.timestamp())) if isinstance(since, datetime) else 0
             place = (start.sequence, start.offset)
             await self.send(snapshot := Snapshot(through=place, start=place, start_time=start_time))
+            await self.report_expired(QueueState(snapshot, 0), place)
         return await self._replay(snapshot)
 
-    async def load(self) -> QueueState | None:
-        """Return the current state with its evicted jobs, or None if the queue has never had a worker."""
+    async def load(self, *, evicted: bool = True) -> QueueState | None:
+        """Return the current state, with its `evicted` jobs, or None if the queue has never had a worker."""
         if (snapshot := await self._find_checkpoint()) is None:
             return None
-        if snapshot.has_evicted:
+        if evicted and snapshot.has_evicted:
             snapshot = Snapshot(through=snapshot.start, start=snapshot.start, start_time=snapshot.start_time)
         return await self._replay(snapshot, keep_evicted=True)
+
+    async def find_queues(self) -> dict[str, list[str]]:
+        """Return the names of all the room's queues, each with the handles that have worked on it."""
+        queues: dict[str, set[str]] = {}
+        async with aclosing(self._read_after(START)) as messages:
+            async for message in messages:
+                name = queue_of(message) or ""
+                is_new = HANDLE.fullmatch(name) and message.handle not in queues.get(name, ())
+                if is_new and not isinstance(parse_event(message), MemberEvent | None):
+                    queues.setdefault(name, set()).add(message.handle)
+        return {name: sorted(queues[name]) for name in sorted(queues)}
+
+    async def report_expired(self, state: QueueState, after: tuple[int, int]) -> None:
+        """Warn if retention has reached the jobs that wait after a place. It leaves no trace of how many there were."""
+        room = self.session.log.state
+        age = time.time() - room.created
+        if after == self._reported_expiry or not any(it.bytes or age > (it.seconds or age) for it in room.retentions):
+            return
+        async with aclosing(self._read_after(START)) as messages:
+            oldest = await anext(messages, None)
+        if oldest is None or oldest.position <= after:
+            return
+        is_certain = after < state.last_job < oldest.position
+        if is_certain or not START < after <= state.start:  # a start need not be the place of a message
+            self._reported_expiry = after
+            log.warning(
+                "the retention of %s %s removed jobs of queue %s before they ran: nothing is left from before %s",
+                self.session.log.name,
+                "has" if is_certain else "may have",
+                self.name,
+                f"{oldest.sent_at.astimezone():%Y-%m-%d %H:%M:%S} (position {oldest.position})",
+            )
 
     async def _check_first_job(self) -> None:
         """Keep a mistyped name, or a forgotten list of workers, from running a room's whole history again."""
@@ -191,17 +266,16 @@ class QueueLog:
                 "then pass --since start to run them, or --since now to skip them (in Python, since=)"
             )
 
-    async def _locate(self, since: Bookmark | datetime | None) -> Position:
+    async def locate(self, since: Bookmark | datetime | None) -> Position:
         async with aclosing(self.read(since)) as frames:
             start, _ = await anext(frames)
             return start.bookmark.position if start else START
 
     async def _replay(self, snapshot: Snapshot, *, keep_evicted: bool = False) -> QueueState:
         state = QueueState(snapshot, time.monotonic(), keep_evicted=keep_evicted)
-        async with aclosing(self.read(Bookmark(Position(*state.through)))) as frames:
-            async for _, messages in frames:
-                for message in messages:
-                    self.apply(state, message)
+        async with aclosing(self._read_after(state.through)) as messages:
+            async for message in messages:
+                self.apply(state, message)
         return state
 
     async def _find_checkpoint(self) -> Snapshot | None:

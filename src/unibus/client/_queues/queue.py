@@ -5,20 +5,23 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Seque
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
-from typing import Literal, Protocol
+from typing import Literal, Protocol, Unpack
 
 from unibus.client._bots.chains import handling
-from unibus.client._bots.policy import DEFAULT_HANDLER_TIMEOUT, AllowList, explain_refusal
+from unibus.client._bots.handlers import call_with_timeout
+from unibus.client._bots.policy import AllowList, explain_refusal
 from unibus.client._context import ClientContext
-from unibus.client._queues.events import MAX_WAIT, Retry
-from unibus.client._queues.log import QueueLog
+from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry, Snapshot
+from unibus.client._queues.log import QueueLog, log
 from unibus.client._queues.requests import claim_requests
+from unibus.client._queues.results import QUEUE_HEADER, wait_for_result
 from unibus.client._queues.state import MAX_ACTIVE, QueueState
 from unibus.client._queues.worker import Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._signals.requests import Request
-from unibus.client.messages import Message, MessageRoom, Payload, StartPosition, parse_start
-from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
+from unibus.client.messages import Message, MessageRoom, Payload, SendOptions, StartPosition, parse_start
+from unibus.client.outages import retry_outages
+from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError, ReplyTimeoutError
 from unibus.model.names import HANDLE
 
 MIN_LEASE = 1.0  # seconds
@@ -59,7 +62,13 @@ class Queue:
     """
 
     def __init__(
-        self, context: ClientContext, session: RoomSession, room: _Room, name: str, workers: Sequence[str]
+        self,
+        context: ClientContext,
+        session: RoomSession,
+        room: _Room,
+        sender: MessageRoom,
+        name: str,
+        workers: Sequence[str],
     ) -> None:
         self._handle = context.directory.handle_of(context.user)
         handles = {workers} if isinstance(workers, str) else set(workers or [self._handle])
@@ -69,6 +78,7 @@ class Queue:
         self.name: str = check_queue_name(name)
         self._context = context
         self._room = room
+        self._sender = sender  # it adds no bot mark of its own
         self._room_log = session.log
         self._log = QueueLog(context, session, room, name, handles)
 
@@ -80,7 +90,7 @@ class Queue:
         attempts: int = 5,
         backoff: float = 1.0,
         lease: float = 30.0,
-        handler_timeout: float | None = DEFAULT_HANDLER_TIMEOUT,
+        handler_timeout: float | None = None,
         since: StartPosition | None = None,
         allow: Sequence[str] | None = None,
         include_replies: bool = False,
@@ -92,16 +102,18 @@ class Queue:
 
         Args:
             handler: Called with each job's message. What it returns, unless None, is sent as a reply. If it raises,
-                the attempt has failed, and the room's members can read the error. It is cancelled if the lease is lost.
+                the attempt has failed, and the room's members can read the error. An `UnavailableError` uses no
+                attempt. It is cancelled if the lease is lost, or by `cancel`.
             concurrency: How many jobs this worker runs at once.
             attempts: How often a job is tried before it is marked as failed. An expired lease counts too.
             backoff: Seconds before the second attempt. The delay then doubles, up to five minutes.
             lease: Seconds without a renewal until another worker takes a job over. It is renewed in the background,
                 so a job may take longer, but the handler must not block the event loop for this long.
-            handler_timeout: Seconds until an attempt is cancelled and fails, or None for no limit.
+            handler_timeout: Seconds until an attempt is cancelled and fails. By default there is no limit.
             since: Where a new queue begins, as for `Room.messages`. An existing queue continues where it was.
                 The default is "start", unless the room's first job is more than an hour old: then you must choose.
-            allow: Whose jobs to run, as for `Bot`. Other members' jobs are marked as failed.
+            allow: Whose jobs to run, as for `Bot`. Other members' jobs are marked as failed, so all workers of a queue
+                need the same list.
             include_replies: Also run messages that are replies. The workers' own replies are never jobs.
             include_removed: Also run jobs whose sender can no longer write in the room, or used a device that has
                 been revoked since. By default they are marked as failed.
@@ -122,24 +134,60 @@ class Queue:
                 "workers of several users need a room with shared history: a newer member would pass over older jobs"
             )
 
-        async def run_job(message: Message) -> None:
-            if message.reply_to is not None and not include_replies:  # two queues would answer each other forever
-                return
+        def check_job(message: Message) -> str | None:
+            # Two queues would answer each other's replies forever.
+            if message.deleted or (message.reply_to is not None and not include_replies):
+                return ""
             room, directory = self._room_log.state, self._context.directory
-            reason = explain_refusal(
+            return explain_refusal(
                 message, room, directory, allowed, include_removed=include_removed, writers_only=True
             )
-            if reason:
-                raise JobError(reason, retry=False)
+
+        async def run_job(message: Message) -> None:
             with handling(message):
-                if (reply := await _call(handler, message, handler_timeout)) is not None:
-                    await message.reply(reply)
+                if (reply := await call_with_timeout(handler(message), handler_timeout)) is not None:
+                    try:
+                        await retry_outages(lambda: message.reply(reply, headers={QUEUE_HEADER: self.name}))
+                    except InvalidInputError as error:
+                        raise JobError(f"it ran, but its reply cannot be sent: {error.message}", retry=False) from error
 
         await self._log.session.sealer.prepare(False)  # checks write access
         open_queue = partial(self._log.open, start, refuse_old_jobs=since is None)
         state = await open_queue()
         on_ready()
-        await Worker(self._log, state, open_queue, run_job, limits, stop or asyncio.Event()).run()
+        await Worker(self._log, state, open_queue, run_job, check_job, limits, stop or asyncio.Event()).run()
+
+    async def submit(
+        self, data: Payload, *, timeout: float | None = None, **options: Unpack[SendOptions]
+    ) -> Message | None:
+        """Send a job, and wait until it is done or has no attempt left. Use `Room.send` to send one without waiting.
+
+        Args:
+            data: The payload, as for `Room.send`.
+            timeout: Seconds to wait once the job is stored. By default there is no limit.
+            **options: Headers, as for `Room.send`.
+
+        Returns:
+            The worker's reply, or None if it sent none.
+
+        Raises:
+            JobError: The job failed, or was cancelled, purged or removed by retention. The message says why.
+            ReplyTimeoutError: The job did not end in time. It stays in the queue.
+            NotFoundError: Only other users than the trusted workers have worked on this queue. Nothing was sent.
+            BusRestoredError: The bus lost messages meanwhile, so the job may be gone.
+        """
+        if (state := await self._log.load(evicted=False)) is None:
+            if self._log.strangers:
+                raise self._not_found()
+            log.warning("no worker has worked on queue %s in %s yet: waiting for one", self.name, self._room_log.name)
+            now = await self._log.locate(None)
+            state = QueueState(Snapshot(through=(now.sequence, now.offset)), 0)
+        job = await self._sender.send(data, **options)
+        try:
+            async with asyncio.timeout(timeout):
+                return await wait_for_result(self._log, state, job)
+        except TimeoutError:
+            raise ReplyTimeoutError(f"job {job} has not ended after {timeout:g} s, and stays in the queue") from None
 
     def _check_is_worker(self) -> None:
         if self._handle not in self._log.workers:
@@ -163,7 +211,11 @@ class Queue:
         Raises:
             NotFoundError: None of the trusted workers has ever worked on this queue.
         """
-        state = await self._load()
+        async with aclosing(self._list(await self._load())) as jobs:
+            async for job in jobs:
+                yield job
+
+    async def _list(self, state: QueueState) -> AsyncGenerator[Job, None]:
         failed = state.failed | state.evicted
         claimed = state.active | failed
         async with aclosing(self._log.read_frames(job.place[0] for job in claimed.values())) as messages:
@@ -178,6 +230,7 @@ class Queue:
                         job.error or None,
                     )
         if state.waiting_after < state.last_job:
+            await self._log.report_expired(state, state.waiting_after)
             async with aclosing(self._log.read_jobs(state.waiting_after)) as waiting:
                 async for message in waiting:
                     yield Job(message, "waiting")
@@ -196,7 +249,7 @@ class Queue:
             InvalidInputError: A job is not marked as failed. No job is retried then.
             ForbiddenError: This identity is not a job's sender, a worker or an owner of the room.
         """
-        state, only_from = await self._load(), self._log.retry_restriction(self._context.user)
+        state, only_from = await self._load(), self._log.restriction_of(self._context.user)
         for job in jobs:
             if job.message.id not in state.failed and job.message.id not in state.evicted:
                 raise InvalidInputError(f"job {job.message.position} has not failed, so it cannot be retried")
@@ -210,24 +263,56 @@ class Queue:
             await self._log.send(Retry(jobs=tuple(job.message.id for job in recent), evicted=refs))
         return recent + evicted
 
+    async def cancel(self, *jobs: Job) -> None:
+        """Delete jobs, like `Message.delete`, and interrupt those that are running.
+
+        Args:
+            *jobs: Jobs in any state, from `jobs`.
+
+        Raises:
+            ForbiddenError: This identity is neither a job's sender nor an owner of the room. Nothing is cancelled then.
+        """
+        user = self._context.user
+        for job in jobs:
+            if user != job.message.sender_id and self._room_log.state.role(user, self._context.directory) != "owner":
+                raise ForbiddenError(f"only its sender or a room owner can cancel job {job.message.position}")
+        for job in jobs:
+            await self._room.delete_message(job.message)
+            await self._log.send(Cancel(job=job.message.id))
+
+    async def purge(self, *, failed: bool = False) -> int:
+        """Drop all waiting jobs. Running jobs continue, and the messages stay in the room.
+
+        Args:
+            failed: Drop the failed jobs instead.
+
+        Returns:
+            How many jobs were dropped. A worker may just have started some of them.
+
+        Raises:
+            ForbiddenError: This identity is neither a worker nor an owner of the room.
+            NotFoundError: None of the trusted workers has ever worked on this queue.
+        """
+        state = await self._load()
+        if self._log.restriction_of(self._context.user) is not None:
+            raise ForbiddenError(f"only a worker or a room owner can purge queue {self.name!r}")
+        wanted, last = "failed" if failed else "waiting", state.last_job
+        count = sum([job.state == wanted and job.message.position <= last async for job in self._list(state)])
+        await self._log.send(Purge(failed=last) if failed else Purge(waiting=last))
+        return count
+
     async def _load(self) -> QueueState:
         if (state := await self._log.load()) is None:
-            hint = f"name {_join(self._log.strangers)} as a worker" if self._log.strangers else "start a worker first"
-            raise NotFoundError(
-                f"{self._room_log.name} has no queue {self.name!r} that is run by {_join(self._log.workers)}: {hint}"
-            )
+            raise self._not_found()
+        for purge in list(state.requested_purges):  # the next worker will repeat them
+            state.purge(purge)
         return state
 
-
-async def _call(handler: _Handler, message: Message, timeout: float | None) -> Payload | None:
-    limit = asyncio.timeout(timeout)
-    try:
-        async with limit:
-            return await handler(message)
-    except TimeoutError as error:
-        if limit.expired():
-            raise JobError(f"timed out after {timeout:g} s") from error
-        raise
+    def _not_found(self) -> NotFoundError:
+        hint = f"name {_join(self._log.strangers)} as a worker" if self._log.strangers else "start a worker first"
+        return NotFoundError(
+            f"{self._room_log.name} has no queue {self.name!r} that is run by {_join(self._log.workers)}: {hint}"
+        )
 
 
 def _join(handles: Iterable[str]) -> str:

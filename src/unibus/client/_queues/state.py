@@ -11,13 +11,14 @@ from collections.abc import Iterable
 from dataclasses import replace
 from itertools import chain, islice
 
-from unibus.client._queues.events import ClaimedJob, Failure, JobRef, Snapshot, Update
+from unibus.client._queues.events import ClaimedJob, Failure, JobRef, Purge, Snapshot, Update
 
 MAX_ACTIVE = 1000
 """Jobs that are running or waiting for a retry. At this number, new jobs wait."""
 MAX_FAILED = 1000
 """Failed jobs in a checkpoint. Others are evicted, and found again by reading all events."""
 MAX_RETRY_DELAY = 300.0  # seconds
+RECONNECT_TIME = 15.0  # seconds that a worker may need to renew its leases after an outage
 _SPARE_CANDIDATES = 8
 
 
@@ -35,6 +36,7 @@ class QueueState:
         has_evicted: Whether any job has ever been evicted from `failed`.
         devices: The nkeys of the devices whose events the state trusts. It is void once one of them is revoked.
         evicted: With `keep_evicted`, those evicted since the snapshot. They never affect the rest of the state.
+        requested_purges: Those of owners that no worker has repeated yet. They do not affect the state either.
     """
 
     def __init__(self, snapshot: Snapshot, now: float, *, keep_evicted: bool = False) -> None:
@@ -46,7 +48,11 @@ class QueueState:
         self.evicted: dict[str, ClaimedJob] = {}
         self.devices = set(snapshot.devices)
         self.frames_since_checkpoint = 0
-        self._due_at = {job.id: now + job.wait for job in snapshot.active}
+        self.requested_purges: list[Purge] = []
+        self._due_at: dict[str, float] = {}
+        self._unchecked: set[str] = set()  # the leases that are in their first half; see `record_round_trip`
+        for job in self.active.values():
+            self._start_timer(job, now)
 
     def snapshot(self) -> Snapshot:
         return Snapshot(
@@ -75,8 +81,23 @@ class QueueState:
         return {job.id: job for job in self.active.values() if job.worker == worker}
 
     def next_due(self, worker: str) -> float | None:
-        """Return when the next lease of another worker, or the next retry delay, ends."""
+        """Return when the next half of another worker's lease, or the next retry delay, ends."""
         return min((self._due_at[job.id] for job in self.active.values() if job.worker != worker), default=None)
+
+    def needs_round_trip(self, worker: str, now: float) -> bool:
+        """Return whether another worker's lease is waiting for `record_round_trip`."""
+        return any(self._due_at[key] <= now and self.active[key].worker != worker for key in self._unchecked)
+
+    def record_round_trip(self, sent_at: float, now: float) -> None:
+        """Note that the caller has read an event that it began to send at `sent_at`, so the bus works.
+
+        A missing renewal may be the bus's fault, so a lease stops at its half until then. A slow round trip means an
+        outage, after which the holder gets as long again to reconnect.
+        """
+        for key in [key for key in self._unchecked if self._due_at[key] <= now]:
+            half = self.active[key].wait / 2
+            self._due_at[key] = now + half + min(now - sent_at, half + RECONNECT_TIME)
+            self._unchecked.remove(key)
 
     def choose_candidates(
         self, worker: str, count: int, waiting: Iterable[JobRef], now: float
@@ -85,7 +106,9 @@ class QueueState:
         others = [job for job in self.active.values() if job.worker != worker]
         # Before this claim is stored, every other worker may finish its jobs and take as many again.
         limit = count + _SPARE_CANDIDATES + 2 * sum(1 for job in others if job.worker) if count else 0
-        due = ((job.id, job.revision) for job in others if self._due_at[job.id] <= now)
+        due = (
+            (job.id, job.revision) for job in others if self._due_at[job.id] <= now and job.id not in self._unchecked
+        )
         return tuple(islice(due, limit)), tuple(islice(waiting, limit if len(self.active) < MAX_ACTIVE else 0))
 
     def apply(self, update: Update, now: float, *, revoked: bool = False) -> None:
@@ -107,7 +130,7 @@ class QueueState:
         for job_id in update.renew:
             if (job := self.active.get(job_id)) and job.worker == update.worker:
                 self._assign(job, update.worker, lease, now)
-        free = chain(self._find_unchanged(update.reclaim), self._take_new(update.claim))
+        free = chain(self._find_unchanged(update.reclaim), self._take_new(update, now))
         for job in islice(free, update.count):
             job.attempts += not revoked
             self._assign(job, update.worker, lease, now)
@@ -130,21 +153,39 @@ class QueueState:
                 self.evicted.pop(job_id, None)
                 self._assign(ClaimedJob(job_id, place), "", 0.0, now)
 
+    def purge(self, purge: Purge) -> None:
+        """Drop waiting and failed jobs. Running ones stay."""
+        self.cursor = max(self.cursor, purge.waiting)
+        self.requested_purges = [item for item in self.requested_purges if item != purge]
+        for job in (self.active | self.failed | self.evicted).values():
+            if not job.worker and job.place <= (purge.waiting if job.id in self.active else purge.failed):
+                self._remove(job.id)
+
     def _find_unchanged(self, claims: Iterable[tuple[str, int]]) -> Iterable[ClaimedJob]:
         for job_id, revision in claims:
             if (job := self.active.get(job_id) or self.failed.get(job_id)) and job.revision == revision:
                 self.retry([job_id], 0.0)  # the claimant accepted a retry from someone who is no longer an owner
                 yield job
 
-    def _take_new(self, claims: Iterable[JobRef]) -> Iterable[ClaimedJob]:
-        for job_id, place in claims:
+    def _take_new(self, update: Update, now: float) -> Iterable[ClaimedJob]:
+        rejected, skipped = {failure.id: failure for failure in update.reject}, set(update.skip)
+        for job_id, place in update.claim:
             if place > self.cursor and len(self.active) < MAX_ACTIVE:
                 self.cursor = place
-                yield ClaimedJob(job_id, place)
+                if job_id in rejected:
+                    self._fail(ClaimedJob(job_id, place), rejected[job_id], now)
+                elif job_id not in skipped:
+                    yield ClaimedJob(job_id, place)
 
     def _assign(self, job: ClaimedJob, worker: str, wait: float, now: float) -> None:
         job.worker, job.wait, job.revision = worker, wait, job.revision + 1
-        self.active[job.id], self._due_at[job.id] = job, now + wait
+        self.active[job.id] = job
+        self._start_timer(job, now)
+
+    def _start_timer(self, job: ClaimedJob, now: float) -> None:
+        is_lease = bool(job.worker and job.wait)
+        self._due_at[job.id] = now + (job.wait / 2 if is_lease else job.wait)
+        (self._unchecked.add if is_lease else self._unchecked.discard)(job.id)
 
     def _fail(self, job: ClaimedJob, failure: Failure, now: float) -> None:
         job.sender, job.attempts, job.error = failure.sender, failure.attempts, failure.error
@@ -162,6 +203,7 @@ class QueueState:
     def _remove(self, job_id: str) -> None:
         for jobs in (self.active, self.failed, self.evicted, self._due_at):
             jobs.pop(job_id, None)
+        self._unchecked.discard(job_id)
 
 
 def retry_delay(attempts: int, max_attempts: int, backoff: float) -> float | None:

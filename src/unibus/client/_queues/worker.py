@@ -10,6 +10,7 @@ import random
 import secrets
 import socket
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from functools import partial
@@ -18,15 +19,17 @@ from typing import NamedTuple
 
 from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.client._queues.backlog import Backlog
-from unibus.client._queues.events import ClaimedJob, Failure, JobRef, QueueEvent, Update, shorten_error
+from unibus.client._queues.events import Cancel, ClaimedJob, Failure, JobRef, QueueEvent, Update, shorten_error
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
 from unibus.client._queues.state import QueueState, retry_delay
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
-from unibus.client.messages import START, Bookmark, Message, Position, RejectedFrame, log_rejection
+from unibus.client.messages import START, Message, Position
+from unibus.client.outages import find_outage, retry_outages
 from unibus.errors import BusRestoredError, JobError, RollbackError, UnavailableError, UnibusError
 
 RENEWALS_PER_LEASE = 3
 LEAVE_TIMEOUT = 1.5  # seconds
+OUTAGE_DELAY = 5.0  # seconds until a job that met an outage runs again
 _RESEND_DELAY = 1.0  # seconds
 
 
@@ -39,10 +42,6 @@ class Limits(NamedTuple):
     lease: float
 
 
-class _RestoredError(Exception):
-    """The server has lost events that the state includes."""
-
-
 def new_worker_id() -> str:
     """Return a unique name that also tells an operator where the worker runs."""
     host = "".join(char for char in socket.gethostname() if char.isascii() and (char.isalnum() or char in ".-"))
@@ -50,7 +49,10 @@ def new_worker_id() -> str:
 
 
 class Worker:
-    """One worker. `reopen` loads the state again, after a restore or a revocation has made it void."""
+    """One worker. `reopen` loads the state again, after a restore or a revocation has made it void.
+
+    `check` returns None if a job is to be run, or else why it fails, or "" if it is to be dropped silently.
+    """
 
     def __init__(
         self,
@@ -58,6 +60,7 @@ class Worker:
         state: QueueState,
         reopen: Callable[[], Awaitable[QueueState]],
         handler: Callable[[Message], Awaitable[None]],
+        check: Callable[[Message], str | None],
         limits: Limits,
         stop: asyncio.Event,
     ) -> None:
@@ -66,12 +69,14 @@ class Worker:
         self._state = state
         self._reopen = reopen
         self._handler = handler
+        self._check = check
         self._limits = limits
         self._stop = stop
         self._backlog = Backlog(state.waiting_after)
         self._granted: dict[str, Message] = {}  # taken from the backlog, and not started yet
         self._held: set[str] = set()
         self._running: dict[str, asyncio.Task[None]] = {}
+        self._messages: dict[str, Message] = {}  # of the running jobs
         self._done: dict[str, JobRef] = {}
         self._failures: dict[str, Failure] = {}
         self._error: BaseException | None = None
@@ -88,7 +93,7 @@ class Worker:
         """Work until `stop` is set and all results are stored. If cancelled, give the running jobs back."""
         try:
             self._reconcile()
-            await wait_first(self._follow(), self._refill(), self._send_updates(), self._watch_stop())
+            await wait_first(self._follow(), retry_outages(self._refill), self._send_updates(), self._watch_stop())
         finally:
             self._leaving = True
             await cancel_tasks(*self._running.values())
@@ -103,35 +108,36 @@ class Worker:
 
     async def _follow(self) -> None:
         while True:
-            with suppress(_RestoredError):
+            with suppress(BusRestoredError):
                 await wait_first(self._apply_events(), self._queue.wait_for_revocation(self._state))
-            self._state = await self._reopen()
+            self._state = await retry_outages(self._reopen)
             self._backlog, self._last_sent = Backlog(self._state.waiting_after), START
             self._reconcile()
 
     async def _apply_events(self) -> None:
-        state, backlog, started = self._state, self._backlog, False
-
-        def on_rejected(rejection: RejectedFrame) -> None:
-            log_rejection(rejection)
-            if started and isinstance(rejection.error, BusRestoredError):
-                raise _RestoredError
-
-        start = Bookmark(Position(*state.through))
-        async with aclosing(self._queue.read(start, follow=True, on_rejected=on_rejected)) as frames:
-            async for _, messages in frames:
-                started = True
+        state, backlog = self._state, self._backlog
+        async with aclosing(self._queue.follow(state)) as frames:
+            async for messages in frames:
                 for message in messages:
                     if backlog.through >= state.last_job and not backlog.is_full and self._queue.is_job(message):
                         backlog.add(message)
-                    self._queue.apply(state, message)
+                    if isinstance(event := self._queue.apply(state, message), Cancel):
+                        self._interrupt(event.job, message)
                 self._reconcile()
+
+    def _interrupt(self, key: str, request: Message) -> None:
+        job = self._messages.get(key)
+        if job is not None and job.deleted and self._queue.restriction_of(request.sender_id) in {None, job.sender_id}:
+            log.warning("%s has cancelled job %s", request.handle, job.position)
+            self._granted[key] = self._messages.pop(key)  # once it has ended, it starts again and is skipped
+            self._running[key].cancel()
 
     async def _refill(self) -> None:
         """Read the jobs that were stored before this worker started, or while its backlog was full."""
         while True:
             await self._needs_refill.wait()
             state, backlog, end = self._state, self._backlog, self._state.last_job
+            await self._queue.report_expired(state, backlog.through)
             async with aclosing(self._queue.read_jobs(backlog.through)) as jobs:
                 async for message in jobs:
                     backlog.add(message)
@@ -168,6 +174,7 @@ class Worker:
 
     def _on_job_end(self, key: str, task: asyncio.Task[None]) -> None:
         del self._running[key]
+        self._messages.pop(key, None)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._error, self._leaving = error, True
         self._reconcile()
@@ -176,26 +183,43 @@ class Worker:
         label = f"job {Position(*job.place)} in {self._queue.session.log.name}"
         if message is None:
             async with self._fetching:  # the server limits a user's deliveries
-                message = (await self._queue.fetch_frame(job.place[0])).get(job.id)
-        if message is None or message.deleted:
-            log.warning("skipped %s: it was deleted or has expired", label)
+                message = (await retry_outages(partial(self._queue.fetch_frame, job.place[0]))).get(job.id)
+        if message is None:
+            failure = _refuse(job, label, job.sender, "it was deleted, or removed by retention, before it ran")
+        elif message.deleted:
+            log.warning("skipped %s: it was deleted", label)
+            failure = None
         elif message.sent_at.timestamp() < self._state.start_time - MAX_CLOCK_SKEW:
-            log.warning("skipped %s: it was signed before the queue began; if it is new, check the clocks", label)
-        elif (failure := await self._attempt(job, message, label)) is not None:
+            reason = "it was signed before the queue began; if it is new, check the clocks"
+            failure = _refuse(job, label, message.sender_id, reason)
+        else:
+            self._messages[job.id] = message
+            failure = await self._attempt(job, message, label)
+        if failure is None:
+            self._done[job.id] = (job.id, job.place)
+        else:
             self._failures[job.id] = failure
-            return
-        self._done[job.id] = (job.id, job.place)
 
     async def _attempt(self, job: ClaimedJob, message: Message, label: str) -> Failure | None:
         attempts, limit = job.attempts, self._limits.attempts
+        if attempts > limit:
+            return _refuse(job, label, message.sender_id, "its worker died or lost the lease")
+        if (reason := self._check(message)) is not None:  # it may have changed since the claim
+            return _refuse(job, label, message.sender_id, reason) if reason else None
         try:
-            if attempts > limit:
-                attempts -= 1
-                raise JobError("its worker died or lost the lease", retry=False)  # noqa: TRY301 - reported like any other
             await self._handler(message)
         except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
-            if isinstance(error, RollbackError) or ((task := asyncio.current_task()) is not None and task.cancelling()):
-                raise
+            if (task := asyncio.current_task()) is not None and task.cancelling():
+                raise asyncio.CancelledError from error
+            if isinstance(outage := find_outage(error), RollbackError):
+                raise outage from None
+            if outage is not None:
+                wait = max(OUTAGE_DELAY, getattr(outage, "retry_after", None) or 0)
+                text = shorten_error(outage.message)
+                log.warning("%s met an outage: %s; retrying in %g s without using an attempt", label, text, wait)
+                return Failure(
+                    id=job.id, sender=message.sender_id, attempts=max(0, attempts - 1), error=text, delay=wait
+                )
             final = isinstance(error, JobError) and not error.retry
             delay = None if final else retry_delay(attempts, limit, self._limits.backoff)
             expected = isinstance(error, UnibusError)
@@ -210,18 +234,23 @@ class Worker:
         return self._limits.lease / RENEWALS_PER_LEASE
 
     async def _send_updates(self) -> None:
+        sent_at, is_stored = inf, False
         while self._error is None:
+            if is_stored and not self._is_behind:
+                self._state.record_round_trip(sent_at, time.monotonic())
+                sent_at, is_stored = inf, False
             if (event := self._next_event(time.monotonic())) is None:
                 due_at = self._state.next_due(self._id) if self._count_free() else None
                 await self._wait_for_change(min(self._renew_at, inf if due_at is None else due_at))
                 continue
-            state = self._state
+            state, sent_at = self._state, min(sent_at, time.monotonic())
             try:
                 receipt = await self._queue.send(event)
             except UnavailableError as error:
                 log.warning("queue %s: %s; retrying", self._queue.name, error.message)
                 await asyncio.sleep(_RESEND_DELAY)
             else:
+                is_stored = True
                 if state is self._state:  # positions from before a restore may never be reached
                     self._last_sent = receipt
         raise self._error
@@ -252,6 +281,8 @@ class Worker:
             self._renew_at, renew = now + self._renew_interval, tuple(state.held_by(self._id))
         elif self._is_behind:
             return None
+        elif state.requested_purges:
+            return state.requested_purges[0]
         elif state.frames_since_checkpoint >= self._checkpoint_frames + len(state.failed):  # large ones less often
             state.frames_since_checkpoint = 0
             is_deleted = self._queue.session.log.state.deletions.hides
@@ -259,6 +290,18 @@ class Worker:
             return state.snapshot()
         count = self._count_free()
         reclaim, claim = state.choose_candidates(self._id, count, self._backlog, now)
-        if not (renew or reclaim or claim or self._done or self._failures):
+        claim, refused = self._backlog.screen(count, len(claim), self._check)
+        is_probe = count and state.needs_round_trip(self._id, now)
+        if not (renew or reclaim or claim or self._done or self._failures or is_probe):
             return None
-        return self._report(renew=renew, count=count, reclaim=reclaim, claim=claim)
+        reject = tuple(Failure(id=job.id, sender=job.sender_id, attempts=0, error=why) for job, why in refused if why)
+        for reason, number in Counter(failure.error for failure in reject).items():
+            log.warning("queue %s: rejecting %d of its jobs: %s", self._queue.name, number, reason)
+        skip = tuple(job.id for job, why in refused if not why)
+        return self._report(renew=renew, count=count, reclaim=reclaim, claim=claim, reject=reject, skip=skip)
+
+
+def _refuse(job: ClaimedJob, label: str, sender: str, reason: str) -> Failure:
+    """Fail a job for good, without counting the attempt that it was granted."""
+    log.warning("skipped %s: %s", label, reason)
+    return Failure(id=job.id, sender=sender, attempts=max(0, job.attempts - 1), error=reason)

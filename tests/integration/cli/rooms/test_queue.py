@@ -162,6 +162,21 @@ def test_job_ends_with_its_command(ada: CliUser, room: str) -> None:
     os.kill(int(ada.run_json("tail", room, "--no-follow")[-1]["text"]), signal.SIGKILL)  # it outlives the worker
 
 
+def test_submit_cancel_purge_and_list(ada: CliUser, room: str) -> None:
+    queue = (room, "--queue", "q")
+    with worker(ada, room, "--attempts", "1") as process:
+        assert ada.run_ok("queue", "submit", *queue, stdin=b"hello\n").startswith("hello from ada")
+        assert "exit status 3: disk full" in ada.run_error("queue", "submit", *queue, "fail", status=3)
+        error = ada.run_error("queue", "submit", *queue, "hang", "--timeout", "0", status=124)
+        ada.run_ok("send", room, "quiet")
+        assert ada.run_json("queue", "list", room) == [
+            {"queue": "q", "workers": ["ada"], "waiting": 1, "running": 1, "failed": 1}
+        ]
+        assert ada.run_ok("queue", "purge", *queue) == "purged 1 job\n"
+        assert ada.run_ok("queue", "cancel", *queue, error.split()[1]) == "cancelled 1 job\n"
+        read_until(process, "sending SIGTERM")
+
+
 def test_usage_errors(ada: CliUser, room: str) -> None:
     assert "no such executable" in ada.run_error("work", room, "--queue", "q", "--", "./missing")
     assert "invalid queue name" in ada.run_error("work", room, "--queue", "Q!", "--", "true")

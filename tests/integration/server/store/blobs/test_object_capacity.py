@@ -10,7 +10,7 @@ from tests.support.store.blob_samples import DATA, KEY, METADATA, read
 from tests.support.store.blob_servers import TIMEOUT, open_provider
 from tests.support.store.kv_servers import run_servers
 from tests.support.upload_streams import blocks
-from unibus.errors import QuotaExceededError
+from unibus.errors import QuotaExceededError, UnavailableError
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 from unibus.server.store.blobs.objects.layout import BlobSubjects
 
@@ -24,6 +24,10 @@ async def test_upload_pauses_while_disk_is_full(tmp_path: Path) -> None:
         async with open_provider(server) as dial:
             store = ObjectBlobStore(dial, replicas=1, clock=time.time, is_full=lambda: full)
             await store.begin_upload(KEY, len(DATA))
+            full = True
+            with pytest.raises(UnavailableError, match="no disk space for blobs"):  # so a bot tries again
+                await store.write_part(KEY, 0, blocks(DATA[:10]))
+            full = False
             await store.write_part(KEY, 0, blocks(DATA[:10]))
             full = True
             with pytest.raises(QuotaExceededError, match="no disk space for blobs"):

@@ -186,7 +186,9 @@ class ObjectBlobStore:
 
     async def _send(self, state: UploadState, fence: int, batch: bytes) -> UploadState:
         if self._is_full():  # the upload can resume once space is freed
-            raise QuotaExceededError("the bus has no disk space for blobs: free some space and try again")
+            # A file that has filled the store itself would do so again, so that error is not a temporary one.
+            error = QuotaExceededError if state.upload.received else StorageUnavailableError
+            raise error("the bus has no disk space for blobs: free some space and try again")
         upload = state.upload
         subject, guard = self._subjects.chunks(state.nuid), self._subjects.upload(upload.key)
         writes = chunk_writes(batch, upload.received, subject, guard, fence)

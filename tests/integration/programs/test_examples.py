@@ -135,7 +135,8 @@ async def test_scheduled_job() -> None:
     async with unibus.connect() as client:
         worker = asyncio.create_task((await client.create_room("jobs")).queue("reports").work(report))
         try:
-            assert await asyncio.to_thread(subprocess.check_output, [UNIBUS, *shlex.split(line)]) == b"nightly report\n"
+            output = await asyncio.to_thread(lambda: subprocess.check_output([UNIBUS, *shlex.split(line)], text=True))
+            assert output == "nightly report\n"
         finally:
             await cancel_tasks(worker)
 

@@ -506,11 +506,11 @@ async def test_outage_costs_no_lease_no_attempt_and_no_second_run(
         await asyncio.to_thread(bus.stop)
         is_down.set()
         await asyncio.sleep(1.25 * lease)
-        await asyncio.to_thread(bus.start)
+        bus.start()  # a daemon ends with the thread that started it
         await wait_for_jobs(idle, ["running"])
         is_back.set()
         await wait_for_jobs(idle)
-    assert Counter(runs) == {"long": 1, "replies": 1, "sends": max(2, runs.count("sends"))}
+    assert (runs.count("long"), runs.count("replies"), runs.count("sends") > 1) == (1, 1, True)
 
 
 async def test_submit_returns_the_workers_result_or_failure(open_as: Open, handle: str) -> None:

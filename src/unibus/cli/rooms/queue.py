@@ -118,7 +118,7 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
             counts: dict[str, int | None] = dict.fromkeys(STATES)
             with suppress(NotFoundError):
                 if set(trusted) & set(handles):
-                    found = Counter([job.state async for job in target.queue(name, workers=workers).jobs()])
+                    found = Counter[str]([job.state async for job in target.queue(name, workers=workers).jobs()])
                     counts = {state: found[state] for state in STATES}
             values.append({"queue": name, "workers": handles, **counts})
             rows.append(

@@ -165,6 +165,7 @@ def test_job_ends_with_its_command(ada: CliUser, room: str) -> None:
 def test_submit_cancel_purge_and_list(ada: CliUser, room: str) -> None:
     queue = (room, "--queue", "q")
     with worker(ada, room, "--attempts", "1") as process:
+        read_until(process, "working on queue")
         assert ada.run_ok("queue", "submit", *queue, stdin=b"hello\n").startswith("hello from ada")
         assert "exit status 3: disk full" in ada.run_error("queue", "submit", *queue, "fail", status=3)
         error = ada.run_error("queue", "submit", *queue, "hang", "--timeout", "0", status=124)

@@ -226,3 +226,17 @@ tests:
             exp_annotations:
               summary: The bus unibus has had no good backup for 26 hours
               description: Run unibus backup, and check the job that schedules it.
+
+  - interval: 1m
+    input_series:
+      - {series: 'unibus_gateway_unhealthy{job="unibus",instance="g1",reason="room-lost"}', values: 1+0x20}
+      - {series: 'unibus_gateway_unhealthy{job="unibus",instance="g1",reason="revoked"}', values: 0+0x20}
+      - {series: 'unibus_gateway_unhealthy{job="unibus-ok",instance="g1",reason="bus-unreachable"}', values: 0+0x18 1 1}
+    alert_rule_test:
+      - alertname: UnibusGatewayUnhealthy
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: unibus, instance: g1, reason: room-lost}
+            exp_annotations:
+              summary: The gateway g1 cannot deliver alerts (room-lost)
+              description: See the gateway's log. Route this alert past the gateway.

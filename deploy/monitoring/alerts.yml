@@ -115,6 +115,14 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
           description: Renew it, then send the daemon SIGHUP.
 
+      - alert: UnibusGatewayUnhealthy
+        expr: unibus_gateway_unhealthy == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The gateway {{ $labels.instance }} cannot deliver alerts ({{ $labels.reason }})"
+          description: See the gateway's log. Route this alert past the gateway.
+
       # A backup from any node counts, even if that node is down now.
       - alert: UnibusBackupStale
         expr: time() - max by (job) (max_over_time(unibus_last_backup_timestamp_seconds[26h])) > 26 * 3600

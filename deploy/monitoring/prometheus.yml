@@ -12,3 +12,8 @@ scrape_configs:
       ca_file: ../tls/ca.crt
     static_configs:
       - targets: ["n1.example:8470", "n2.example:8470", "n3.example:8470"]
+
+  # If you run a gateway:
+  # - job_name: unibus-gateway
+  #   static_configs:
+  #     - targets: ["127.0.0.1:8471"]

@@ -146,7 +146,7 @@ async def test_latin_1_title(gateway: Gateway, ops: Room) -> None:
 async def test_links_are_text_in_the_room_and_buttons_for_ntfy(http: aiohttp.ClientSession, ops: Room) -> None:
     action = {"action": "view", "label": "Open", "url": "https://a.example/1"}
     _, event = await post(http, "/", json={"topic": "ops", "message": "down", "actions": [action]})
-    assert (event["message"], event["actions"]) == ("down", [action | {"id": "0"}])
+    assert (event["message"], event["actions"]) == ("down", [action | {"id": "0", "clear": False}])
     assert (await ops.history(1))[0].text == "down\n\nOpen: https://a.example/1"
 
 

@@ -117,8 +117,8 @@ async def test_since_and_filters(phone: aiohttp.ClientSession, rooms: list[Room]
     alert = await room.send("alert", headers={"title": "Disk", "priority": "4", "tags": "a,b", "click": "http://["})
     everything = [*numbers, "alert"]
     for query, expected in {
-        "": everything[-100:],
-        "since=start": everything,
+        "": everything,
+        "since=hwQ2YpKdmg7x": everything,
         "since=1h30m": everything,
         f"since={int(time.time()) - 3600}": everything,
         f"since={int(time.time()) + 3600}": [],

@@ -95,7 +95,7 @@ async def test_dashboard_and_alerts_follow_the_cluster(shared_cluster: Cluster, 
             for target in panel["targets"]:
                 query = target["expr"].replace("$job", "unibus").replace("$__rate_interval", "1m")
                 await wait_for_value(prometheus, query)
-        for name in set(re.findall(r"unibus_\w+", RULES + DASHBOARD)):
+        for name in set(re.findall(r"unibus_(?!gateway)\w+", RULES + DASHBOARD)):
             await wait_for_value(prometheus, f"count(count by (instance) ({name})) == 3")
         for query in (
             "sum(unibus_posture) == 12",

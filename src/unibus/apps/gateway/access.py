@@ -5,8 +5,9 @@ import base64
 import math
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
@@ -14,7 +15,8 @@ from aiohttp.typedefs import Handler
 from unibus._errors import RequestTimeoutError
 from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.apps._web import mark_authenticated
-from unibus.apps.gateway.tokens import Token, TokenStore
+from unibus.apps.gateway.bus import Bus
+from unibus.apps.gateway.tokens import Access, Token, TokenStore
 
 BURST_SECONDS = 10
 BYTES_PER_REQUEST = 2048  # of text or JSON, which count as one more request
@@ -30,8 +32,8 @@ TokenHandler = Callable[[web.Request, Token], Awaitable[web.StreamResponse]]
 class AccessControl:
     """Checks tokens, each of which may make `rate` requests per second."""
 
-    def __init__(self, tokens: TokenStore, rate: float) -> None:
-        self._tokens = tokens
+    def __init__(self, tokens: TokenStore, rate: float, bus: Bus) -> None:
+        self._tokens, self._bus = tokens, bus
         self._requests = TokenBuckets(rate, max(1, rate * BURST_SECONDS), _MAX_BUCKETS)
         self._reads = TokenBuckets(READ_RATE if rate else 0, READ_BURST, _MAX_BUCKETS)
         self._failures = TokenBuckets(FAILURE_RATE, FAILURE_BURST, _MAX_BUCKETS)
@@ -53,12 +55,36 @@ class AccessControl:
         return protected
 
     def authenticate(self, request: web.Request) -> Token:
-        """Return the request's token. Long requests call this again, to notice a revocation."""
+        """Return the request's token."""
         if (token := self._tokens.find(read_secret(request))) is None:
             raise self.reject(
                 request, "missing or unknown token: send 'Authorization: Bearer TOKEN' (see unibus gateway token add)"
             )
         return token
+
+    async def authorize(
+        self, request: web.Request, token: Token, access: Access, room_ids: Iterable[str]
+    ) -> Callable[[], None]:
+        """Check that the token's user, if it has one, has access to the rooms now.
+
+        Returns:
+            A check of the token and its user without I/O on the bus, for a long request to call before each step.
+        """
+        checks: list[Callable[[], None]] = []
+        if token.user is not None:
+            client = await self._bus.client()
+            await self._bus.call(client.users())  # an announcement of the revocation may be late or lost
+            rooms = [await self._bus.call(client.room(room_id)) for room_id in room_ids]
+            checks = [partial(token.check_user, access, client, room) for room in rooms]
+
+        def check_access() -> None:
+            self.authenticate(request)
+            for check in checks:
+                check()
+
+        if checks:
+            check_access()
+        return check_access
 
     def reject(self, request: web.Request, reason: str) -> web.HTTPError:
         """Count a failed login and return its error.

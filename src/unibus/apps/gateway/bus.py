@@ -1,17 +1,15 @@
 """The gateway's connection to the bus, which is opened when it is first needed."""
 
 import asyncio
-import logging
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import TypeVar
 
 from unibus import Client, Room
 from unibus._errors import UnreachableError, http_status
-from unibus.errors import RollbackError, UnavailableError, UnibusError
+from unibus.errors import UnibusError
 
 _UNAVAILABLE_STATUSES = {401, 408, 503, 504}  # from the bus; callers do not retry a 4xx, and it is not their fault
-_log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
@@ -26,15 +24,9 @@ class Bus:
         self._client: Client | None = None
         self._rooms: dict[str, Room] = {}
 
-    @asynccontextmanager
-    async def running(self) -> AsyncIterator[None]:
-        """Connect for the duration of the block, which is entered even if the bus is unreachable."""
-        async with self._stack:
-            try:
-                await self.client()
-            except (UnavailableError, RollbackError) as error:
-                _log.warning("%s; responding with 503 until the bus is reachable", error.message)
-            yield
+    async def aclose(self) -> None:
+        """Disconnect."""
+        await self._stack.aclose()
 
     async def client(self) -> Client:
         """Return the connected client."""

@@ -25,9 +25,10 @@ from unibus.apps.notification import (
 from unibus.errors import InvalidInputError
 
 Event = dict[str, Any]
-Since = Position | datetime | Literal["none", "latest", "all"]
-_NAMED_STARTS: dict[str, Since] = {"none": "none", "now": "none", "latest": "latest", "all": "all", "start": START}
+Since = Position | datetime | Literal["none", "latest"]
+_NAMED_STARTS: dict[str, Since] = {"none": "none", "now": "none", "latest": "latest", "all": START}
 _DURATION_PART = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?(ms|[smhd])[a-z]*+")
+_FOREIGN_ID = re.compile(r"[-_A-Za-z0-9]{10,12}")  # from an ntfy server that had this address before
 _SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _MAX_TIME = 2**33
 _OPTIONAL_FIELDS = ("title", "tags", "click", "icon", "actions", "attachment", "sequence_id")
@@ -60,6 +61,8 @@ def parse_since(text: str) -> Since:
     if text and not _DURATION_PART.sub("", text):
         seconds = sum(float(number) * _SECONDS[unit] for number, unit in _DURATION_PART.findall(text))
         return datetime.fromtimestamp(max(0, time.time() - seconds), UTC)
+    if _FOREIGN_ID.fullmatch(text):
+        return START  # as ntfy does for an id that it does not know
     raise InvalidInputError(
         f"invalid since {text!r:.40}: expected a message id, a Unix time, a duration such as 10m, all or latest"
     )
@@ -98,7 +101,7 @@ def describe_content(body: str, headers: Mapping[str, str], content_type: str | 
             event["attachment"] = {"name": headers.get("filename") or URL(value).name or "attachment", "url": value}
         elif name == "actions":
             event[name] = [
-                action.model_dump(exclude_none=True) | {"id": str(number)}
+                {"id": str(number), "clear": False} | action.model_dump(exclude_none=True)
                 for number, action in enumerate(read_actions(headers))
                 if _is_url(action.url or "")
             ]

@@ -16,7 +16,6 @@ from unibus._util.tasks import cancel_tasks
 from unibus.apps.gateway.events import Since
 from unibus.errors import BusRestoredError
 
-MAX_BACKLOG = 100  # messages per room for `since=all`
 PASS_INTERVAL = 0.2  # seconds per room between passes; the server limits how often a user may start reading
 OnRejected = Callable[[RejectedFrame], None]
 
@@ -82,7 +81,7 @@ class Feed:
 
 async def open_feed(rooms: Sequence[Room], since: Since) -> Feed:
     """Fix where a subscription starts. This also proves that the rooms can be read."""
-    limit = MAX_BACKLOG + 1 if since == "all" else 2 if since == "latest" else 1
+    limit = 2 if since == "latest" else 1
     starts: dict[Room, Position | datetime] = {}
     end = START
     for room in rooms:

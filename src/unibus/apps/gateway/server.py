@@ -2,9 +2,12 @@
 
 import asyncio
 import json
+import logging
+import signal
 import ssl
+import sys
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 
@@ -13,17 +16,23 @@ from aiohttp.typedefs import Handler
 from yarl import URL
 
 from unibus import Client
+from unibus._errors import StartupError
+from unibus._util.tasks import cancel_tasks
+from unibus._util.tls import switch_context
 from unibus.apps._web import error_middleware, serve, wait_for_stop
 from unibus.apps.gateway.access import AccessControl
 from unibus.apps.gateway.bus import Bus
+from unibus.apps.gateway.health import HealthMonitor
 from unibus.apps.gateway.publisher import Publisher
 from unibus.apps.gateway.routes.account import account_routes, explain_unsupported
 from unibus.apps.gateway.routes.publish import PublishRoutes
 from unibus.apps.gateway.routes.request import PUBLIC_URL
 from unibus.apps.gateway.routes.subscribe import SubscribeRoutes
 from unibus.apps.gateway.tokens import TokenStore
+from unibus.errors import RollbackError, UnavailableError
 
 _NTFY_CODES = {401: 40101, 403: 40301, 404: 40401, 413: 41301, 429: 42901}  # others are the status and 00
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,29 +54,50 @@ class GatewayOptions:
 
 
 async def run_gateway(
-    options: GatewayOptions, host: str, port: int, tls: ssl.SSLContext | None, on_ready: Callable[[str], None]
+    options: GatewayOptions,
+    host: str,
+    port: int,
+    load_tls: Callable[[], ssl.SSLContext | None],
+    on_ready: Callable[[str], None],
 ) -> None:
-    """Serve until SIGTERM or SIGINT. `on_ready` is called with the URL that the gateway listens on."""
+    """Serve until SIGTERM or SIGINT, and call `load_tls` again on SIGHUP. `on_ready` is called with the URL."""
+    loop, tls = asyncio.get_running_loop(), load_tls()
+
+    def reload_certificate() -> None:
+        try:
+            if tls and (renewed := load_tls()):
+                switch_context(tls, renewed)
+            _log.warning("certificate renewed" if tls else "nothing to renew: there is no certificate")
+        except StartupError as error:
+            _log.warning("certificate not renewed: %s", error.message)
+
+    if sys.platform != "win32":
+        loop.add_signal_handler(signal.SIGHUP, reload_certificate)
     async with serve(create_app(options), host, port, tls=tls) as url:
-        # Deferred until the signal handlers are installed.
-        asyncio.get_running_loop().call_soon(on_ready, str(url))
+        loop.call_soon(on_ready, str(url))  # deferred until the other signal handlers are installed
         await wait_for_stop()
 
 
 def create_app(options: GatewayOptions) -> web.Application:
     """Create the gateway. It starts even if the bus is unreachable."""
-    bus, access = Bus(options.connect, options.timeout), AccessControl(options.tokens, options.rate)
-    publisher = Publisher(bus)
+    bus = Bus(options.connect, options.timeout)
+    access, publisher = AccessControl(options.tokens, options.rate, bus), Publisher(bus)
+    health = HealthMonitor(bus, options.tokens)
 
     async def lifespan(_app: web.Application) -> AsyncIterator[None]:
-        async with bus.running():
+        async with aclosing(bus):
+            with suppress(UnavailableError, RollbackError):  # the health check reports these
+                await bus.client()
+            checks = asyncio.create_task(health.run(), name="health checks")
             yield
+            await cancel_tasks(checks)
 
     app = web.Application(middlewares=[_format_errors])
     if options.public_url is not None:
         app[PUBLIC_URL] = options.public_url
     app.cleanup_ctx.append(lifespan)
     app.on_response_prepare.append(_allow_any_origin)
+    app.add_routes(health.routes())
     app.add_routes(account_routes(access))
     app.add_routes(PublishRoutes(access, publisher, options.max_upload_bytes).routes())
     app.add_routes(SubscribeRoutes(access, bus, options.max_upload_bytes).routes())

@@ -1,11 +1,14 @@
 """Gateway access tokens. The token file holds only their SHA-256 hashes."""
 
 import secrets
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Literal
 
 from pydantic import BaseModel
 
+from unibus import Client, Room
+from unibus._facade import directory_of, state_of
 from unibus._util.versions import FileFormat
 from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
@@ -17,9 +20,14 @@ _FORMAT = FileFormat("token file", "all of the gateway's tokens stop working")
 
 
 class Token(BaseModel, frozen=True, extra="allow"):
-    """A token's scope. `read` and `write` map names in URLs to room ids, so a new room cannot take over a name."""
+    """A token's scope. `read` and `write` map names in URLs to room ids, so a new room cannot take over a name.
+
+    `user` is the id of the user whom it is for, if any, and `handle` their handle.
+    """
 
     name: str
+    user: str | None = None
+    handle: str | None = None
     read: dict[str, str] = {}
     write: dict[str, str] = {}
 
@@ -32,6 +40,28 @@ class Token(BaseModel, frozen=True, extra="allow"):
                 f"token {self.name!r} has no {access} access to {room!r}: see unibus gateway token list"
             )
         return room_id
+
+    def check_user(self, access: Access, client: Client, room: Room) -> None:
+        """Raise ForbiddenError if the token's user lacks this access, as of the last sync or announcement."""
+        state = state_of(room)
+        if self.user and not (state.role if access == "read" else state.may_write)(self.user, directory_of(client)):
+            raise ForbiddenError(
+                f"token {self.name!r} is for {self.handle}, who has no {access} access to {room.name!r}: "
+                "ask an owner of the room"
+            )
+
+
+async def build_token(
+    client: Client, name: str, read: Iterable[str], write: Iterable[str], handle: str | None
+) -> Token:
+    """Describe a new token, and check that the gateway and the user `handle` are in its rooms."""
+    user = None if handle is None else client.find_user(handle)
+    token = Token(name=name, user=user.id if user else None, handle=user.handle if user else None)
+    for access, names in dict[Access, Iterable[str]](read=read, write=write).items():
+        for room_name in names:
+            token.check_user(access, client, room := await client.room(room_name))
+            getattr(token, access)[room_name] = room.id
+    return token
 
 
 class _Content(BaseModel):

@@ -1,6 +1,9 @@
 """`unibus gateway`: publish to rooms over HTTP, and subscribe to them."""
 
 import re
+import signal
+import sys
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,11 +20,9 @@ from unibus.model.sizes import parse_size
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Iterable
 
     from yarl import URL
 
-    from unibus import Client
     from unibus.apps.gateway.tokens import TokenStore
 
 DEFAULT_NAME = "gateway"  # of the user and the profile
@@ -45,7 +46,7 @@ _NTFY_TOPIC = re.compile(r"[-_A-Za-z0-9]{1,64}")
 @click.option(
     "--port", type=click.IntRange(0, 65535), default=DEFAULT_PORT, show_default=True, help="Port to listen on."
 )
-@click.option("--tls-cert", type=_FILE, help="PEM certificate chain, to serve HTTPS.")
+@click.option("--tls-cert", type=_FILE, help="PEM certificate chain, to serve HTTPS. SIGHUP reloads it.")
 @click.option("--tls-key", type=_FILE, help="PEM private key for --tls-cert.")
 @click.option("--public-url", metavar="URL", help="The address that phones use, for links and QR codes.")
 @click.option(
@@ -86,17 +87,20 @@ def command(
     """
     if click.get_current_context().invoked_subcommand is not None:
         return
+    if sys.platform != "win32":
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the gateway handles it
     from unibus.apps.gateway.server import GatewayOptions, run_gateway
 
-    tls = _load_tls(tls_cert, tls_key)
+    if (tls_cert is None) != (tls_key is None):
+        raise click.UsageError("--tls-cert and --tls-key must be used together")
     public = _parse_url(public_url, "--public-url") if public_url else None
-    if tls and public and public.scheme == "http":
+    if tls_cert and public and public.scheme == "http":
         raise click.UsageError(f"--public-url {public} cannot work, because the gateway serves only TLS: use https://")
     _select_gateway(cli)
     options = GatewayOptions(cli.connect, _open_tokens(cli), timeout, parse_size(max_upload), rate, public)
     if not options.tokens.list():
         print_note(with_global_options("there are no tokens yet: run unibus gateway token add NAME --write ROOM"))
-    if tls is None and host not in {"127.0.0.1", "::1", "localhost"}:
+    if tls_cert is None and host not in {"127.0.0.1", "::1", "localhost"}:
         print_note(f"warning: tokens and messages sent to {host} are not encrypted: use --tls-cert and --tls-key")
 
     def on_ready(url: str) -> None:
@@ -104,7 +108,7 @@ def command(
             _url_path(cli).write_text(public_url or url)
         cli.print_result({"url": url}, f"listening on {url}")
 
-    run(run_gateway(options, host, port, tls, on_ready))
+    run(run_gateway(options, host, port, lambda: _load_tls(tls_cert, tls_key), on_ready))
 
 
 @command.command("init", epilog=examples("unibus gateway init --room ops"))
@@ -138,21 +142,30 @@ def token_group() -> None:
 
 @token_group.command(
     "add",
-    epilog=examples("unibus gateway token add cron --write ops", "unibus gateway token add pixel --read ops --qr"),
+    epilog=examples(
+        "unibus gateway token add cron --write ops", "unibus gateway token add pixel --user alice --read ops --qr"
+    ),
 )
 @click.argument("name")
 @click.option("--read", metavar="ROOM", multiple=True, help="A room that the token may subscribe to. Repeatable.")
 @click.option("--write", metavar="ROOM", multiple=True, help="A room that the token may publish to. Repeatable.")
+@click.option("--user", metavar="HANDLE", help="Whom the token is for. It works only where they are a member.")
 @click.option("--qr", is_flag=True, help="Also show QR codes for the ntfy Android app.")
 @click.option(
     "--public-url", "url", metavar="URL", help="The gateway's address for the phone.  [default: as it was last started]"
 )
 @pass_cli
 def add_token(
-    cli: CliContext, name: str, read: tuple[str, ...], write: tuple[str, ...], qr: bool, url: str | None
+    cli: CliContext,
+    name: str,
+    read: tuple[str, ...],
+    write: tuple[str, ...],
+    user: str | None,
+    qr: bool,
+    url: str | None,
 ) -> None:
     """Create a token and print it. It cannot be shown again."""
-    from unibus.apps.gateway.tokens import Token
+    from unibus.apps.gateway.tokens import build_token
 
     if not (read or write):
         raise click.UsageError("a token needs at least one --read ROOM or --write ROOM")
@@ -164,10 +177,9 @@ def add_token(
     address = _phone_url(cli, url) if qr else None
     if address is not None and address.path != "/":
         raise InvalidInputError(f"the app's links cannot have a path: omit --qr, and enter {address} in the app")
-    ids = _resolve_rooms(cli, (*read, *write))
-    token = Token(name=name, read={room: ids[room] for room in read}, write={room: ids[room] for room in write})
+    token = cli.run_with_client(lambda client: build_token(client, name, read, write, user))
     secret = _open_tokens(cli).add(token)
-    links = {} if address is None else {room: _ntfy_link(address, room, ids[room]) for room in read}
+    links = {} if address is None else {room: _ntfy_link(address, room, token.read[room]) for room in read}
     cli.print_result({**token.model_dump(), "token": secret} | ({"links": links} if qr else {}), secret)
     if address is not None and not cli.json:
         click.echo(f"\n1. In the ntfy app, open Settings, Manage users, and add a user for {str(address).rstrip('/')}.")
@@ -181,13 +193,12 @@ def add_token(
 @token_group.command("list", epilog=examples("unibus gateway token list"))
 @pass_cli
 def list_tokens(cli: CliContext) -> None:
-    """List the tokens and their rooms."""
+    """List the tokens, their users and their rooms."""
     _select_gateway(cli)
     tokens = _open_tokens(cli).list()
-    rows = [(token.name, ", ".join(token.read) or "-", ", ".join(token.write) or "-") for token in tokens]
-    cli.print_table(
-        (token.model_dump(include={"name", "read", "write"}) for token in tokens), ("NAME", "READ", "WRITE"), rows
-    )
+    rows = [(t.name, t.handle or "-", ", ".join(t.read) or "-", ", ".join(t.write) or "-") for t in tokens]
+    values = (token.model_dump(include={*type(token).model_fields}) for token in tokens)
+    cli.print_table(values, ("NAME", "USER", "READ", "WRITE"), rows)
 
 
 @token_group.command("revoke", epilog=examples("unibus gateway token revoke dashboard"))
@@ -214,13 +225,6 @@ def _select_gateway(cli: CliContext) -> None:
         raise NotFoundError(
             "the gateway needs its own user: run unibus gateway init --room ROOM, or name one with --profile"
         ) from error
-
-
-def _resolve_rooms(cli: CliContext, rooms: "Iterable[str]") -> dict[str, str]:
-    async def resolve(client: "Client") -> dict[str, str]:
-        return {room: (await client.room(room)).id for room in rooms}
-
-    return cli.run_with_client(resolve)
 
 
 def _open_tokens(cli: CliContext) -> "TokenStore":
@@ -264,15 +268,13 @@ def _ntfy_link(address: "URL", room: str, room_id: str) -> str:
 
 
 def _load_tls(certificate: Path | None, key: Path | None) -> "ssl.SSLContext | None":
-    import ssl
+    from unibus._util.tls import create_server_context
+    from unibus.server.daemon.tls.files import read_certified_key
 
-    if certificate is None and key is None:
-        return None
     if certificate is None or key is None:
-        raise click.UsageError("--tls-cert and --tls-key must be used together")
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        return None
+    read_certified_key(certificate, key, time.time())
     try:
-        context.load_cert_chain(certificate, key)
+        return create_server_context(certificate, key)
     except OSError as error:
         raise StartupError(f"cannot load {certificate} and {key}: {describe_os_error(error)}") from error
-    return context

@@ -165,6 +165,8 @@ def _parse_actions(text: str) -> str:
     for action in actions:
         if isinstance(action, dict) and isinstance(action.get("action"), str):
             action["action"] = action["action"].lower()
+            if isinstance(action.get("method"), str):
+                action["method"] = action["method"].upper()
     return ACTIONS.dump_json(ACTIONS.validate_python(actions), exclude_none=True).decode() if actions else ""
 
 

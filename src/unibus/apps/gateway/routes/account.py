@@ -12,7 +12,7 @@ _COUNTERS = ("messages", "emails", "calls", "reservations", "attachment_total_si
 _ALTERNATIVES = {
     r"/v1/(account|users|tiers).*|/(application|client|user|current)(/.*)?": "see unibus gateway token --help",
     r"/v1/webpush": "for Web Push, pair a browser with unibus ui",
-    r"/v1/.*|/(metrics|version|health)": "use GET /v1/health for the gateway, and unibus health for the bus",
+    r"/v1/.*|/(version|health)": "use GET /v1/health for the gateway, and unibus health for the bus",
     r"/_matrix/.*": "use another Matrix push gateway",
     r"/(message|stream)(/.*)?": "Gotify clients can only POST /message; read with the ntfy app or GET /ROOM/json",
     r"/[^/]+/[^/]+/(clear|read|delete)": "to replace a notification, publish again with the same sequence id",
@@ -23,15 +23,10 @@ _ALTERNATIVES = {
 def account_routes(access: AccessControl) -> list[web.RouteDef]:
     """Return the routes under `/v1`."""
     return [
-        web.get("/v1/health", _report_health),
         web.get("/v1/account", access.protect(_describe_account)),
         web.post("/v1/account/token", access.protect(_return_token)),
         web.route("*", "/v1/{path:.*}", explain_unsupported),
     ]
-
-
-async def _report_health(_request: web.Request) -> web.Response:
-    return web.json_response({"healthy": True})
 
 
 async def _describe_account(_request: web.Request, token: Token) -> web.Response:

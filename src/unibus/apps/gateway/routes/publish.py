@@ -64,7 +64,7 @@ class PublishRoutes:
 
     async def _publish(self, request: web.Request, token: Token) -> web.Response:
         topic = request.match_info.get("topic", "message")
-        token.authorize("write", topic)
+        room_id = token.authorize("write", topic)
         if request.content_type == "multipart/form-data":
             raise web.HTTPUnsupportedMediaType(text="send the file as the body: curl -T FILE -H 'Filename: FILE'")
         options = read_options(request)
@@ -79,6 +79,7 @@ class PublishRoutes:
             return await self._respond(request, token, topic, notification)
         name = options.get("filename") or f"attachment{mimetypes.guess_extension(request.content_type) or ''}"
         notification = ntfy.apply_options({"message": name} | options, Notification(""))  # validate before uploading
+        await self._access.authorize(request, token, "write", [room_id])
         try:
             with self._access.reserve(token, FILE_LOAD), tempfile.TemporaryFile() as file:
                 digest, chunk = hashlib.sha256(), head
@@ -187,7 +188,8 @@ class PublishRoutes:
         key = request.headers.get("Idempotency-Key", "")
         draft = Draft(token.name, key, room_id, body, content_type, notification.headers, upload)
         # A caller can hold back the body until after a revocation.
-        return draft, await self._publisher.publish(draft, partial(self._access.authenticate, request))
+        check_access = await self._access.authorize(request, token, "write", [room_id])
+        return draft, await self._publisher.publish(draft, check_access)
 
 
 def _upload_bytes(name: str, data: bytes) -> Upload:

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from aiohttp import WSCloseCode, hdrs, web
 
-from unibus import Client, Position, RejectedFrame
+from unibus import Position, RejectedFrame
 from unibus._errors import StorageUnavailableError, describe_os_error
 from unibus._util.tasks import wait_first
 from unibus.apps._web import ServerSentEvent, cancel_on_shutdown
@@ -48,7 +48,7 @@ class _Subscription:
     matches: Callable[[Event], bool]
     follow: bool
     starts_now: bool
-    client: Client
+    check_access: Callable[[], None]
 
     def status(self, kind: str) -> Event:
         return events.describe_event(kind, self.request.match_info["topics"], self.feed.end, time.time())
@@ -97,7 +97,7 @@ class SubscribeRoutes:
         ]
 
     async def _check_access(self, request: web.Request, token: Token) -> web.Response:
-        _authorize_topics(request, token)
+        await self._access.authorize(request, token, "read", _authorize_topics(request, token))
         return web.json_response({"success": True})
 
     async def _subscribe(self, request: web.Request, token: Token) -> web.StreamResponse:
@@ -108,11 +108,10 @@ class SubscribeRoutes:
         )
         self._access.charge_reads(token, len(topics))
         with self._access.reserve(token, STREAM_LOAD * len(topics)):
+            check_access = await self._access.authorize(request, token, "read", topics)
             rooms = [await self._bus.room(room_id) for room_id in topics]
             feed = await self._bus.call(open_feed(rooms, since))
-            subscription = _Subscription(
-                request, topics, feed, matches, follow, since == "none", await self._bus.client()
-            )
+            subscription = _Subscription(request, topics, feed, matches, follow, since == "none", check_access)
             cancel_on_shutdown(request)
             if request.match_info["format"] == "ws":
                 return await self._stream_websocket(subscription)
@@ -173,7 +172,7 @@ class SubscribeRoutes:
     async def _stream(self, subscription: _Subscription, send: Send) -> None:
         async def send_checked(event: Event) -> None:
             try:
-                self._access.authenticate(subscription.request)
+                subscription.check_access()
             except web.HTTPError as error:
                 raise ForbiddenError("the token was revoked: ask the gateway's operator for a new one") from error
             await send(event)
@@ -185,6 +184,7 @@ class SubscribeRoutes:
     async def _download(self, request: web.Request, token: Token) -> web.StreamResponse:
         room = await self._bus.room(token.authorize("read", request.match_info["topic"]))
         self._access.charge_reads(token, 1)
+        check_access = await self._access.authorize(request, token, "read", [room.id])
         name = request.match_info["name"]
         if position := events.parse_id(name):
             page = await self._bus.call(room.history(1, before=Position(position.sequence, position.offset + 1)))
@@ -208,6 +208,7 @@ class SubscribeRoutes:
                 await response.prepare(request)
                 with await asyncio.to_thread(path.open, "rb") as file, suppress(ConnectionError):
                     while chunk := await asyncio.to_thread(file.read, 2**18):
+                        check_access()
                         await response.write(chunk)
         except OSError as error:
             raise StorageUnavailableError(f"cannot buffer the download: {describe_os_error(error)}") from error

@@ -10,7 +10,8 @@ from pathlib import Path
 
 from unibus._errors import StartupError, describe_os_error
 from unibus._util.permissions import read_secret
-from unibus.errors import KeyStoreError
+from unibus.crypto.certificates import CertifiedKey, load_certified_key
+from unibus.errors import InvalidInputError, KeyStoreError
 
 MAX_FILE_BYTES = 1 << 20
 _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC of memfd_create(2)
@@ -68,6 +69,15 @@ def read_file(path: Path, flag: str, *, private: bool = False) -> bytes:
         raise StartupError(error.message) from error
     except OSError as error:
         raise StartupError(f"cannot read {flag} {path}: {describe_os_error(error)}") from error
+
+
+def read_certified_key(chain: Path, key: Path, now: float) -> CertifiedKey:
+    """Read `--tls-cert` and `--tls-key`, or raise `StartupError` if they are not usable at the Unix time `now`."""
+    key_pem = read_file(key, "--tls-key", private=True)
+    try:
+        return load_certified_key(read_file(chain, "--tls-cert"), key_pem, now)
+    except InvalidInputError as error:
+        raise StartupError(f"--tls-cert {chain} with --tls-key {key}: {error.message}") from error
 
 
 def overwrite(descriptor: int, content: bytes) -> None:

@@ -15,12 +15,20 @@ from cryptography import x509
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError, StartupError
-from unibus.crypto.certificates import create_self_signed, load_ca_bundle, load_certified_key
+from unibus._util.tls import create_server_context, switch_context
+from unibus.crypto.certificates import create_self_signed, load_ca_bundle
 from unibus.errors import InvalidInputError
 from unibus.model.addresses import connect_host
 from unibus.model.api.health import TlsStatus
 from unibus.server.broker.settings.tls import BrokerTls
-from unibus.server.daemon.tls.files import TlsFiles, create_memory_file, descriptor_path, overwrite, read_file
+from unibus.server.daemon.tls.files import (
+    TlsFiles,
+    create_memory_file,
+    descriptor_path,
+    overwrite,
+    read_certified_key,
+    read_file,
+)
 
 PROBE_TIMEOUT = 10.0
 
@@ -80,7 +88,7 @@ class ListenerCertificates:
         """Reload the files for both listeners without dropping connections. Failures are logged."""
         try:
             self._load_pair()
-            self._switch_context(self._create_context())
+            switch_context(self.http, self._create_context())
             await self.probe(host, port)
             await reload_broker()
         except (StartupError, BrokerUnavailableError) as error:
@@ -121,34 +129,15 @@ class ListenerCertificates:
         overwrite(self._ca_fd, ca_pem + client_pair.leaf)
 
     def _create_context(self) -> ssl.SSLContext:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.set_alpn_protocols(["http/1.1"])
-        context.load_cert_chain(descriptor_path(self._pair_fd))
+        context = create_server_context(descriptor_path(self._pair_fd))
         if self._files.ca is not None:
             context.verify_mode = ssl.CERT_REQUIRED
             context.load_verify_locations(descriptor_path(self._ca_fd))
         return context
 
-    def _switch_context(self, context: ssl.SSLContext) -> None:
-        """Serve new HTTP connections with `context`.
-
-        Loading the new pair into `http` is not enough: if the key type changed (RSA, ECDSA), OpenSSL keeps both pairs
-        and may go on serving the old one.
-        """
-
-        def select_context(connection: ssl.SSLObject, _host: str | None, _context: ssl.SSLContext) -> None:
-            connection.context = context
-
-        self.http.sni_callback = select_context  # also called for clients that send no SNI
-
     def _load_pair(self) -> None:
         files = self._files
-        key = read_file(files.key, "--tls-key", private=True)
-        try:
-            pair = load_certified_key(read_file(files.chain, "--tls-cert"), key, self._clock())
-        except InvalidInputError as error:
-            raise StartupError(f"--tls-cert {files.chain} with --tls-key {files.key}: {error.message}") from error
+        pair = read_certified_key(files.chain, files.key, self._clock())
         scratch_fd = create_memory_file("unibus-scratch")
         try:
             overwrite(scratch_fd, pair.pem)

@@ -1,0 +1,154 @@
+"""The gateway over time: people leave, the bus fails, and certificates are renewed."""
+
+import asyncio
+import io
+import json
+import signal
+import ssl
+from pathlib import Path
+
+import aiohttp
+import pytest
+from cryptography.hazmat.primitives.asymmetric import rsa
+from yarl import URL
+
+from tests.support.builders import identity
+from tests.support.daemon import Daemon, fork
+from tests.support.gateway import AppBus, populate, serve_gateway
+from tests.support.pki import LocalCA
+from unibus import connect
+from unibus.apps.gateway import health
+
+
+async def test_token_works_only_where_its_user_is_a_member(app_bus: AppBus) -> None:
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        await ada.admin.add_user("leaver", identity("leaver").card())
+        rooms = left, kept = [await ada.create_room(name) for name in ("left", "kept")]
+        files = {}
+        for room in rooms:
+            await room.add("app")
+            await room.add("leaver")
+            files[room] = await room.put_blob(io.BytesIO(b"secret"), "file")
+        refused = app_bus.app.run_error("gateway", "token", "add", "wide", "--user=leaver", "--read=ops")
+        assert "is for leaver, who has no read access to 'ops'" in refused
+        token = app_bus.add_token(
+            "phone", "--user=leaver", "--read=left", "--read=kept", "--write=left", "--write=kept"
+        )
+        assert "leaver" in app_bus.app.run_ok("gateway", "token", "list")
+
+        async def statuses(name: str) -> list[list[int]]:
+            """Return the statuses of all ways to read, and of all ways to publish."""
+            room = await ada.room(name)
+            position = await room.send("text")
+            paths = (
+                f"/{name}/auth",
+                f"/{name}/json?poll=1",
+                f"/file/{name}/{files[room].id}",
+                f"/file/{name}/{position}",
+            )
+            reads = [await http.get(path) for path in paths]
+            posts = f"/{name}", f"/{name}?filename=a", f"/{name}/slack", f"/{name}/message", "/"
+            writes = [await http.post(path, json={"topic": name, "message": "a", "text": "a"}) for path in posts]
+            for response in (*reads, *writes):
+                await response.read()
+            return [sorted({response.status for response in responses}) for responses in (reads, writes)]
+
+        async with serve_gateway(app_bus, token) as http:
+            assert await statuses("left") == [[200], [200]]
+            await left.set_role("leaver", "reader")
+            assert await statuses("left") == [[200], [403]]
+            for room, remove in ((left, left.remove), (kept, ada.admin.revoke_user)):
+                assert (await statuses(room.name))[0] == [200]
+                async with http.get(f"/{room.name}/sse") as stream:
+                    await remove("leaver")
+                    await room.send("after the removal")
+                    events = await stream.text()
+                assert ("after the removal" in events, "is for leaver" in events) == (False, True)
+                assert await statuses(room.name) == [[403], [403]]
+
+
+@pytest.mark.system
+async def test_health_gives_the_reason(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def wait_for(reason: str | None) -> None:
+        expected = [f'unibus_gateway_unhealthy{{reason="{reason}"}} 1'] if reason else []
+        while True:
+            report = await http.get("/v1/health")
+            actual = report.status, await report.json()
+            metrics = await (await http.get("/metrics")).text()
+            assert "private" not in metrics
+            if [line for line in metrics.splitlines() if line.endswith(" 1")] == expected and actual == (
+                (503, {"healthy": False}) if reason else (200, {"healthy": True})
+            ):
+                return
+            await asyncio.sleep(0.05)
+
+    monkeypatch.setattr(health, "CHECK_INTERVAL", 0.1)
+    daemon = Daemon(await fork(data := tmp_path / "data"), data)
+    try:
+        await daemon.wait_ready()
+        bus = await populate(daemon.url, data, tmp_path)
+        bus.add_token("cron", "--read=ops", "--write=private")
+        async with serve_gateway(bus, "", timeout=2) as http:
+            await wait_for(None)
+            await daemon.stop()
+            await wait_for("bus-unreachable")
+            binds = f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
+            daemon = Daemon(await fork(data, *binds), data)
+            await daemon.wait_ready()
+            await wait_for(None)
+            async with connect(bus.url, bus.ada) as ada:
+                room = await ada.room("private")
+                await room.remove("app")
+                await wait_for("room-lost")
+                await room.add("app")
+                await wait_for(None)
+                await room.set_role("app", "reader")
+                await wait_for("room-lost")
+                await ada.admin.revoke_user("app")
+                await wait_for("revoked")
+        assert "was revoked" in bus.app.run_error("gateway", "--port=0")
+    finally:
+        if daemon.process.returncode is None:
+            await daemon.stop()
+    for text in ("unhealthy (bus-unreachable)", "healthy again", "its tokens in private", "unhealthy (revoked)"):
+        assert text in caplog.text
+
+
+@pytest.mark.parametrize("tls", [False, True])
+@pytest.mark.system
+async def test_sighup_reloads_the_certificate(app_bus: AppBus, tmp_path: Path, tls: bool) -> None:
+    async def reload(expected: str) -> None:
+        assert process.stderr is not None
+        process.send_signal(signal.SIGHUP)
+        while expected not in (line := (await asyncio.to_thread(process.stderr.readline)).decode()):
+            assert line, "the gateway has exited"
+
+    async def get_status(authority: LocalCA) -> int:
+        async with http.get(url / "v1/account", ssl=ssl.create_default_context(cafile=authority.ca)) as response:
+            return response.status
+
+    old, new = LocalCA(tmp_path, "old"), LocalCA(tmp_path, "new")
+    chain, key = old.server()
+    token = app_bus.add_token(f"renewal-{tls}", "--read=ops")
+    process = app_bus.app.start("--json", "gateway", "--port=0", *[f"--tls-cert={chain}", f"--tls-key={key}"] * tls)
+    try:
+        assert process.stdout is not None
+        url = URL(json.loads(process.stdout.readline())["url"])
+        async with (
+            aiohttp.ClientSession(headers={"Authorization": f"Bearer {token}"}) as http,
+            http.get(url / "ops/raw", ssl=ssl.create_default_context(cafile=old.ca)) as stream,
+        ):
+            key.write_bytes(new.server("other")[1].read_bytes())
+            await reload("do not match" if tls else "nothing to renew")
+            assert await get_status(old) == 200
+            new.server(key=rsa.generate_private_key(65537, 2048))  # OpenSSL would keep a pair of another type
+            await reload("certificate renewed" if tls else "nothing to renew")
+            assert await get_status(new) == 200
+            async with app_bus.room() as room:
+                await room.send("still open")
+            assert [await stream.content.readline() for _ in range(2)] == [b"\n", b"still open\n"]
+    finally:
+        process.terminate()
+        assert app_bus.app.finish(process).status == 0

@@ -162,7 +162,8 @@ def test_upgrade_go_back_and_replace_python(server: Server) -> None:
 
     server.as_root(replace_python_script())
     server.hosts.reboot("vps")
-    server.as_alice("pipx uninstall unibus && rm -r .local/pipx/shared && pipx install migrating/*.whl")
+    server.as_alice("python3 -m venv again && again/bin/pip install -q migrating/*.whl")  # pipx went with its Python
+    server.as_alice("ln -sf ~/again/bin/unibus .local/bin/")
     server.as_alice("unibus service upgrade")
     assert wait_for_release(server) != migrated
     assert "second" in server.as_alice("unibus room show later && unibus tail ops --since start --no-follow")

@@ -71,9 +71,8 @@ class ServiceManager:
 
     def install(self, service: Service, *, upgrade: bool = False) -> None:
         """Add or change a service and start it. It gets the release of the others, unless `upgrade` is set."""
-        current, others = release.find(self.root), bool(self.services)
-        runs = current and not host.run(current / "bin/python", "-I", "-c", "import unibus").returncode
-        new = None if runs and others and not upgrade else self._build(None)
+        is_shared = self.services and not upgrade and release.runs(self.root / release.CURRENT)
+        new = None if is_shared else self._build(None)
         if old := self.services.get(service.name):
             service.release = old.release
             service.digest = old.digest if host.show(service.enabled_unit).state == "active" else ""

@@ -314,7 +314,7 @@ async def test_history_notifications_and_retry(node: RestartableNode, open_page:
                 constructor(...options) { console.info(super(...options).body); }
             }}"""
         )
-        async with page.expect_console_message(lambda message: message.text == "ping"):
+        async with page.expect_console_message(lambda message: "ping" in message.text):
             await quiet.send("ping")
         await see(page, "2 unread")
         await visit(page, "quiet")

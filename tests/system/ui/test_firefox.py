@@ -63,6 +63,7 @@ async def test_main_story(tmp_path: Path) -> None:
             await see(firefox, ".message:not(.pending)", "hello @bob from Firefox")
             assert (await room.history(1))[0].text == "hello @bob from Firefox"
 
+            monkeypatch.setattr("unibus.apps.ui.feed.RoomFeed.is_watched", False)  # the user has left the screen
             await room.send("disk full", headers={"priority": "5"})
             await see(firefox, ".timeline .message", "disk full")
             await firefox.wait_for("window.notified.includes('disk full')")

@@ -25,7 +25,7 @@ RECENT_MESSAGES = 100
 SEARCH_PAGE_SIZE = 250
 MAX_SEARCHED = 5_000  # messages per request
 MAX_REMEMBERED_DELETIONS = 100
-SCAN_PAUSE_FACTOR = 4  # the scan of unread history pauses this many times as long as it works
+SCAN_SLICE, SCAN_PAUSE = 0.01, 0.02  # seconds for which the scan of unread history works and rests in turn
 
 
 class RoomFeed:
@@ -40,6 +40,7 @@ class RoomFeed:
         self.error: str | None = None
         self.last_upload: Blob | None = None
         self._client = client
+        self._preferences = preferences
         self._warnings = warnings
         self._on_change = on_change
         self._recent: deque[Message] = deque(maxlen=RECENT_MESSAGES)
@@ -49,7 +50,6 @@ class RoomFeed:
         self._sends: set[asyncio.Task[Position]] = set()
         self._loaded = False
         self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
-        self._scanned_from: Position | None = None  # `unread` has been given every message from here on
         self._tasks = [asyncio.create_task(self._run(), name=f"feed {room.id}")]
 
     async def close(self) -> None:
@@ -86,12 +86,12 @@ class RoomFeed:
 
     async def _follow(self) -> None:
         if not self._loaded:
-            page = await self.history(RECENT_MESSAGES + 1)
-            for message in page:
+            for message in await self.history(RECENT_MESSAGES + 1):
                 self._remember(message)
             self.unread.rewind(self.last)
-            self._add_history(page, RECENT_MESSAGES + 1)
-            self._tasks.append(asyncio.create_task(self._scan(), name=f"scan {self.room.id}"))
+            for message in self._recent:
+                self.unread.add(message, stored=True)
+            self._tasks.append(asyncio.create_task(self._scan(self._recent_after), name=f"scan {self.room.id}"))
         self._loaded, self.error = True, None
         self._on_change()
         start = self._recent[-1] if self._recent else START
@@ -101,23 +101,27 @@ class RoomFeed:
                 self.unread.add(message)
                 self._on_change()
 
-    async def _scan(self) -> None:
-        """Read the unread history backwards, to find mentions and urgent alerts. Pages go first."""
-        pause = RETRY_INTERVAL
-        while not self.unread.complete and self.role:
-            await asyncio.sleep(pause)
-            started_at, pause = time.monotonic(), RETRY_INTERVAL
-            if self.unread.level != "none":
-                with suppress(UnibusError):  # `_run` meets and reports the same error
-                    self._add_history(await self.history(SEARCH_PAGE_SIZE, self._scanned_from), SEARCH_PAGE_SIZE)
-                    pause = min(pause, SCAN_PAUSE_FACTOR * (time.monotonic() - started_at))
-
-    def _add_history(self, page: list[Message], limit: int) -> None:
-        for message in reversed(page):
-            self.unread.add(message, older=True)
-            self._scanned_from = message.position
-        if len(page) < limit or page[0].position <= self.unread.read:
-            self.unread.end_history()
+    async def _scan(self, end: Position) -> None:
+        """Read the unread history up to `end`, to find mentions and urgent alerts. Pages go first."""
+        older, position = Unread(self._client, self.room, self._preferences), START
+        while (position := max(position, self.unread.read)) < end and self.role:
+            await asyncio.sleep(RETRY_INTERVAL)
+            if self.unread.level == "none":
+                continue
+            with suppress(UnibusError):  # `_run` meets and reports the same error
+                async with aclosing(self.room.messages(position, follow=False, on_rejected=self._on_rejected)) as rest:
+                    pause_at = time.monotonic() + SCAN_SLICE
+                    async for message in rest:
+                        if message.position > end or self.unread.read >= end:
+                            break
+                        older.add(message, stored=True)
+                        position = message.position
+                        if time.monotonic() > pause_at:
+                            await asyncio.sleep(SCAN_PAUSE)
+                            pause_at = time.monotonic() + SCAN_SLICE
+                position = end
+        self.unread.prepend(older)
+        self._on_change()
 
     def _remember(self, message: Message) -> None:
         if len(self._recent) == RECENT_MESSAGES:

@@ -38,11 +38,11 @@ class Entry:
 
 
 class Unread:
-    """Collects a room's incoming messages, both as they arrive and backwards through its history.
+    """Collects a room's incoming messages, oldest first.
 
     Attributes:
         label: The room's name, made unique among the user's rooms.
-        complete: The history has been read back to the read position.
+        complete: The unread history has been added.
     """
 
     def __init__(self, client: Client, room: Room, preferences: Preferences) -> None:
@@ -52,6 +52,8 @@ class Unread:
         self._user = client.user_id
         self._handle = directory_of(client).handle_of(client.user_id)
         self._preferences = preferences
+        self._is_new = room.id not in preferences.notify_after
+        self._history_before = datetime.now(UTC) - MAX_HISTORY_AGE
         self._entries: dict[Kind, deque[Entry]] = {kind: deque(maxlen=MAX_COUNT) for kind in KINDS}
 
     @property
@@ -64,24 +66,25 @@ class Unread:
         """The position up to which the user has read, in any browser."""
         return self._preferences.read.get(self.room.id, START)
 
-    def add(self, message: Message, *, older: bool = False) -> None:
-        """Add the next message, or the one before all others."""
-        if older and datetime.now(UTC) - message.sent_at > MAX_HISTORY_AGE:
-            self._preferences.notify_after.setdefault(self.room.id, message.position)
-        if not is_incoming(message, self._user):
-            return
-        headers = message.headers
-        entries = self._entries[classify(read_priority(headers), mentioned=mentions_user(message, self._handle))]
-        series = headers.get("sequence-id") and f"{self.room.id} {message.sender_id} {headers['sequence-id']}"
-        if not older:
-            entries.append(Entry(message, series))
-        elif len(entries) < MAX_COUNT:
-            entries.appendleft(Entry(message, series))
+    @property
+    def _notify_after(self) -> Position:
+        return self._preferences.notify_after.get(self.room.id, START)
 
-    def end_history(self) -> None:
-        """Record that no older message is unread."""
-        self.complete = True
+    def add(self, message: Message, *, stored: bool = False) -> None:
+        """Add the next message. `stored` means that it is from before this launch."""
+        if stored and self._is_new and message.sent_at < self._history_before:
+            self._preferences.notify_after[self.room.id] = max(self._notify_after, message.position)
+        if is_incoming(message, self._user):
+            headers = message.headers
+            kind = classify(read_priority(headers), mentioned=mentions_user(message, self._handle))
+            series = headers.get("sequence-id") and f"{self.room.id} {message.sender_id} {headers['sequence-id']}"
+            self._entries[kind].append(Entry(message, series))
+
+    def prepend(self, older: "Unread") -> None:
+        """Add the rest of the unread history."""
+        self._entries = {kind: deque([*older._entries[kind], *self._entries[kind]], MAX_COUNT) for kind in KINDS}
         self._preferences.notify_after.setdefault(self.room.id, START)
+        self.complete = True
 
     def _list(self, kind: Kind) -> list[Entry]:
         entries, read = self._entries[kind], self.read
@@ -95,7 +98,7 @@ class Unread:
 
     def wanted(self) -> dict[Kind, list[Entry]]:
         """Return the messages that may notify, oldest first. Of those with one sequence id, that is the latest."""
-        start = self._preferences.notify_after.get(self.room.id, START)
+        start = self._notify_after
         kinds = {"all": KINDS, "mentions": IMPORTANT, "none": ()}[self.level]
         found = {kind: [entry for entry in self._list(kind) if entry.message.position > start] for kind in kinds}
         in_series = (entry for entries in found.values() for entry in entries if entry.series)

@@ -17,7 +17,7 @@ from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_line, print_note
-from unibus.cli.ui import check_public_url
+from unibus.cli.ui import add_menu_entry, check_public_url
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.deploy.services import host, units
 from unibus.deploy.services.units import KINDS, Service
@@ -111,6 +111,7 @@ def install_ui(cli: CliContext, domain: str, on_bus_host: bool) -> None:
             origin = check_public_url(cli, f"https://{service.domain}", on_bus_host=on_bus_host)
             service.arguments = ("--public-url", origin, "--public-port", str(KINDS["ui"].port), "--on-bus-host")
         _install(cli, manager, service)
+        add_menu_entry(cli, str(manager.root / "current/bin/python"))
 
 
 @install.command(

@@ -82,7 +82,8 @@ class Unread:
 
     def prepend(self, older: "Unread") -> None:
         """Add the rest of the unread history."""
-        self._entries = {kind: deque([*older._entries[kind], *self._entries[kind]], MAX_COUNT) for kind in KINDS}
+        for kind, entries in older._entries.items():  # noqa: SLF001 - the same class
+            self._entries[kind] = deque([*entries, *self._entries[kind]], MAX_COUNT)
         self._preferences.notify_after.setdefault(self.room.id, START)
         self.complete = True
 

@@ -14,10 +14,13 @@ import pytest
 
 import unibus
 from tests.support.builders import identity
+from tests.support.push_service import Subscriber
 from unibus import Position, Profile
 from unibus.apps.gateway.tokens import Token, TokenStore
 from unibus.apps.ui.instance import Instance
+from unibus.apps.ui.pairing import Pairings
 from unibus.apps.ui.preferences import Preferences
+from unibus.apps.ui.push.protocol import Subscription
 from unibus.client._blobs.resume import FileUploadJournal
 from unibus.client._config.profiles import draft_profile
 from unibus.client._state.cursors import DurableCursor
@@ -81,6 +84,15 @@ def use_tokens(home: Path, meanwhile: Change) -> None:
     store.add(Token(name=name))
 
 
+def use_pairings(home: Path, meanwhile: Change) -> None:
+    pairings = Pairings(replace(WORK, state=home / "state"))
+    pairings.publish("https://chat")
+    name = f"phone-{len(pairings.browsers())}"
+    meanwhile()
+    pairings.redeem(pairings.add(name)[0])
+    pairings.update(list(pairings.browsers())[-1], subscription=Subscription(**Subscriber("https://push").to_json()))
+
+
 def use_preferences(home: Path, meanwhile: Change) -> None:
     preferences = Preferences.load(home / "ui")
     meanwhile()
@@ -107,12 +119,18 @@ class Format(NamedTuple):
         return path
 
 
+def browser_entries(document: Any) -> list[Any]:
+    browser = next(iter(document["browsers"].values()))
+    return [browser, browser["subscription"], browser["subscription"]["keys"]]
+
+
 FORMATS = [
     Format(use_state, "state", lambda document: [document["replay_states"]["room"]]),
     Format(use_profile, "work.json"),
     Format(use_cursor, "room.name.json"),
     Format(use_first_run, "*.first-run"),
     Format(use_tokens, "tokens", lambda document: [next(iter(document["tokens"].values()))]),
+    Format(use_pairings, "state.ui-browsers", browser_entries),
     Format(use_preferences, "ui"),
     Format(use_address, "address.json"),
 ]

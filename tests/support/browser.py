@@ -8,10 +8,10 @@ from playwright.async_api import Browser, async_playwright
 
 
 @asynccontextmanager
-async def launch_chromium() -> AsyncIterator[Browser]:
+async def launch_chromium(*extra_flags: str) -> AsyncIterator[Browser]:
     path = shutil.which("chromium")
     assert path, "chromium is not on the path"
-    flags = ["--disable-gpu", "--disable-quic", "--disable-software-rasterizer"]
+    flags = ["--disable-gpu", "--disable-quic", "--disable-software-rasterizer", *extra_flags]
     # The toolbar is itself a web page, which costs CPU in every window.
     flags.append("--disable-features=InitialWebUI,PreloadTopChromeWebUI,WebUIOmniboxPopup,WebUIOmniboxAimPopup")
     async with (

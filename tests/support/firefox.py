@@ -85,7 +85,7 @@ async def launch_firefox(profile: Path, preferences: Mapping[str, object]) -> As
                 await asyncio.sleep(0.2)
         async with aclosing(Firefox(*streams)) as firefox:
             await firefox.read()
-            await firefox.call("NewSession")
+            await firefox.call("NewSession", acceptInsecureCerts=True)
             yield firefox
     finally:
         if process.returncode is None:

@@ -48,7 +48,9 @@ class Subscriber:
 
     async def receive(self) -> Any:
         """Wait for the next notification."""
-        data = http_ece.decrypt(await self.inbox.get(), private_key=self.key, auth_secret=self.secret)
+        data = http_ece.decrypt(
+            await asyncio.wait_for(self.inbox.get(), 60), private_key=self.key, auth_secret=self.secret
+        )
         return json.loads(data)["notification"]
 
 

@@ -58,7 +58,7 @@ READ_TIMEOUT = 2
 """Seconds. It stands in for nginx's 60 in tests of slow operations."""
 LOCAL_COMMANDS = re.compile(
     r"completion|cluster (?!scale|remove)|demo"
-    r"|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore|service"
+    r"|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore|service|ui (pair|phones|unpair)"
 )
 """The commands that do not call a node's URL."""
 

@@ -25,6 +25,7 @@ FOLLOWED_BY = {
     "test_invitation_to_a_room": ["room accept", "room invitations", "room leave"],
     "test_reserved_handle": ["user invites", "user withdraw"],
     "test_gateway_setup": ["gateway token add", "gateway token list"],
+    "test_commands_refuse_what_is_unsafe": ["ui pair", "ui phones"],
     "test_sqlite_node_is_converted_for_the_kv_store": ["migrate-to-kv"],
     "test_suggested_command_keeps_identity_option": ["identity new"],
     "test_advice_keeps_the_directory_and_ssh_config": ["cluster certs"],

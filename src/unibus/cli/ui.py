@@ -14,11 +14,15 @@ import click
 from unibus import _facade
 from unibus._errors import StartupError
 from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples, print_note, with_global_options
+from unibus.cli.output import examples, local_time, print_note, print_qr, sanitize, with_global_options
 from unibus.errors import ConstraintError, InvalidInputError, UnavailableError
 
 if TYPE_CHECKING:
+    from yarl import URL
+
     from unibus import Client
+    from unibus.apps.ui.pairing import Pairings
+    from unibus.apps.ui.public import PublicOptions
 
 DEFAULT_PUBLIC_PORT = 8472
 _PROGRAM = "from unibus.cli.start import command; command()"
@@ -26,7 +30,18 @@ _IN_FOREGROUND = "unibus is running at this private link (Ctrl-C stops it):"
 _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops it):"
 
 
-@click.command("ui", epilog=examples("unibus ui", "unibus ui --background", "unibus ui --stop", "unibus ui --demo"))
+@click.group(
+    "ui",
+    invoke_without_command=True,
+    subcommand_metavar="[COMMAND ...]",
+    epilog=examples(
+        "unibus ui",
+        "unibus ui --background",
+        "unibus ui --stop",
+        "unibus ui --demo",
+        "unibus ui --public-url https://chat.example.org",
+    ),
+)
 @click.option(
     "--port", type=click.IntRange(0, 65535), help="Port on 127.0.0.1, or 0 for a new one.  [default: the last one]"
 )
@@ -43,6 +58,7 @@ _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops
     help="Port on 127.0.0.1 for that proxy.",
 )
 @click.option("--on-bus-host", is_flag=True, help="Allow --public-url on the machine that runs the bus.")
+@click.option("--push-service", metavar="URL", multiple=True, help="Allow a push service on a private network.")
 @pass_cli
 def command(
     cli: CliContext,
@@ -52,8 +68,9 @@ def command(
     stop: bool,
     demo: bool,
     public_url: str | None,
-    public_port: int,  # noqa: ARG001
+    public_port: int,
     on_bus_host: bool,
+    push_service: tuple[str, ...],
 ) -> None:
     """Chat and manage the bus in your browser.
 
@@ -61,16 +78,76 @@ def command(
     for this profile, this opens it. Without a profile, it asks for an invite. Anyone on this machine who has the link
     can act as you.
     """
+    if click.get_current_context().invoked_subcommand is not None:
+        return
+    from unibus.apps.ui.public import PublicOptions
+
     if background + stop + demo > 1:
         raise click.UsageError("use only one of --background, --stop and --demo")
+    public = None
     if public_url:
-        check_public_url(cli, public_url, on_bus_host=on_bus_host)
+        if stop or demo:
+            raise click.UsageError("--public-url cannot be used with --stop or --demo")
+        services = [_parse_origin(url) for url in push_service]
+        public = PublicOptions(check_public_url(cli, public_url, on_bus_host=on_bus_host), public_port, services)
     if stop:
         run(_stop(cli))
     elif demo:
         run(_serve_demo(cli, port, browser=not no_browser))
     else:
-        run(_open(cli, port, browser=not no_browser, background=background))
+        run(_open(cli, port, public, browser=not no_browser, background=background))
+
+
+@command.command("pair", epilog=examples("unibus ui pair iphone"))
+@click.argument("name")
+@pass_cli
+def pair(cli: CliContext, name: str) -> None:
+    """Show a QR code and a one-time code that pair a phone.
+
+    Run it on the machine that serves --public-url, with the same profile.
+    """
+    from unibus.apps.ui.pairing import CODE_LIFETIME
+
+    code, link = _open_pairings(cli).add(name)
+    if not cli.json:
+        print_qr(link)
+    cli.print_result(
+        {"name": name, "url": link, "code": code, "seconds": CODE_LIFETIME},
+        f"scan this, or open {link.partition('#')[0]} and type {code}",
+        f"it works once, for {CODE_LIFETIME // 60} minutes",
+        "whoever uses it can read all your history, and can write, command bots and approve as you",
+    )
+
+
+@command.command("phones", epilog=examples("unibus ui phones"))
+@pass_cli
+def list_phones(cli: CliContext) -> None:
+    """List the paired phones and other browsers."""
+    browsers = _open_pairings(cli).browsers().values()
+    rows = [
+        (
+            browser.name,
+            f"{local_time(browser.used_at):%Y-%m-%d %H:%M}" if browser.used_at else "not paired yet",
+            browser.problem or ("on" if browser.subscription else "off"),
+        )
+        for browser in browsers
+    ]
+    cli.print_table((browser.describe() for browser in browsers), ("NAME", "LAST USE", "NOTIFICATIONS"), rows)
+
+
+@command.command("unpair", epilog=examples("unibus ui unpair iphone"))
+@click.argument("name")
+@pass_cli
+def unpair(cli: CliContext, name: str) -> None:
+    """Cut a phone off at once, or cancel its code."""
+    _open_pairings(cli).remove(name)
+    cli.print_result({"unpaired": name}, f"unpaired {sanitize(name)}")
+
+
+def _open_pairings(cli: CliContext) -> "Pairings":
+    from unibus.apps.ui.pairing import Pairings
+
+    return Pairings(cli.profile)
 
 
 def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
@@ -78,16 +155,7 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
 
     On the bus's host it asks for a confirmation, unless `on_bus_host` gives it.
     """
-    from yarl import URL
-
-    origin = ""
-    with suppress(ValueError):
-        if (url := URL(text)).scheme == "https" and url.path_qs == "/" and not (url.user or url.fragment):
-            origin = str(url.origin())
-    if not origin:
-        raise InvalidInputError(
-            f"invalid public URL {text!r}: expected https://NAME or https://NAME:PORT, with no path"
-        )
+    origin = str(_parse_origin(text))
 
     async def check_recovery_code(client: "Client") -> None:
         if _facade.directory_of(client).recovery_key(client.user_id) is None:
@@ -102,16 +170,27 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
     return origin
 
 
+def _parse_origin(text: str) -> "URL":
+    from yarl import URL
+
+    with suppress(ValueError):
+        if (url := URL(text)).scheme == "https" and url.path_qs == "/" and not (url.user or url.fragment):
+            return url.origin()
+    raise InvalidInputError(f"invalid URL {text!r}: expected https://NAME or https://NAME:PORT, with no path")
+
+
 def _is_this_machine(host: str) -> bool:
     with suppress(OSError):
         for family, kind, _, _, address in socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM):
             with suppress(OSError), socket.socket(family, kind) as probe:
                 probe.bind(address)
                 return True
-    return Path("/opt/unibus/membershipd.env").exists()  # behind NAT, the bus's address is on no interface
+    return (Path.home() / ".config/unibus/membershipd.env").exists()  # behind NAT, its address is on no interface
 
 
-async def _open(cli: CliContext, port: int | None, *, browser: bool, background: bool) -> None:
+async def _open(
+    cli: CliContext, port: int | None, public: "PublicOptions | None", *, browser: bool, background: bool
+) -> None:
     import asyncio
 
     from unibus.apps._web import wait_for_stop
@@ -121,13 +200,13 @@ async def _open(cli: CliContext, port: int | None, *, browser: bool, background:
     account = Account.load(cli.profile_name, cli.overrides)
     instance = Instance.of(cli.profile_name, cli.overrides)
     last_port, link, stopped = instance.port, await instance.find(), asyncio.Event()
-    if link and port not in {None, last_port}:
+    if link and (public or port not in {None, last_port}):
         raise StartupError(f"unibus ui is already running on port {last_port}: run unibus ui --stop first")
     foreground = not link and not background
     async with AsyncExitStack() as stack:
         if foreground:
-            link = await stack.enter_async_context(instance.serve(account, port, stopped.set))
-        link = link or await instance.start_detached(_server_command(cli, port))
+            link = await stack.enter_async_context(instance.serve(account, port, stopped.set, public))
+        link = link or await instance.start_detached(_server_command(cli, port, public))
         if port is None and last_port not in {None, instance.port}:
             print_note(f"another program has taken port {last_port}: close the tabs that use it, without reloading")
         _announce(cli, link, instance.directory if browser else None, foreground=foreground)
@@ -171,9 +250,12 @@ async def _serve_demo(cli: CliContext, port: int | None, *, browser: bool) -> No
         await wait_for_stop()
 
 
-def _server_command(cli: CliContext, port: int | None) -> list[str]:
+def _server_command(cli: CliContext, port: int | None, public: "PublicOptions | None") -> list[str]:
     options = {"profile": cli.profile_name, **cli.overrides, "port": port}
     flags = [f"--{name.replace('_', '-')}={value}" for name, value in options.items() if value is not None]
+    if public:
+        flags += [f"--public-url={public.origin}", f"--public-port={public.port}", "--on-bus-host"]  # already checked
+        flags += [f"--push-service={url}" for url in public.push_services]
     return [sys.executable, "-P", "-c", _PROGRAM, "ui", "--no-browser", *flags]
 
 

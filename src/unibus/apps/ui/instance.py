@@ -20,6 +20,7 @@ from unibus._errors import StartupError, describe_os_error
 from unibus._util.versions import FileFormat
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.launch import Launch, Proof, new_secret
+from unibus.apps.ui.public import PublicOptions
 from unibus.apps.ui.server import HOST, serve_ui
 from unibus.errors import KeyStoreError
 from unibus.profiles import current_profile_name
@@ -80,7 +81,9 @@ class Instance:
         return running[1].link(running[0].origin) if running else None
 
     @asynccontextmanager
-    async def serve(self, account: Account, port: int | None, on_stop: Callable[[], None]) -> AsyncIterator[str]:
+    async def serve(
+        self, account: Account, port: int | None, on_stop: Callable[[], None], public: PublicOptions | None = None
+    ) -> AsyncIterator[str]:
         """Like `serve_ui`. Without a `port` it uses the last one, or a new one if that is taken.
 
         Raises:
@@ -96,7 +99,7 @@ class Instance:
                 # Whoever has taken the old port may get at the old key, by serving a page there.
                 key = last.resume_key if last and last.port == candidate else new_secret()
                 try:
-                    link = await stack.enter_async_context(serve_ui(account, candidate, key, on_stop))
+                    link = await stack.enter_async_context(serve_ui(account, candidate, key, on_stop, public))
                 except StartupError:
                     if candidate == candidates[-1]:
                         raise

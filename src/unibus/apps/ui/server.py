@@ -12,20 +12,24 @@ import tempfile
 import threading
 import webbrowser
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
+from unibus._errors import StartupError
 from unibus._util import files
 from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import error_middleware, mark_authenticated, serve
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.launch import Launch, new_secret
 from unibus.apps.ui.notifications.desktop import notify_desktop
+from unibus.apps.ui.pairing import Pairings
+from unibus.apps.ui.public import PublicAccess, PublicOptions
+from unibus.apps.ui.push.protocol import PushSender
 from unibus.apps.ui.routes import routes
-from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, SESSION
+from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, PUBLIC_ORIGIN, SESSION
 from unibus.apps.ui.session import Session
 from unibus.errors import VerificationError
 
@@ -59,34 +63,47 @@ _HEADERS = {
     "X-Content-Type-Options": "nosniff",
     "X-DNS-Prefetch-Control": "off",
 }
+# No other program can take the public origin, so its page may have a service worker, and fetch its icon.
+_PUBLIC_INDEX = _INDEX.replace("<html ", "<html data-paired ").replace(
+    "<title>",
+    '<link rel="manifest" href="/static/manifest.json"><link rel="apple-touch-icon" href="/static/icon.png"><title>',
+)
+_PUBLIC_HEADERS = _HEADERS | {
+    "Content-Security-Policy": _HEADERS["Content-Security-Policy"]
+    .replace("worker-src 'none'", "worker-src 'self'; manifest-src 'self'")
+    .replace("img-src", "img-src 'self'"),
+    "Service-Worker-Allowed": "/",
+    "Strict-Transport-Security": "max-age=31536000",
+}
 
 
 @asynccontextmanager
 async def serve_ui(
-    account: Account, port: int = 0, resume_key: str | None = None, on_stop: Callable[[], None] = lambda: None
+    account: Account,
+    port: int = 0,
+    resume_key: str | None = None,
+    on_stop: Callable[[], None] = lambda: None,
+    public: PublicOptions | None = None,
 ) -> AsyncIterator[str]:
     """Serve the interface for the duration of the block, and yield its secret link.
 
     Pages that are still open from a launch with the same port and `resume_key` continue with this one. `on_stop` is
-    called when `unibus ui --stop` asks the caller to leave the block.
+    called when `unibus ui --stop` asks the caller to leave the block. With `public`, it also serves paired browsers.
     """
     launch = Launch(resume_key or new_secret())
-    app = web.Application(middlewares=[error_middleware, _guard(launch.token), _report_verification_errors])
-    session = app[SESSION] = Session(account)
+    session = Session(account)
+    app = _create_app(session, _guard(launch.token), _INDEX, _HEADERS)
     app[LAUNCH], app[ON_STOP] = launch, on_stop
-    app.router.add_get("/", _get_index, name="index")
-    app.router.add_get("/images.css", _get_images, name="images")
-    app.router.add_static("/static", STATIC, name="static")
     app.router.add_get("/api/launch", _prove_launch, name="launch")
     app.add_routes(routes)
-    app.on_response_prepare.append(_add_headers)
     task = asyncio.create_task(session.run(), name="ui session")
     try:
-        async with (
-            serve(app, HOST, port) as url,
-            _notifying_desktop(session, launch.link(f"http://{HOST}:{url.port}")) as link,
-        ):
-            yield link
+        async with AsyncExitStack() as stack:
+            if public:
+                app[PUBLIC_ORIGIN] = public.origin
+                await stack.enter_async_context(_serve_public(session, public))
+            url = await stack.enter_async_context(serve(app, HOST, port))
+            yield await stack.enter_async_context(_notifying_desktop(session, launch.link(f"http://{HOST}:{url.port}")))
     finally:
         await cancel_tasks(task)
         await account.cancel_linking()
@@ -104,6 +121,43 @@ async def _notifying_desktop(session: Session, link: str) -> AsyncIterator[str]:
             yield link
         finally:
             await cancel_tasks(task)
+
+
+@asynccontextmanager
+async def _serve_public(session: Session, options: PublicOptions) -> AsyncIterator[None]:
+    if session.account.profile is None:
+        raise StartupError("--public-url needs a profile that is on a bus: run unibus join")
+    pairings = Pairings(session.account.profile)
+    sender = PushSender(pairings.publish(options.origin), options.origin, options.push_services)
+    access = PublicAccess(session, pairings, sender)
+    app = _create_app(session, access.guard, _PUBLIC_INDEX, _PUBLIC_HEADERS)
+    app.add_routes(access.routes())
+    async with sender.running(), AsyncExitStack() as stack:
+        try:
+            await stack.enter_async_context(serve(app, HOST, options.port))
+        except StartupError as error:
+            raise StartupError(f"{error.message.partition(';')[0]}; choose another --public-port") from error
+        stack.push_async_callback(cancel_tasks, asyncio.create_task(access.run(), name="paired browsers"))
+        yield
+
+
+def _create_app(session: Session, guard: Middleware, index: str, headers: dict[str, str]) -> web.Application:
+    """Create an application that has the page's files, and no API yet."""
+
+    async def get_index(_request: web.Request) -> web.Response:
+        return web.Response(text=index, content_type="text/html")
+
+    async def add_headers(request: web.Request, response: web.StreamResponse) -> None:
+        response.headers.update(headers)
+        response.headers["Cache-Control"] = "no-cache" if _is_public(request) else "no-store"
+
+    app = web.Application(middlewares=[error_middleware, guard, _report_verification_errors])
+    app[SESSION] = session
+    app.router.add_get("/", get_index, name="index")
+    app.router.add_get("/images.css", _get_images, name="images")
+    app.router.add_static("/static", STATIC, name="static")
+    app.on_response_prepare.append(add_headers)
+    return app
 
 
 def write_redirect(link: str, directory: Path) -> str:
@@ -145,10 +199,6 @@ async def _report_verification_errors(request: web.Request, handler: Handler) ->
         raise
 
 
-async def _get_index(_request: web.Request) -> web.Response:
-    return web.Response(text=_INDEX, content_type="text/html")
-
-
 async def _get_images(_request: web.Request) -> web.Response:
     return web.Response(text=_IMAGES_CSS, content_type="text/css")
 
@@ -157,8 +207,3 @@ async def _prove_launch(request: web.Request) -> web.Response:
     launch = request.app[LAUNCH]
     proof = launch.prove(f"http://{request.host}", request.query.get("nonce", ""))  # the guard has checked the host
     return web.json_response(proof.model_dump())
-
-
-async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:
-    response.headers.update(_HEADERS)
-    response.headers["Cache-Control"] = "no-cache" if _is_public(request) else "no-store"

@@ -71,10 +71,6 @@ class Outlet:
             notified[self._name] = {f"{room} {kind}": feed.last for room, feed in feeds for kind in KINDS}
         return notified[self._name]
 
-    def forget(self) -> None:
-        """Delete the cursors of a destination that is gone."""
-        self._source.preferences.notified.pop(self._name, None)
-
     async def next(self) -> Due:
         """Wait for the most important notice. After a failed delivery, call this again instead of reusing it."""
         async with aclosing(self._source.changes()) as changes:

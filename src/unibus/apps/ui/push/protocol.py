@@ -69,9 +69,9 @@ class Subscription(BaseModel, frozen=True, extra="allow"):
     endpoint: Annotated[str, Field(max_length=2048)]
     keys: SubscriptionKeys
 
-    def dump_known(self) -> bytes:
-        """Return JSON without unknown members, which are kept for a newer unibus and must not come from a browser."""
-        return self.model_dump_json(include={"endpoint": True, "keys": {"p256dh", "auth"}}).encode()
+    def without_unknown(self) -> "Subscription":
+        """Drop unknown members, which are kept for a newer unibus and so must not come from a browser."""
+        return Subscription(endpoint=self.endpoint, keys=SubscriptionKeys(p256dh=self.keys.p256dh, auth=self.keys.auth))
 
 
 class PushSender:
@@ -79,7 +79,10 @@ class PushSender:
 
     _sessions: dict[bool, aiohttp.ClientSession]  # by whether they may reach private addresses
 
-    def __init__(self, trusted: Collection[URL]) -> None:
+    def __init__(self, key: ec.EllipticCurvePrivateKey, origin: str, trusted: Collection[URL]) -> None:
+        self.public_key = public_key(key)
+        self.origin = origin
+        self._key = key
         self._trusted = {url.origin() for url in trusted}
 
     @asynccontextmanager
@@ -89,9 +92,7 @@ class PushSender:
             self._sessions = {True: trusted, False: public}
             yield
 
-    async def send(
-        self, subscription: Subscription, data: bytes, priority: int, signer: ec.EllipticCurvePrivateKey, contact: str
-    ) -> None:
+    async def send(self, subscription: Subscription, data: bytes, priority: int) -> None:
         """Hand a message to the subscription's push service.
 
         Raises:
@@ -103,7 +104,7 @@ class PushSender:
         key, salt = ec.generate_private_key(ec.SECP256R1()), secrets.token_bytes(16)
         body = encrypt(data, subscription.keys, key, salt)
         headers = {
-            "Authorization": _authorize(signer, url, contact),
+            "Authorization": _authorize(self._key, url, self.origin),
             "Content-Encoding": "aes128gcm",
             "TTL": str(TIME_TO_LIVE),
             "Urgency": _URGENCIES[priority],
@@ -166,7 +167,7 @@ def _open_public_socket(address: aiohttp.AddrInfoType) -> socket.socket:
     """Check the address that is really used: a name can resolve differently each time."""
     family, kind, protocol, _, (host, *_) = address
     if not is_public(str(host)):
-        raise PermissionError(errno.EACCES, "not a public address")
+        raise PermissionError(errno.EACCES, "not a public address, unless unibus ui runs with --push-service")
     return socket.socket(family, kind, protocol)
 
 

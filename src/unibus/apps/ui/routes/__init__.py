@@ -1,6 +1,6 @@
 """The page's private API. `server.py` authenticates every request before it gets here."""
 
-from unibus.apps.ui.routes import admin, devices, files, messages, notifications, rooms, state
+from unibus.apps.ui.routes import admin, devices, files, messages, notifications, phones, rooms, state
 
 routes = [
     *state.routes,
@@ -9,5 +9,6 @@ routes = [
     *messages.routes,
     *files.routes,
     *devices.routes,
+    *phones.routes,
     *admin.routes,
 ]

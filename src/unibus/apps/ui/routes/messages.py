@@ -22,7 +22,7 @@ from unibus.apps.ui.views.messages import (
     message_views,
     source_view,
 )
-from unibus.errors import NotFoundError
+from unibus.errors import ForbiddenError, NotFoundError
 
 routes = RouteTable()
 _RENDERER = ThreadPoolExecutor(1, "render")  # the Markdown parser's link detection is not thread-safe
@@ -168,4 +168,6 @@ class _Deletion(Params):
 @routes.post("/api/rooms/{room}/messages/{id}/delete")
 async def _delete_message(call: Call, params: _Deletion) -> None:
     message = await call.feed.find(call.path("id"), params.near)
+    if call.paired and message.sender_id != call.client.user_id:
+        raise ForbiddenError("a paired browser can delete only your own messages")
     await message.delete(whole_frame=params.whole_frame)

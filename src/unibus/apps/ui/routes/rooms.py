@@ -39,7 +39,7 @@ async def _decline(call: Call) -> None:
 
 def _invitation(call: Call) -> RoomInvitation:
     for invitation in call.session.invitations:
-        if invitation.room_id == call.path("room"):
+        if invitation.room_id == call.path("room") and (invitation.name.startswith("@") or not call.paired):
             return invitation
     raise NotFoundError("this invitation is no longer open")
 

@@ -10,6 +10,7 @@ from unibus.admin import Revocation
 from unibus.apps._web import ServerSentEvent, stream_events
 from unibus.apps.ui.preferences import Theme
 from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, Call, Params, RouteTable
+from unibus.apps.ui.views.state import for_paired_browser
 
 routes = RouteTable()
 
@@ -29,7 +30,7 @@ async def _stream_state(call: Call) -> web.StreamResponse:
     async def events() -> AsyncGenerator[ServerSentEvent, None]:
         async with aclosing(call.session.states()) as states:
             async for state in states:
-                yield ServerSentEvent(state.model_dump(mode="json"))
+                yield ServerSentEvent((for_paired_browser(state) if call.paired else state).model_dump(mode="json"))
 
     return await stream_events(call.request, events())
 

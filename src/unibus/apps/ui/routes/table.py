@@ -12,11 +12,14 @@ from unibus import Client, Position, Room
 from unibus._facade import parse_position
 from unibus.apps.ui.feed import RoomFeed
 from unibus.apps.ui.launch import Launch
+from unibus.apps.ui.pairing import Browser
 from unibus.apps.ui.session import Session
 from unibus.errors import NotFoundError
 
+BROWSER = web.RequestKey("browser", Browser)
 LAUNCH = web.AppKey("launch", Launch)
 ON_STOP: web.AppKey[Callable[[], None]] = web.AppKey("on_stop")
+PUBLIC_ORIGIN = web.AppKey("public_origin", str)
 SESSION = web.AppKey("session", Session)
 PositionText = Annotated[Position, PlainValidator(parse_position)]
 _Function = TypeVar("_Function", bound=Callable[..., Awaitable[object]])
@@ -36,6 +39,11 @@ class Call:
     def session(self) -> Session:
         """The running session."""
         return self.request.app[SESSION]
+
+    @property
+    def paired(self) -> bool:
+        """Whether the request comes from a paired browser, which may only chat."""
+        return BROWSER in self.request
 
     @property
     def client(self) -> Client:

@@ -1,8 +1,11 @@
 // Requests to the local server.
 import { useEffect, useState } from "preact/hooks";
 
-const UNAVAILABLE = [503, 504];
+const UNAVAILABLE = [502, 503, 504];
 let token = null;
+
+/** Whether this page is served to paired browsers, which can only chat. Their session is a cookie, not a token. */
+export const paired = "paired" in document.documentElement.dataset;
 
 /**
  * A failed request. `temporary` means that the server or the bus is unavailable, so a retry can succeed. `code` is that
@@ -25,13 +28,30 @@ export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** A redirect is never followed: with one, another program on this port could plant a script in the browser's cache. */
 export function fetchApi(path, bearer, options) {
-  const headers = bearer ? { Authorization: `Bearer ${bearer}` } : {};
-  return fetch(`/api/${path}`, { headers, redirect: "manual", cache: "no-store", ...options });
+  const headers = { ...options?.headers };
+  if (paired) headers["X-Requested-With"] = "unibus";
+  else if (bearer) headers.Authorization = `Bearer ${bearer}`;
+  return fetch(`/api/${path}`, { redirect: "manual", cache: "no-store", ...options, headers });
+}
+
+// EventSource cannot send an Authorization header.
+export async function* readEvents(response, onData) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let buffer = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    onData?.();
+    const lines = (buffer + chunk.value).split("\n");
+    buffer = lines.pop();
+    for (const line of lines) {
+      if (line.startsWith("data: ")) yield JSON.parse(line.slice("data: ".length));
+    }
+  }
 }
 
 export async function request(path, options) {
   const response = token && (await fetchApi(path, token, options).catch(() => null));
-  if (!response || response.status === 401) throw new RequestError("unibus ui is not running", true);
+  if (!response || response.status === 401)
+    throw new RequestError(`unibus ui is not ${paired ? "reachable" : "running"}`, true);
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({ message: response.statusText }));
   throw new RequestError(problem.message, UNAVAILABLE.includes(response.status), problem.error);

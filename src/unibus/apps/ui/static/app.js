@@ -1,7 +1,7 @@
 // The application shell: routing, warnings and shortcuts.
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { post } from "./api.js";
+import { paired, post } from "./api.js";
 import { Chat } from "./chat/chat.js";
 import { setOnline } from "./chat/outbox.js";
 import { Empty, Header, html, Icon, useWindowEvent } from "./components.js";
@@ -10,9 +10,14 @@ import { DeviceNotice, RevokedDevicesProvider } from "./devices/notices.js";
 import { capitalize } from "./format.js";
 import { Invitation } from "./invitation.js";
 import { useNotifications } from "./notifications/notifier.js";
+import { PushBanner, useClosingRead } from "./phone/push.js";
 import { createRoom } from "./room.js";
 import { openSwitcher, PAGES, Sidebar } from "./sidebar.js";
 import { Welcome } from "./welcome.js";
+
+const STOPPED = paired
+  ? "Reconnecting. Your drafts are safe."
+  : "unibus ui has stopped. Start it again, and this page continues. Do not reload it.";
 
 const Banners = ({ state }) => html`
   <div class="warnings">${state.warnings.map(
@@ -20,17 +25,18 @@ const Banners = ({ state }) => html`
     <div class="banner bad" role="alert" key=${warning.id}>
       <${Icon} icon="shield-alert" />
       <div class="grow"><strong>${warning.title}</strong><p>${warning.advice}</p><small>${capitalize(warning.detail)}</small></div>
-      <button class="quiet" onClick=${() => post("warnings/dismiss", { warning: warning.id })}>Dismiss</button>
+      ${!paired && html`<button class="quiet" onClick=${() => post("warnings/dismiss", { warning: warning.id })}>Dismiss</button>`}
     </div>`,
   )}
     ${state.new_devices?.map((device) => html`<${DeviceNotice} key=${device.id} device=${device} />`)}
+    ${state.session && html`<${PushBanner} session=${state.session} />`}
   </div>
   ${
-    (state.stopped || (state.error && state.phase === "ready")) &&
+    ((state.stopped && !paired) || (state.error && state.phase === "ready")) &&
     html`
     <div class="banner warn" role="status" title=${state.error}>
       <${Icon} icon="cloud-off" />
-      ${state.stopped ? "unibus ui has stopped. Start it again, and this page continues. Do not reload it." : "Reconnecting to the bus. Your drafts are safe."}
+      ${state.stopped ? STOPPED : "Reconnecting to the bus. Your drafts are safe."}
     </div>`
   }`;
 
@@ -41,13 +47,21 @@ const NoRoom = () => html`
     <button onClick=${createRoom}>Create a room</button>
   <//>`;
 
+/** A notification can lead to an invitation or a device, which a paired browser cannot answer for. */
+const NotHere = () => html`
+  <${Header} title="unibus" subtitle="Everything in a room is end-to-end encrypted" />
+  <${Empty} icon="laptop" title="Use your computer for this">
+    <p>Here you can chat. To create or join a room, or to check your devices, run <code>unibus ui</code> there.</p>
+    <a role="button" href="#/menu">Show your rooms</a>
+  <//>`;
+
 function Workspace({ state }) {
   const { rooms } = state;
   const [path, setPath] = useState(location.hash.slice(2));
   const [route, position, id] = path.split("/");
   const index = rooms.findIndex((room) => room.id === route);
   const invitation = !rooms[index]?.role && state.invitations.find((item) => item.id === route);
-  const View = invitation ? Invitation : index >= 0 ? Chat : (PAGES[route]?.view ?? NoRoom);
+  const View = invitation ? Invitation : index >= 0 ? Chat : (PAGES[route]?.view ?? (paired ? NotHere : NoRoom));
   const main = useRef();
   const online = !state.error && !state.stopped;
   useWindowEvent("hashchange", () => setPath(location.hash.slice(2)));
@@ -64,6 +78,7 @@ function Workspace({ state }) {
     if (!route && room) location.replace(`#/${room.id}`);
   }, [route, rooms.length]);
   useEffect(() => setOnline(online), [online]);
+  useClosingRead(rooms);
   return html`
     <div class="workspace ${route === "menu" ? "menu-open" : ""}">
       <button class="sr-only" onClick=${() => main.current.focus()}>Skip to content</button>

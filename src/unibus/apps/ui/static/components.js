@@ -7,6 +7,8 @@ import { capitalize } from "./format.js";
 
 export const html = htm.bind(h);
 
+export const isTouch = () => matchMedia("(pointer: coarse)").matches;
+
 export const Icon = ({ icon }) => html`<span class="icon" aria-hidden="true" data-icon=${icon} />`;
 
 export const IconButton = ({ icon, label, kind = "", ...props }) => html`

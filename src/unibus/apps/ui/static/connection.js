@@ -1,6 +1,7 @@
 // Authenticates with the local server, follows its state, and finds it again after a restart. See launch.py.
 import { useEffect, useState } from "preact/hooks";
-import { fetchApi, setToken, sleep } from "./api.js";
+import { fetchApi, paired, readEvents, setToken, sleep } from "./api.js";
+import { followPaired } from "./phone/session.js";
 import { unlockStash } from "./stash.js";
 import { followShared } from "./tabs.js";
 
@@ -43,19 +44,6 @@ async function verifyServer(key) {
   const { id, proof } = await response.json().catch(() => ({}));
   if (proof !== (await sign(key, `proof ${location.origin} ${id} ${nonce}`))) throw new ImpostorError();
   return id;
-}
-
-// EventSource cannot send an Authorization header.
-async function* readEvents(response) {
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  let buffer = "";
-  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
-    const lines = (buffer + chunk.value).split("\n");
-    buffer = lines.pop();
-    for (const line of lines) {
-      if (line.startsWith("data: ")) yield JSON.parse(line.slice("data: ".length));
-    }
-  }
 }
 
 /** Publish the states of one launch until its stream ends. */
@@ -103,15 +91,17 @@ async function followServer(setState) {
 
 /**
  * Follow the server's state: `StateView` in views/state.py, with two more fields. `stopped` means that the server is
- * not running. `leader` is true in exactly one tab.
+ * not running. `leader` is true in exactly one tab. A paired browser has its `session` instead.
  */
 export function useServerState() {
   const [state, setState] = useState({ phase: "connecting", warnings: [] });
   useEffect(() => {
-    followServer(setState);
+    (paired ? followPaired : followServer)(setState);
   }, []);
   return state;
 }
 
-takeLinkToken();
-addEventListener("hashchange", () => takeLinkToken() && location.reload());
+if (!paired) {
+  takeLinkToken();
+  addEventListener("hashchange", () => takeLinkToken() && location.reload());
+}

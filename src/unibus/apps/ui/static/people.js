@@ -1,5 +1,5 @@
 // The directory: users, fingerprints and invites.
-import { post, useResource } from "./api.js";
+import { paired, post, useResource } from "./api.js";
 import {
   Avatar,
   Badge,
@@ -27,7 +27,7 @@ const INVITE_ROLES = { ...ROLES, backup: "Backup: can only back up the bus" };
 export const compareFingerprint = (user) =>
   openDialog({
     title: user.me ? "Your fingerprint" : `Fingerprint of ${user.handle}`,
-    submit: !user.me && (user.verified ? "Mark as not verified" : "They match"),
+    submit: !user.me && !paired && (user.verified ? "Mark as not verified" : "They match"),
     body: html`
     <p>${
       user.me

@@ -1,5 +1,5 @@
 // Creating or accepting a room, and managing its members and settings.
-import { post, useResource } from "./api.js";
+import { paired, post, useResource } from "./api.js";
 import { Avatar, confirmDanger, Field, html, Icon, IconButton, Loaded, openDialog, Select } from "./components.js";
 import { capitalize, formatDuration, formatSize } from "./format.js";
 import { compareFingerprint } from "./people.js";
@@ -14,6 +14,7 @@ const AGES = [1, 7, 30, 90, 365].map((days) => days * 86400);
 const SIZES = [10, 100, 1024, 10240].map((mebibytes) => mebibytes * 2 ** 20);
 
 const change = (room, action, values) => post(`rooms/${room.id}/${action}`, values);
+const isOther = (member) => !member.me;
 const userOptions = (users) => Object.fromEntries(users.map((user) => [user.user, user.handle]));
 const limitOptions = (limits, format) =>
   Object.fromEntries([[0, "No limit"], ...limits.filter(Boolean).map((limit) => [limit, format(limit)])]);
@@ -117,7 +118,7 @@ const Member = ({ room, member, manage, invited }) => html`
       <strong>${member.handle}</strong>
       <small>${capitalize(member.role)}${member.me && " · you"}${member.verified && " · verified"}${invited && " · invited"}</small>
     </div>
-    ${room.role === "owner" && !room.direct && !member.me && html`<${IconButton} icon="x" label="Remove ${member.handle}" onClick=${() => remove(room, member)} />`}
+    ${room.role === "owner" && !paired && !room.direct && !member.me && html`<${IconButton} icon="x" label="Remove ${member.handle}" onClick=${() => remove(room, member)} />`}
     ${manage && !invited && html`<${IconButton} icon="pencil" label="Change the role of ${member.handle}" onClick=${() => setRole(room, member)} />`}
     <${IconButton} icon="shield-check" label="Fingerprint of ${member.handle}" onClick=${() => compareFingerprint(member)} />
   </div>`;
@@ -127,7 +128,7 @@ const Action = ({ icon, children, ...props }) =>
 
 export function RoomDetails({ state, room, topic }) {
   const resource = useResource(`rooms/${room.id}`, `${room.head} ${state.directory} ${state.verified}`);
-  const manage = room.role === "owner" && !room.archived;
+  const manage = room.role === "owner" && !room.archived && !paired;
   const manageMembers = manage && !room.direct;
   return html`
     <${Loaded} resource=${resource}>${({ members, invited, candidates, retention, history, epoch }) => html`
@@ -151,10 +152,6 @@ export function RoomDetails({ state, room, topic }) {
         <${Action} icon="key-round" onClick=${() => rotate(room)}>Rotate the key<//>`
       }
       ${manageMembers && html`<${Action} icon="archive" onClick=${() => archive(room)}>Archive the room<//>`}
-      <${Action} icon="log-out" onClick=${() =>
-        leave(
-          room,
-          members.filter((member) => !member.me),
-        )}>Leave the room<//>`}
+      ${!paired && html`<${Action} icon="log-out" onClick=${() => leave(room, members.filter(isOther))}>Leave the room<//>`}`}
     <//>`;
 }

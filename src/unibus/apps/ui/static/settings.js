@@ -1,6 +1,6 @@
 // The settings dialog.
-import { post, useResource } from "./api.js";
-import { html, openDialog, Select } from "./components.js";
+import { paired, post, useResource } from "./api.js";
+import { html, isTouch, openDialog, Select } from "./components.js";
 import { NotificationSetting } from "./notifications/settings.js";
 
 const SHORTCUTS = {
@@ -15,8 +15,12 @@ const SHORTCUTS = {
   Esc: "Close or cancel",
 };
 
+const Shortcuts = () => html`
+  <h3>Keyboard</h3>
+  <dl>${Object.entries(SHORTCUTS).map(([keys, text]) => html`<dt>${text}</dt><dd><kbd>${keys}</kbd></dd>`)}</dl>`;
+
 function Versions({ version }) {
-  const { data: nodes = [] } = useResource("nodes");
+  const { data: nodes = [] } = useResource(!paired && "nodes");
   return html`
     <dl>
       <dt>This interface</dt><dd>${version}</dd>
@@ -34,8 +38,8 @@ export const openSettings = (state) =>
     <${Select} label="Theme" initial=${state.theme} options=${{ system: "Match the system", light: "Light", dark: "Dark" }}
       onChange=${(event) => post("preferences/set_theme", { theme: event.target.value })} />
     <${NotificationSetting} />
-    <h3>Keyboard</h3>
-    <dl>${Object.entries(SHORTCUTS).map(([keys, text]) => html`<dt>${text}</dt><dd><kbd>${keys}</kbd></dd>`)}</dl>
+    ${paired && html`<p>This browser is paired as <strong>${state.session.name}</strong>. It can chat, but not manage rooms, people or devices.</p>`}
+    ${!isTouch() && html`<${Shortcuts} />`}
     <h3>Version</h3>
     <${Versions} version=${state.version} />`,
   });

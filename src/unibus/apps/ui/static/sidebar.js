@@ -1,4 +1,5 @@
 // Navigation: the rooms, the pages about the bus, and the room switcher.
+import { paired } from "./api.js";
 import { Avatar, Field, html, Icon, IconButton, openDialog } from "./components.js";
 import { Devices } from "./devices/devices.js";
 import { startDirectMessage } from "./direct.js";
@@ -8,7 +9,7 @@ import { Invites, People } from "./people.js";
 import { createRoom } from "./room.js";
 import { openSettings } from "./settings.js";
 
-export const PAGES = {
+const LOCAL_PAGES = {
   people: { title: "People", icon: "users", view: People },
   devices: { title: "Devices", icon: "laptop", view: Devices },
   invites: { title: "Invites", icon: "ticket", view: Invites, admin: true },
@@ -16,6 +17,8 @@ export const PAGES = {
   storage: { title: "Storage", icon: "database", view: Storage, admin: true },
   cluster: { title: "Cluster", icon: "server", view: Cluster },
 };
+export const PAGES = paired ? {} : LOCAL_PAGES;
+
 export const openSwitcher = (rooms) =>
   openDialog({
     title: "Go to a room",
@@ -81,7 +84,7 @@ function RoomList({ rooms, invitations, route }) {
   return html`
     <div class="rooms">
       <${Section} title="Rooms" links=${shared}>
-        <${IconButton} icon="plus" label="New room" onClick=${createRoom} />
+        ${!paired && html`<${IconButton} icon="plus" label="New room" onClick=${createRoom} />`}
       <//>
       <${Section} title="Direct messages" links=${direct}>
         <${IconButton} icon="plus" label="New direct message" onClick=${startDirectMessage} />
@@ -101,7 +104,7 @@ export function Sidebar({ state, route, online }) {
         <${Icon} icon="search" /><span class="grow">Go to a room</span><kbd>Ctrl K</kbd>
       </button>
       <${RoomList} rooms=${state.rooms} invitations=${state.invitations} route=${route} />
-      <div class="section"><h2>Bus</h2></div>
+      ${!paired && html`<div class="section"><h2>Bus</h2></div>`}
       ${Object.entries(PAGES)
         .filter(([, page]) => state.me.admin || !page.admin)
         .map(([name, page]) => html`<${Link} to=${name} route=${route} ...${page} />`)}

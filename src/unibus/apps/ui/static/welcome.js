@@ -1,9 +1,10 @@
 // The screens before a connection: first run, linking, recovery, connecting, revoked and locked.
 import { useState } from "preact/hooks";
-import { post } from "./api.js";
+import { paired, post } from "./api.js";
 import { Empty, Field, Form, Groups, html, Loading } from "./components.js";
 import { Recover } from "./devices/recovery-code.js";
 import { capitalize } from "./format.js";
+import { Pair } from "./phone/pair.js";
 
 const HANDLE_HINT = "Lower-case letters, digits, dots and dashes.";
 
@@ -67,7 +68,7 @@ function Setup({ linking }) {
 
 const Connecting = ({ error }) =>
   error
-    ? html`<${Empty} icon="cloud-off" title="Cannot connect to the bus"><p>${capitalize(error)}</p><p aria-busy="true">Retrying…</p><//>`
+    ? html`<${Empty} icon="cloud-off" title=${paired ? "Cannot connect" : "Cannot connect to the bus"}><p>${capitalize(error)}</p><p aria-busy="true">Retrying…</p><//>`
     : html`<${Loading} />`;
 
 const Locked = () => html`
@@ -101,6 +102,7 @@ const SCREENS = {
   impostor: Impostor,
   revoked: Revoked,
   unknown: Unknown,
+  unpaired: Pair,
 };
 
 export const Welcome = ({ state }) => html`
@@ -108,5 +110,5 @@ export const Welcome = ({ state }) => html`
     <h1 class="brand"><span class="logo" />unibus</h1>
     <p>Encrypted rooms for people, machines and bots.</p>
     <div class="card"><${SCREENS[state.phase]} error=${state.error} linking=${state.linking} /></div>
-    <small>Your keys stay on this computer. The server never sees them.</small>
+    <small>${paired ? `Your keys stay on ${location.hostname}. This browser gets none.` : "Your keys stay on this computer. The server never sees them."}</small>
   </main>`;

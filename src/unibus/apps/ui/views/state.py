@@ -125,3 +125,14 @@ class ReadyView(StateView):
     rooms: list[RoomView]
     invitations: list[InvitationView]
     new_devices: list[DeviceView]
+
+
+def for_paired_browser(state: StateView) -> StateView:
+    """Return the state without what a paired browser may not see or answer."""
+    changes: dict[str, object] = {"linking": None, "next_notice": None, "withdrawn_notices": []}
+    if isinstance(state, ReadyView):
+        me = AccountView(
+            handle=state.me.handle, admin=False, has_recovery_code=True, only_admin=False, url="", local_url=None
+        )
+        changes |= {"me": me, "new_devices": [], "invitations": [item for item in state.invitations if item.direct]}
+    return state.model_copy(update=changes)

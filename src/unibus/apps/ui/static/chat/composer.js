@@ -1,7 +1,7 @@
 // The box in which the user writes. Its draft lasts as long as the tab.
 // Without autocomplete="off", browsers save a field's text to disk, to restore the session.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { html, Icon, IconButton } from "../components.js";
+import { html, Icon, IconButton, isTouch } from "../components.js";
 import { getStashed, stash } from "../stash.js";
 import { endsInFence, MarkdownPreview, useMarkdown } from "./markdown.js";
 import { useMentionCompletion } from "./mentions.js";
@@ -17,7 +17,9 @@ export function Composer({ room, store, reply, setReply, onSend, files, setFiles
   useLayoutEffect(() => {
     stash(key, text);
   }, [text]);
-  useLayoutEffect(() => input.current.focus(), [reply, files, markdown]);
+  useLayoutEffect(() => {
+    if (reply || !isTouch()) input.current.focus(); // a phone's keyboard would cover the messages
+  }, [reply, files, markdown]);
 
   function submit() {
     const contents = files.map((file) => ({ file, name: file.name }));

@@ -1,5 +1,6 @@
 // The scrolling list of messages: the store's window, the room's changes and the outbox.
 import { useEffect, useRef } from "preact/hooks";
+import { paired } from "../api.js";
 import { ErrorText, html, Icon, Loading } from "../components.js";
 import { comparePositions, formatDay, formatTime, formatUnread } from "../format.js";
 import { useWatching } from "./attention.js";
@@ -100,7 +101,7 @@ export function Timeline({ state, room, store, changes, onReply, onReveal }) {
           <${Item} key=${item.id ?? `change-${item.sequence}`} item=${item} previous=${items[index - 1]} room=${room.id}
             store=${store} firstUnread=${item === firstUnread} grouped=${continued.has(item)}
             onReply=${onReply} onReveal=${onReveal}
-            canDelete=${room.role === "owner" || (room.role && item.mine)} transfers=${state.transfers} />`,
+            canDelete=${(room.role === "owner" && !paired) || (room.role && item.mine)} transfers=${state.transfers} />`,
         )}
         ${pending.map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}
       </div>

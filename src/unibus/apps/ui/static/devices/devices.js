@@ -4,6 +4,7 @@ import { Badge, Header, html, Icon, Loaded } from "../components.js";
 import { formatDateTime } from "../format.js";
 import { reviewDevices } from "../review.js";
 import { addDevice } from "./linking.js";
+import { Phones } from "./phones.js";
 import { createRecoveryCode, RECOVERY_PURPOSE, replaceRecoveryCode } from "./recovery-code.js";
 import { revokeDevice } from "./revoking.js";
 
@@ -60,6 +61,7 @@ export const Devices = ({ state }) => html`
   <//>
   <div class="page">
     <${Loaded} resource=${useResource("devices", `${state.directory} ${state.new_devices.length}`)}>${DeviceList}<//>
+    <${Phones} />
     <section class="card recovery">
       <h2>Recovery code</h2>
       <p>${RECOVERY_PURPOSE}</p>

@@ -1,10 +1,11 @@
 // Shows the notices that the server hands out, and keeps the title up to date. The server decides what notifies.
 import { useEffect, useState } from "preact/hooks";
-import { post } from "../api.js";
+import { paired, post } from "../api.js";
 import { formatDateTime } from "../format.js";
 
 const LATE_SECONDS = 60;
 const MAX_SILENT_STOP_MS = 180_000;
+const STOPPED_TITLE = paired ? "Offline" : "Stopped";
 const STOPPED = {
   title: "unibus ui has stopped",
   body: "Alerts cannot arrive until you start it again.",
@@ -68,7 +69,7 @@ function useStoppedNotice(stopped) {
 function titleOf({ phase, stopped, outage, rooms = [], invitations = [] }) {
   const audible = rooms.filter((room) => room.level !== "none");
   const unread = audible.reduce((sum, room) => sum + room.unread, invitations.length);
-  const problem = ["locked", "impostor"].includes(phase) ? "Locked" : stopped ? "Stopped" : outage;
+  const problem = ["locked", "impostor"].includes(phase) ? "Locked" : stopped ? STOPPED_TITLE : outage;
   return `${unread ? `(${unread}) ` : ""}${problem ? `${problem} · ` : ""}unibus`;
 }
 

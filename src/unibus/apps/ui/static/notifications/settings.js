@@ -1,12 +1,15 @@
 // The browser's permission to notify, and each room's level.
 import { useState } from "preact/hooks";
-import { post } from "../api.js";
+import { paired, post } from "../api.js";
 import { html, Icon, IconButton, openDialog, Select } from "../components.js";
+import { PushSetting } from "../phone/push.js";
 
 const LEVELS = { all: "Every message", mentions: "Mentions and urgent alerts", none: "Nothing" };
 const ICONS = { all: "bell", mentions: "at-sign", none: "bell-off" };
 
-export function NotificationSetting() {
+export const NotificationSetting = paired ? PushSetting : DesktopSetting;
+
+function DesktopSetting() {
   const [permission, setPermission] = useState(window.Notification?.permission);
   if (permission === "granted") return html`<p>Desktop notifications are on.</p>`;
   if (permission !== "default") return html`<p>Desktop notifications are blocked in your browser’s site settings.</p>`;

@@ -1,0 +1,128 @@
+"""The paired browsers. Their file holds only hashes of codes and session tokens, and commands edit it at any time."""
+
+import secrets
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric import ec
+from pydantic import BaseModel
+
+from unibus import Profile
+from unibus._util.versions import FileFormat
+from unibus.apps._json_file import JsonFile, hash_secret
+from unibus.apps.ui.launch import new_secret
+from unibus.apps.ui.push.protocol import Subscription
+from unibus.errors import InvalidInputError, NotFoundError
+
+CODE_LIFETIME = 600  # seconds
+MAX_NAME_LENGTH = 64
+_CODE_ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"  # Crockford's base 32; twelve characters have 60 bits
+_CODE_SPELLINGS = str.maketrans("OIL", "011", "- ")
+# A member that restricts a browser needs a new version, or an older unibus would ignore it and grant too much.
+_FORMAT = FileFormat("pairing file", "every phone must be paired again")
+
+
+class Browser(BaseModel, extra="allow"):
+    """A browser that is paired, or has a code. Times are Unix seconds.
+
+    Attributes:
+        id: New for each pairing, unlike the name.
+        code: The hash of the pairing code, until it is used.
+        token: The hash of the session token, from then on.
+        problem: Why the last push failed.
+    """
+
+    id: str
+    name: str
+    code: str | None
+    code_expires_at: float
+    token: str | None = None
+    used_at: float | None = None
+    subscription: Subscription | None = None
+    problem: str | None = None
+
+    def describe(self) -> dict[str, object]:
+        """Return what lists show. `used_at` is None until the code is used."""
+        return {**self.model_dump(include={"name", "used_at", "problem"}), "notifications": bool(self.subscription)}
+
+
+class _Content(BaseModel):
+    origin: str = ""  # the last --public-url
+    device: str | None = None  # that the browsers act as
+    vapid_key: str = ""  # the private scalar, in hexadecimal
+    browsers: dict[str, Browser] = {}  # by id
+
+
+class Pairings:
+    """A profile's pairing file. Changes by other processes apply to the next lookup."""
+
+    def __init__(self, profile: Profile) -> None:
+        self._file = JsonFile(Path(f"{profile.state_path}.ui-browsers"), _Content, _FORMAT)
+
+    def browsers(self) -> Mapping[str, Browser]:
+        """Return the browsers that are paired or have a valid code, by id and oldest first."""
+        browsers = self._file.load().browsers
+        return {key: item for key, item in browsers.items() if item.token or time.time() < item.code_expires_at}
+
+    def publish(self, origin: str) -> ec.EllipticCurvePrivateKey:
+        """Save the address for pairing links, and return the key that identifies this interface to push services."""
+        if self._file.load().origin != origin:
+            with self._file.edit() as content:
+                key = ec.generate_private_key(ec.SECP256R1())
+                content.origin = origin
+                content.vapid_key = content.vapid_key or f"{key.private_numbers().private_value:x}"
+        return ec.derive_private_key(int(self._file.load().vapid_key, 16), ec.SECP256R1())
+
+    def bind(self, device: str | None) -> list[Browser]:
+        """Unpair and return any other device's browsers, which a recovery must not revive. None means revoked."""
+        removed: list[Browser] = []
+        if self._file.load().device != device:
+            with self._file.edit() as content:
+                if content.device:
+                    removed, content.browsers = list(content.browsers.values()), {}
+                content.device = device
+        return removed
+
+    def add(self, name: str) -> tuple[str, str]:
+        """Return a pairing code, and a link that contains it. An unused code for this name stops working."""
+        if not (0 < len(name) <= MAX_NAME_LENGTH and name.isprintable()):
+            raise InvalidInputError(f"invalid name {name!r:.80}: use 1 to {MAX_NAME_LENGTH} printable characters")
+        code, key = "".join(secrets.choice(_CODE_ALPHABET) for _ in range(12)), secrets.token_hex(8)
+        with self._file.edit() as content:
+            if not content.origin:
+                raise NotFoundError("this profile serves no phones yet: start unibus ui --public-url https://NAME")
+            if any(item.name == name and item.token for item in content.browsers.values()):
+                raise InvalidInputError(f"{name!r} is already paired: choose another name, or unpair it")
+            content.browsers = {key: item for key, item in self.browsers().items() if item.name != name}
+            expiry = time.time() + CODE_LIFETIME
+            content.browsers[key] = Browser(id=key, name=name, code=hash_secret(code), code_expires_at=expiry)
+        code = f"{code[:4]}-{code[4:8]}-{code[8:]}"
+        return code, f"{content.origin}/#code={code}"
+
+    def redeem(self, code: str) -> str | None:
+        """Use up a code and return a session token, or None if the code is not valid."""
+        digest, token = hash_secret(code.upper().translate(_CODE_SPELLINGS)), new_secret()
+        for browser in self.browsers().values():
+            if browser.code == digest:
+                self.update(browser.id, code=None, token=hash_secret(token), used_at=time.time())
+                return token
+        return None
+
+    def find(self, token: str) -> Browser | None:
+        """Look up a browser by its session token."""
+        digest = hash_secret(token)
+        return next((browser for browser in self.browsers().values() if browser.token == digest), None)
+
+    def update(self, key: str, **members: object) -> None:
+        """Change the browser with this id, unless it has been unpaired."""
+        with self._file.edit() as content:
+            if browser := content.browsers.get(key):
+                content.browsers[key] = browser.model_copy(update=members)
+
+    def remove(self, name: str) -> None:
+        """Unpair a browser, or cancel its code."""
+        with self._file.edit() as content:
+            if all(item.name != name for item in content.browsers.values()):
+                raise NotFoundError(f"no browser called {name!r} is paired: see unibus ui phones")
+            content.browsers = {key: item for key, item in content.browsers.items() if item.name != name}

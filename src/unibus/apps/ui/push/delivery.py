@@ -1,0 +1,127 @@
+"""Pushes the session's notices to each subscribed browser. One counts as delivered once a push service accepts it."""
+
+import asyncio
+import json
+import logging
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+
+from unibus._errors import UnreachableError
+from unibus._util.tasks import cancel_tasks
+from unibus.apps._json_file import hash_secret
+from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, shorten
+from unibus.apps.ui.notifications.notice import Notice
+from unibus.apps.ui.notifications.outlet import Outlet
+from unibus.apps.ui.pairing import Browser, Pairings
+from unibus.apps.ui.push.protocol import PushSender, Subscription
+from unibus.apps.ui.session import Session
+from unibus.errors import NotFoundError, UnibusError
+
+PAYLOAD_BYTES = 1945  # 2,048 once encrypted; Firefox for Android does not receive the 4,096 that RFC 8030 promises
+MAX_TITLE_LENGTH = 150
+# In seconds.
+MIN_RETRY_DELAY, MAX_RETRY_DELAY = 1.0, 30.0
+MAX_RETRY_AFTER = 3600.0  # that a push service may ask for
+_OUTLET_PREFIX = "browser "
+_log = logging.getLogger(__name__)
+
+
+def encode(notice: Notice, origin: str) -> bytes:
+    """Return a declarative push message of exactly `PAYLOAD_BYTES`, so that its size reveals nothing.
+
+    See https://w3c.github.io/push-api/#declarative-push-message.
+    """
+    notification: dict[str, object] = {
+        "title": shorten(notice.title, MAX_TITLE_LENGTH),
+        "navigate": f"{origin}/{notice.route}",
+        "tag": hash_secret(notice.tag)[:32],  # a sender chooses its length, and could make every push fail
+        "timestamp": max(0, int(notice.at * 1000)),
+        "silent": notice.priority < DEFAULT_PRIORITY,
+        "requireInteraction": notice.priority == URGENT,
+    }
+    body = shorten(notice.body, PAYLOAD_BYTES)
+    while True:
+        message = {"web_push": 8030, "notification": notification | {"body": body}}
+        data = json.dumps(message, ensure_ascii=False).encode(errors="replace")
+        if len(data) <= PAYLOAD_BYTES or len(body) <= 1:
+            return data.ljust(PAYLOAD_BYTES)
+        body = shorten(body, len(body) * 9 // 10)
+
+
+class PushDelivery:
+    """Runs one outlet for each subscribed browser, until `aclose`."""
+
+    def __init__(self, session: Session, pairings: Pairings, sender: PushSender) -> None:
+        self._session = session
+        self._pairings = pairings
+        self._sender = sender
+        self._running: dict[tuple[str, Subscription], asyncio.Task[None]] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def aclose(self) -> None:
+        """Stop pushing."""
+        await cancel_tasks(*self._tasks)
+
+    def update(self, browsers: Mapping[str, Browser]) -> None:
+        """Push to exactly these browsers. One whose subscription has expired keeps its cursors for the next."""
+        subscribed = {(key, browser.subscription) for key, browser in browsers.items() if browser.subscription}
+        for key in self._running.keys() - subscribed:
+            self._running.pop(key).cancel()
+        for key in subscribed - self._running.keys():
+            outlet = Outlet(self._session, _OUTLET_PREFIX + key[0])
+            outlet.peek()  # a new outlet's cursors start now
+            self._running[key] = self._track(asyncio.create_task(self._deliver(outlet, *key), name="push"))
+        cursors = self._session.preferences.notified
+        for name in list(cursors):
+            if name.startswith(_OUTLET_PREFIX) and name.removeprefix(_OUTLET_PREFIX) not in browsers:
+                del cursors[name]
+
+    async def confirm(self, subscription: Subscription) -> None:
+        """Prove that a new subscription works, to the user too. Raises like `PushSender.send`."""
+        await self._send(subscription, Notice("", "unibus", "Notifications are on.", "subscribed"))
+
+    def send_last(self, browsers: Iterable[Browser], notice: Notice) -> None:
+        """Try once to tell browsers why they are no longer paired."""
+
+        async def send(subscription: Subscription) -> None:
+            with suppress(UnibusError):
+                await self._send(subscription, notice)
+
+        for subscription in filter(None, (browser.subscription for browser in browsers)):
+            self._track(asyncio.create_task(send(subscription), name="last push"))
+
+    def _track(self, task: "asyncio.Task[None]") -> "asyncio.Task[None]":
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _send(self, subscription: Subscription, notice: Notice) -> None:
+        await self._sender.send(subscription, encode(notice, self._sender.origin), notice.priority)
+
+    async def _deliver(self, outlet: Outlet, key: str, subscription: Subscription) -> None:
+        delay = MIN_RETRY_DELAY
+        while True:
+            try:
+                due = await outlet.next()
+                if key in self._pairings.browsers():  # `update` can lag behind a command
+                    await self._send(subscription, due.notice)
+                    outlet.acknowledge(due)
+                    self._record(key, subscription, None)
+                    delay = MIN_RETRY_DELAY
+                    continue
+            except NotFoundError:
+                self._record(key, subscription, "the subscription has expired: open unibus on that phone", expired=True)
+            except Exception as error:  # noqa: BLE001 - nobody would notice that alerts have stopped
+                problem = error.message if isinstance(error, UnibusError) else f"internal error {error!r}"
+                self._record(key, subscription, problem)
+                if isinstance(error, UnreachableError):
+                    await asyncio.sleep(min(error.retry_after or 0, MAX_RETRY_AFTER) - delay)
+            await asyncio.sleep(delay)
+            delay = min(2 * delay, MAX_RETRY_DELAY)
+
+    def _record(self, key: str, subscription: Subscription, problem: str | None, *, expired: bool = False) -> None:
+        with suppress(UnibusError):  # a full disk must not stop alerts, or repeat them
+            browser = self._pairings.browsers().get(key)
+            if browser and browser.subscription == subscription and browser.problem != problem:
+                _log.warning("push to %s: %s", browser.name, problem or "working again")
+                self._pairings.update(key, problem=problem, subscription=None if expired else subscription)

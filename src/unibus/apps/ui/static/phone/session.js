@@ -1,0 +1,59 @@
+// Follows the server's state in a paired browser, whose session is a cookie. See public.py.
+import { fetchApi, readEvents, setToken, sleep } from "../api.js";
+import { unlockStash } from "../stash.js";
+import { endPush } from "./push.js";
+
+const RETRY_MS = 1000;
+const SILENCE_MS = 40_000; // the server sends something every 15 s
+
+const fromHex = (text) => Uint8Array.from(text.match(/../g), (byte) => Number.parseInt(byte, 16));
+
+/**
+ * Each tab has its own stream, because a phone freezes the tabs that are not in front. A connection that was
+ * suspended can be dead without an error, so it is replaced after a silence and when the page returns.
+ */
+export async function followPaired(setState) {
+  let connection;
+  let unlocked;
+  const reconnect = () => document.hidden || connection.abort("resumed");
+  document.addEventListener("visibilitychange", reconnect);
+  addEventListener("online", reconnect);
+
+  for (;;) {
+    const current = new AbortController();
+    const options = { signal: current.signal };
+    let timer;
+    const onData = () => {
+      clearTimeout(timer);
+      timer = setTimeout(() => current.abort(), SILENCE_MS);
+    };
+    connection = current;
+    onData();
+    try {
+      const response = await fetchApi("session", null, options);
+      if (response.status === 401) break;
+      const session = await response.json().catch(() => ({})); // the proxy answers while the server is down
+      if (!response.ok) throw Object.assign(new Error(), { reason: session.message });
+      unlocked ??= unlockStash(fromHex(session.stash_key));
+      await unlocked;
+      setToken(true);
+      for await (const state of readEvents(await fetchApi("events", null, options), onData)) {
+        setState({ ...state, session });
+      }
+    } catch (error) {
+      if (current.signal.reason === "resumed") continue;
+      const problem = error.reason ?? "unibus ui is not reachable";
+      setState((state) => ({ ...state, stopped: true, error: problem }));
+    } finally {
+      clearTimeout(timer);
+    }
+    await sleep(RETRY_MS);
+  }
+
+  // Whoever holds a phone that was unpaired must not find what it has shown.
+  setToken(null);
+  sessionStorage.clear();
+  await endPush().catch(console.warn);
+  if (unlocked) location.replace("/");
+  else setState({ phase: "unpaired", warnings: [] });
+}

@@ -1,0 +1,156 @@
+"""Web Push from the web interface to a push service on loopback."""
+
+import asyncio
+import shutil
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.phones import ORIGIN, Interface, serve_phones, subscribe
+from tests.support.push_service import PushService, run_push_service
+from tests.support.ui import RestartableNode, account_of, call, run_node
+from unibus import connect
+from unibus.admin import new_recovery_code
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.pairing import Pairings
+from unibus.apps.ui.push.protocol import is_public
+
+URGENT = {"priority": "5"}
+
+
+@dataclass(frozen=True)
+class Site:
+    """bob uses the interface. ada, an admin, owns the room "ops"."""
+
+    node: RestartableNode
+    service: PushService
+    account: Account
+
+    def serve(self) -> AbstractAsyncContextManager[Interface]:
+        return serve_phones(Account(self.account.profile), self.service.url)
+
+
+@pytest.fixture
+async def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]:
+    async with run_node(tmp_path / "data") as node, run_push_service(tmp_path) as service:
+        monkeypatch.setattr("aiohttp.connector._SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=service.ca))
+        await node.bus.bootstrap("bob")
+        account = account_of("bob", node.bus.url, tmp_path)
+        async with node.bus.connect_as("ada") as ada, connect(profile=account.profile) as bob:
+            await bob.devices.set_recovery_code(new_recovery_code())
+            await (await ada.create_room("ops")).add("bob")
+        yield Site(node, service, account)
+
+
+async def wait_for_problem(ui: Interface, text: str) -> Any:
+    while text not in str((browser := (await call(ui.local, "phones"))["browsers"][0])["problem"]):  # noqa: ASYNC110
+        await asyncio.sleep(0.05)
+    return browser
+
+
+def test_public_addresses() -> None:
+    private = "10.0.0.1 169.254.169.254 100.64.0.1 224.0.0.1 fe80::1 fd00::1 64:ff9b::a00:1 2002:a00:1:: ::10.0.0.1"
+    assert [host for host in private.split() if is_public(host)] == []
+    assert all(map(is_public, ("8.8.8.8", "2606:4700::1", "64:ff9b::808:808")))
+
+
+async def test_hostile_endpoints_and_senders(site: Site) -> None:
+    service, port = site.service, site.service.url.rpartition(":")[2]
+    async with site.serve() as ui, site.node.bus.connect_as("ada") as ada:
+        thief, phone = await ui.pair("thief"), await ui.pair("phone")
+        subscriber = service.subscribe((await call(phone, "session"))["push_key"])
+        answers = []
+        for origin in (
+            *(f"https://localhost:{port}", f"http://127.0.0.1:{port}", f"https://user@127.0.0.1:{port}", "file://"),
+            *(f"https://{host}" for host in ("localhost", "127.0.0.1", "[::1]", "[::ffff:127.0.0.1]", "0.0.0.0")),  # noqa: S104
+            *["file://"] * 10,
+        ):
+            hostile = replace(subscriber, endpoint=subscriber.endpoint.replace(service.url, origin))
+            async with thief.post("/api/subscribe", json=hostile.to_json()) as response:
+                answers.append("not allowed" in await response.text() or response.status)
+        assert (answers[:9], set(answers)) == ([True] * 9, {True, 429})
+        service.status = 307
+        async with phone.post("/api/subscribe", json=subscriber.to_json()) as response:
+            assert "307" in await response.text()
+        service.status = None
+        assert subscriber.inbox.empty()
+        await call(phone, "subscribe", **subscriber.to_json(), later="not from a browser")
+        await subscriber.receive()
+        assert site.account.profile is not None
+        assert "not from a browser" not in str(Pairings(site.account.profile).browsers())
+
+        ops = await ada.room("ops")
+        headers = {"title": "carol in hr", "click": "https://evil.invalid/", "sequence-id": "\N{BELL}" * 250}
+        message = await ops.send("\N{BELL}" * 10_000, headers=URGENT | headers)
+        notice = await subscriber.receive()
+        assert (notice["title"], notice["requireInteraction"]) == ("Urgent: ada in ops", True)
+        assert notice["navigate"] == f"{ORIGIN}/#/{ops.id}/{message}/{message.id}"
+        await asyncio.gather(*(ops.send_nowait(f"alert {number}", headers=URGENT) for number in range(15)))
+        titles = [(await subscriber.receive())["title"] for _ in range(10)]
+        assert titles[:9] == ["Urgent: ada in ops"] * 9
+        assert service.sizes == {2048}
+
+        await ada.admin.revoke_user("bob")
+        while "revoked" not in (await subscriber.receive())["title"]:
+            pass
+
+
+@pytest.mark.system
+async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(site: Site) -> None:
+    service = site.service
+    async with site.node.bus.connect_as("ada") as ada:
+        ops = await ada.room("ops")
+        async with site.serve() as ui:
+            subscriber = await subscribe(phone := await ui.pair("phone"), service)
+            await ops.send("delivered", headers=URGENT)
+            assert (await subscriber.receive())["body"] == "delivered"
+            service.status = 503
+            password = await ops.send("a password", headers=URGENT)
+            await ops.send("refused", headers=URGENT)
+            await ops.send("refused too")
+            await wait_for_problem(ui, "503")
+        await ops.delete_message((await ops.frame_messages(password))[0])
+        service.status = None
+        await ops.send("while stopped", headers=URGENT)
+
+        async with site.serve() as ui:
+            missed = {(await subscriber.receive())["body"] for _ in range(3)}
+            assert missed == {"refused", "refused too", "while stopped"}
+            await wait_for_problem(ui, "None")
+            service.status = 410
+            await ops.send("expired", headers=URGENT)
+            assert not (await wait_for_problem(ui, "expired"))["notifications"]
+            service.status = None
+            subscriber = await subscribe(await ui.browser(phone.headers["Cookie"]), service)
+            assert (await subscriber.receive())["body"] == "expired"
+
+            witness = await subscribe(await ui.pair("witness"), service)
+            await call(ui.local, "phones/unpair", name="phone")
+            for text in ("unpaired", "and later"):
+                await ops.send(text, headers=URGENT)
+                while (await witness.receive())["body"] != text:
+                    pass
+            assert subscriber.inbox.empty()
+
+
+@pytest.mark.system
+async def test_alerts_arrive_after_a_disk_snapshot(site: Site, tmp_path: Path) -> None:
+    node = site.node
+    await node.kill()
+    shutil.copytree(node.bus.data_dir, tmp_path / "snapshot")
+    await node.start()
+    async with site.serve() as ui, node.bus.connect_as("ada") as ada:
+        subscriber, ops = await subscribe(await ui.pair("phone"), site.service), await ada.room("ops")
+        await ops.send("lost", headers=URGENT)
+        assert (await subscriber.receive())["body"] == "lost"
+        await node.kill()
+        shutil.rmtree(node.bus.data_dir)
+        shutil.copytree(tmp_path / "snapshot", node.bus.data_dir)
+        await node.start()
+        await ops.send("restored", headers=URGENT)
+        assert (await subscriber.receive())["body"] == "restored"

@@ -1,0 +1,51 @@
+"""The web interface's public listener in this process, and paired browsers that are only HTTP clients."""
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+
+from aiohttp import ClientSession, DummyCookieJar
+from yarl import URL
+
+from tests.support.push_service import PushService, Subscriber
+from tests.support.ui import call, session_for, wait_phase
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.public import COOKIE, PublicOptions
+from unibus.apps.ui.server import serve_ui
+from unibus.deploy.ports import free_ports
+
+ORIGIN = "https://chat.example.org"
+PAGE = {"Origin": ORIGIN, "X-Requested-With": "unibus"}
+
+
+@dataclass(frozen=True)
+class Interface:
+    """`local` is logged in to the local listener, and `url` is the one that a proxy would publish."""
+
+    local: ClientSession
+    url: str
+    stack: AsyncExitStack
+
+    async def browser(self, cookie: str = "", headers: dict[str, str] = PAGE) -> ClientSession:
+        session = ClientSession(self.url, headers=headers | {"Cookie": cookie}, cookie_jar=DummyCookieJar())
+        return await self.stack.enter_async_context(session)
+
+    async def pair(self, name: str) -> ClientSession:
+        code = (await call(self.local, "phones/pair", name=name))["code"]
+        async with (await self.browser()).post("/api/pair", headers={"X-Pairing-Code": code}) as response:
+            return await self.browser(f"{COOKIE}={response.cookies[COOKIE].value}")
+
+
+@asynccontextmanager
+async def serve_phones(account: Account, *push_services: str, phase: str = "ready") -> AsyncIterator[Interface]:
+    options = PublicOptions(ORIGIN, *free_ports(1), [URL(url) for url in push_services])
+    async with serve_ui(account, public=options) as link, session_for(link) as local, AsyncExitStack() as stack:
+        await wait_phase(local, phase)
+        yield Interface(local, f"http://127.0.0.1:{options.port}", stack)
+
+
+async def subscribe(phone: ClientSession, service: PushService) -> Subscriber:
+    subscriber = service.subscribe((await call(phone, "session"))["push_key"])
+    await call(phone, "subscribe", **subscriber.to_json())
+    assert (await subscriber.receive())["body"] == "Notifications are on."
+    return subscriber

@@ -564,11 +564,13 @@ async def test_cancel_and_purge(open_as: Open, handle: str) -> None:
             await blocked
         await bobs.submit("next")
     await bob.send("purged while no worker runs")
-    assert (await owners.purge(), await owners.purge(failed=True)) == (1, 1)
-    await wait_for_jobs(bobs)
-    async with working(room.queue("q"), handler):
+    assert await owners.purge() == 1
+    await owners.retry(*await wait_for_jobs(bobs, ["failed"]))
+    async with working(room.queue("q"), handler, attempts=1):
         await bobs.submit("last")
-    assert handler.texts == ["fail", "block", "next", "last"]
+    assert handler.texts == ["fail", "block", "next", "fail", "last"]
+    assert await room.queue("q").purge(failed=True) == 1
+    await wait_for_jobs(bobs)
 
 
 async def test_flood_from_outside_the_allow_list_is_rejected_in_batches(open_as: Open, handle: str) -> None:

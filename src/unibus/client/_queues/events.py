@@ -78,11 +78,15 @@ class Cancel(_Tolerant):
 
 
 class Purge(_Tolerant):
-    """Drops the waiting and the failed jobs up to these places. An owner's counts once a worker has repeated it."""
+    """Drops the waiting and the failed jobs up to these places.
+
+    An owner's counts once a worker has repeated it. That worker lists in `keep` the jobs that were retried meanwhile.
+    """
 
     type: Literal["purge"] = "purge"
     waiting: Place = (0, -1)
     failed: Place = (0, -1)
+    keep: tuple[_Id, ...] = ()
 
 
 @dataclass(slots=True)

@@ -145,6 +145,7 @@ class QueueState:
             if (job := self.failed.get(job_id)) and only_from in {None, job.sender}:
                 job.attempts = 0
                 self.active[job_id], self._due_at[job_id] = self.failed.pop(job_id), now
+                self._keep(job_id)
 
     def retry_evicted(self, jobs: Iterable[JobRef], now: float) -> None:
         """Give as many evicted jobs as fit a new set of attempts."""
@@ -152,13 +153,18 @@ class QueueState:
             if self.free_slots and job_id not in self.active and job_id not in self.failed:
                 self.evicted.pop(job_id, None)
                 self._assign(ClaimedJob(job_id, place), "", 0.0, now)
+                self._keep(job_id)
+
+    def _keep(self, job_id: str) -> None:
+        self.requested_purges = [it.model_copy(update={"keep": (*it.keep, job_id)}) for it in self.requested_purges]
 
     def purge(self, purge: Purge) -> None:
         """Drop waiting and failed jobs. Running ones stay."""
         self.cursor = max(self.cursor, purge.waiting)
         self.requested_purges = [item for item in self.requested_purges if item != purge]
         for job in (self.active | self.failed | self.evicted).values():
-            if not job.worker and job.place <= (purge.waiting if job.id in self.active else purge.failed):
+            last = purge.waiting if job.id in self.active else purge.failed
+            if not job.worker and job.place <= last and job.id not in purge.keep:
                 self._remove(job.id)
 
     def _find_unchanged(self, claims: Iterable[tuple[str, int]]) -> Iterable[ClaimedJob]:

@@ -24,7 +24,7 @@ RELEASES = "~/.local/share/unibus"
 SETUP = [command.partition(" --domain")[0] for command in GUIDE["Set up a server"]]
 """The guide's commands, without Caddy."""
 
-EDIT = "echo >>src/unibus/errors.py"
+VERSION = """sed -i 's/^__version__ = .*/__version__ = "{}"/' src/unibus/_util/version.py"""
 MIGRATE = (
     """sed -i '/^def latest_version/i MIGRATIONS = (*MIGRATIONS, ("CREATE TABLE later (a INTEGER)",))' """
     "src/unibus/server/store/sqlite/schema.py"
@@ -143,7 +143,7 @@ def test_upgrade_go_back_and_replace_python(server: Server) -> None:
     first = wait_for_release(server)
     assert "no previous release" in server.fail_as_alice("unibus service rollback")
 
-    server.as_alice(f"cp {build_wheel(server, 'second', EDIT)} . && " + " && ".join(GUIDE["Upgrade"]))
+    server.as_alice(f"cp {build_wheel(server, 'second', VERSION.format(98))} . && " + " && ".join(GUIDE["Upgrade"]))
     assert wait_for_release(server) != first
     assert "another process" in server.fail_as_alice(f"flock {RELEASES}/.lock unibus service rollback")
     server.as_alice(f"unibus send ops second && {GUIDE['Go back'][0]}")
@@ -154,7 +154,9 @@ def test_upgrade_go_back_and_replace_python(server: Server) -> None:
     assert f"went back to {first}" in output
     assert wait_for_release(server) == first
 
-    server.as_alice(f"pipx install --force {build_wheel(server, 'migrating', MIGRATE)} && unibus service upgrade")
+    server.as_alice(
+        f"pipx install --force {build_wheel(server, 'migrating', VERSION.format(99), MIGRATE)} && unibus service upgrade"
+    )
     server.as_alice("unibus room create later")
     migrated = wait_for_release(server)
     assert "was migrated" in server.fail_as_alice("unibus service rollback")
@@ -174,7 +176,7 @@ def test_upgrade_is_killed_at_each_step(server: Server) -> None:
     server.as_root("loginctl enable-linger alice")
     for command in (*SETUP[:2], "unibus room create ops", *SETUP[4:6]):
         server.as_alice(command)
-    wheels = ["first/*.whl", build_wheel(server, "second", EDIT)]
+    wheels = ["first/*.whl", build_wheel(server, "second", VERSION.format(98))]
 
     def kill_and_reboot(wheel: str, pattern: str, step: int) -> bool:
         program = f".local/pipx/venvs/unibus/bin/python -c {shlex.quote(KILL_AT_STEP)} '{pattern}' {step}"

@@ -34,6 +34,13 @@ def test_three_commands_then_upgrade_reboot_and_uninstall(server: Server) -> Non
         assert server.as_friend(f"curl -s -m 5 http://{ADDRESS}:{port}").returncode == 7  # connection refused
     assert server.as_alice("deploy/install.sh 2>&1").startswith("SERVICE ")  # no change and no warning
 
+    ui = ".venv/bin/unibus service install ui --domain chat.example.org"
+    assert "recovery new" in server.fail_as_alice(ui)
+    server.as_alice(".venv/bin/unibus recovery new --file ~/code")
+    assert "--on-bus-host" in server.fail_as_alice(ui)
+    server.as_alice(f"{ui} --on-bus-host")
+    assert server.status("https://chat.example.org/") == "200"
+
     server.as_alice(f"cd /opt/origin && echo >>src/unibus/errors.py && {COMMIT}")
     upgrade = parse_commands((ROOT / "deploy/README.md").read_text())["Upgrade"]
     assert "started unibus-membershipd" in server.as_alice(" && ".join(upgrade))

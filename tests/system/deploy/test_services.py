@@ -154,9 +154,8 @@ def test_upgrade_go_back_and_replace_python(server: Server) -> None:
     assert f"went back to {first}" in output
     assert wait_for_release(server) == first
 
-    server.as_alice(
-        f"pipx install --force {build_wheel(server, 'migrating', VERSION.format(99), MIGRATE)} && unibus service upgrade"
-    )
+    wheel = build_wheel(server, "migrating", VERSION.format(99), MIGRATE)
+    server.as_alice(f"pipx install --force {wheel} && unibus service upgrade")
     server.as_alice("unibus room create later")
     migrated = wait_for_release(server)
     assert "was migrated" in server.fail_as_alice("unibus service rollback")

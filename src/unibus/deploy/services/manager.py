@@ -86,6 +86,8 @@ class ServiceManager:
             self._activate(new)
         else:
             self._restart([service])
+        if service.kind == "node" and not host.wait(lambda: not host.show(NODE_UNIT).problems, _READY_TIMEOUT):
+            raise StartupError(f"the node is unhealthy: {host.show(NODE_UNIT).status}")
 
     def upgrade(self, wheel: Path | None) -> None:
         """Move all services to `wheel` or the running version, and go back if the node does not become ready."""

@@ -6,7 +6,7 @@ too many such connections as well.
 """
 
 import math
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from operator import itemgetter
@@ -14,6 +14,7 @@ from typing import Protocol
 
 GRACE_SECONDS = 5.0
 """For this long, a new or sending connection is evicted only for an address with fewer connections."""
+MAX_KNOWN_ADDRESSES = 10_000
 FREE_BYTES = 16 * 1024
 """Memory that any connection may hold, which is enough for an ordinary request."""
 BUDGET_BYTES, MAX_BYTES = 24 * 2**20, 32 * 2**20
@@ -79,6 +80,7 @@ class ConnectionLimiter:
         self._idle: dict[str | None, dict[Closable, float]] = {}
         self._sending: set[Closable] = set()
         """The connections in `_idle` whose response is still being sent."""
+        self._known: OrderedDict[str | None, None] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self._accepted.connections) + len(self._overflow.connections)
@@ -121,6 +123,13 @@ class ConnectionLimiter:
             if not idle:
                 del self._idle[address]
 
+    def mark_known(self, address: str | None) -> None:
+        """Record that a user has this address. Its connections then evict those of unknown ones without any grace."""
+        self._known[address] = None
+        self._known.move_to_end(address)
+        if len(self._known) > MAX_KNOWN_ADDRESSES:
+            self._known.popitem(last=False)
+
     def remove(self, connection: Closable) -> None:
         """Stop counting a connection. Idempotent."""
         self.mark_busy(connection)
@@ -134,6 +143,8 @@ class ConnectionLimiter:
             heaviest = max(self._idle, key=self._accepted.per_address.__getitem__)
             if self._accepted.per_address[heaviest] > self._accepted.per_address[address]:
                 return _longest_idle(self._idle[heaviest].items())
+            if address in self._known and (unknown := [key for key in self._idle if key not in self._known]):
+                return _longest_idle(item for key in unknown for item in self._idle[key].items())
         own_idle = self._idle.get(address, {})
         # An address that has idle connections, or half of the capacity, can only evict its own.
         evict_own = exceeds_share or any(

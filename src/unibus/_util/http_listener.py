@@ -216,6 +216,8 @@ class Connection(web.RequestHandler):
         self._listener.memory.release(self)
         if self._listener.strangers_only:
             self._listener.connections.remove(self)
+        else:
+            self._listener.connections.mark_known(self._address)
 
     def data_received(self, data: bytes) -> None:
         """Decrypt and parse input. aiohttp passes no data to resume parsing."""

@@ -127,6 +127,18 @@ def test_idle_flood_locks_nobody_out() -> None:
             harness.connect(address, 1)
 
 
+def test_known_address_gets_past_a_flood_from_many_addresses() -> None:
+    """Each attacker has one connection, and replaces it before its grace period ends."""
+    harness = Harness(8)
+    for address in ("198.51.100.1", "198.51.100.2"):
+        harness.limiter.mark_known(address)
+    (user,) = harness.connect("198.51.100.1", 1)
+    attackers = [harness.connect(f"192.0.2.{number}", 1)[0] for number in range(7)]
+    assert harness.connect("198.51.100.3", 1) == []
+    assert len(harness.connect("198.51.100.2", 2)) == 2
+    assert [connection.closed for connection in (user, *attackers[:3])] == [False, True, True, False]
+
+
 def test_address_with_idle_connections_cannot_evict_others() -> None:
     harness = Harness(4)
     (idle,) = harness.connect_busy("192.0.2.1")

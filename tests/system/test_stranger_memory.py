@@ -11,9 +11,10 @@ import signal
 import socket
 import ssl
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from itertools import cycle
+from itertools import cycle, islice
 from pathlib import Path
 
 import pytest
@@ -97,12 +98,13 @@ def run_target(program: str, bus: AppBus, ca: LocalCA) -> Iterator[Target]:
         if program == "gateway":
             token, path, call = bus.add_token(ca.home.name, "--write=ops"), "/metrics", ("POST", "/ops")
         else:
-            token, path, call = url.fragment.rpartition("=")[2], "/images.css", ("GET", "/api/users")
+            token, path, call = url.fragment.rpartition("=")[2], "/images.css", ("GET", "/api/events")
 
         def serves_user() -> bool:
             headers = {"Authorization": f"Bearer {token}"}
             target = str(url.with_path(call[1]))
-            return requests.request(call[0], target, headers=headers, verify=str(ca.ca), timeout=60).ok
+            with requests.request(call[0], target, headers=headers, verify=str(ca.ca), timeout=60, stream=True) as got:
+                return got.ok
 
         yield Target(process.pid, url, path, serves_user)
     finally:
@@ -131,13 +133,17 @@ def attack(target: Target, attacks: Sequence[str], tls: ssl.SSLContext | None) -
     """Share the connections among `attacks`. The process must go on serving its user."""
     host, path = target.url.authority.encode(), target.path.encode()
     inputs = {name: memoryview(ATTACKS[name].replace(b"HOST", host).replace(b"PATH", path)) for name in attacks}
+    unsent: dict[socket.socket, memoryview] = {}
+
+    def open_connection(name: str) -> None:
+        with suppress(ConnectionError, ssl.SSLError):
+            connection = stack.enter_context(connect(target, None if "ClientHello" in name else tls))
+            connection.setblocking(False)
+            unsent[connection] = inputs[name]
+
     with ExitStack() as stack:
-        unsent = {}
-        for _, name in zip(range(CONNECTIONS), cycle(attacks)):
-            with suppress(ConnectionError, ssl.SSLError):
-                connection = stack.enter_context(connect(target, None if "ClientHello" in name else tls))
-                connection.setblocking(False)
-                unsent[connection] = inputs[name]
+        with ThreadPoolExecutor(50) as pool:
+            list(pool.map(open_connection, islice(cycle(attacks), CONNECTIONS)))
         assert len(unsent) > CONNECTIONS // 2
         os.kill(target.pid, signal.SIGSTOP)  # so that everything arrives in one iteration of its event loop
         try:

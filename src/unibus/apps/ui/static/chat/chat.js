@@ -55,6 +55,10 @@ export function Chat({ state, room, target }) {
     [store],
   );
   useEffect(() => {
+    // Otherwise a reload or a restart would return to this message, instead of showing what is unread.
+    if (target && store.target?.id === target.id) location.replace(`#/${room.id}`);
+  });
+  useEffect(() => {
     if (focused) post(`rooms/${room.id}/visit`).catch(console.warn);
   }, [focused]);
   useWindowEvent("keydown", (event) => {

@@ -81,7 +81,7 @@ export function PushBanner({ session }) {
   if (permission !== "default" || declined) return null;
   return html`
     <div class="banner info offer" role="status">
-      <${Icon} icon="bell" /><div class="grow">Get messages and alerts while this page is closed.</div>
+      <${Icon} icon="bell" /><div class="grow">Get alerts while this page is closed.</div>
       <button class="quiet" onClick=${decline}>Not now</button>
       <button onClick=${ask}>Turn on notifications</button>
     </div>`;

@@ -1,0 +1,295 @@
+"""From pairing to unpairing, with `unibus ui --public-url` behind Caddy and a push service on loopback."""
+
+import asyncio
+import json
+import os
+import subprocess
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+import pytest_asyncio
+import segno
+from examples.approval import ask
+from playwright.async_api import Page, expect
+
+from tests.support.browser import launch_chromium
+from tests.support.cli import CliUser
+from tests.support.firefox import launch_firefox
+from tests.support.pki import LocalCA
+from tests.support.push_service import PushService, run_push_service
+from tests.support.ui import RestartableNode, account_of, call, session_for, wait_phase
+from tests.system.ui.conftest import TIMEOUT_MS
+from tests.system.ui.pages import bodies, check_screen, composer, press, see, visit
+from unibus import Client, Room
+from unibus.deploy.ports import free_ports
+from unibus.deploy.services.caddy import render_site
+from unibus.deploy.services.units import Service
+
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(300)]
+QUESTION = "May I restart db-1? Reply to this message with approve or deny."
+PHONE: dict[str, Any] = {"viewport": {"width": 390, "height": 800}, "has_touch": True, "is_mobile": True}
+# Chromium can subscribe only with Google's service, so the test takes the place of both.
+FAKE_PUSH = """
+    const current = () => JSON.parse(localStorage.getItem("subscription"));
+    const wrap = (value) => value && { ...value, unsubscribe: () => localStorage.removeItem("subscription") };
+    PushManager.prototype.getSubscription = async () => wrap(current());
+    PushManager.prototype.subscribe = async ({ applicationServerKey }) => {
+        localStorage.setItem("subscription", JSON.stringify(await subscribe(applicationServerKey)));
+        return wrap(current());
+    };
+"""
+# A script cannot make a real tap, without which no window may open.
+TAP_NEXT_NOTIFICATION = """() => {
+    const show = registration.showNotification.bind(registration);
+    self.tapped = new Promise((resolve) => {
+        registration.showNotification = async (...options) => {
+            await show(...options);
+            const [notification] = await registration.getNotifications();
+            clients.openWindow = (url) => resolve([notification.title, notification.body, url]);
+            dispatchEvent(Object.assign(new Event("notificationclick"), { notification, waitUntil() {} }));
+        };
+    });
+}"""
+FIREFOX = {
+    "dom.push.connection.enabled": True,
+    "dom.push.testing.allowInsecureServerURL": True,
+    "permissions.default.desktop-notification": 1,
+    "alerts.useSystemBackend": False,
+}
+
+
+@dataclass
+class Story:
+    """ada's always-on machine, and bob, who is the agent."""
+
+    ada: CliUser
+    bob: Client
+    room: Room
+    service: PushService
+    origin: str
+    port: int
+    photo: Path
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[str]:
+        """Yield the local link. The end is a power cut."""
+        flags = ("--public-url", self.origin, "--public-port", str(self.port), "--push-service", self.service.url)
+        process = self.ada.start("--json", "ui", "--no-browser", "--on-bus-host", *flags)
+        assert process.stdout is not None
+        try:
+            link = json.loads(await asyncio.to_thread(process.stdout.readline))["url"]
+            async with session_for(link) as local:
+                await wait_phase(local, "ready")
+            yield link
+        finally:
+            process.kill()
+            assert "internal error" not in self.ada.finish(process).err
+
+    def ask(self) -> "asyncio.Task[bool]":
+        return asyncio.create_task(ask(self.bob, self.room, "restart db-1", ["ada"], TIMEOUT_MS / 500))
+
+    async def received_photo(self) -> bool:
+        return (
+            await anext(message.handle async for message in self.room.messages("start") if message.attachment) == "ada"
+        )
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def story(node: RestartableNode, tmp_path: Path) -> AsyncIterator[Story]:
+    await node.bus.bootstrap("bob")
+    ada, (https, port) = CliUser(tmp_path / "ada", node.bus.url), free_ports(2)
+    account_of("ada", node.bus.url, ada.home)
+    chain, key = LocalCA(tmp_path / "site").server()
+    options = "{\nadmin off\nauto_https off\nlog {\nlevel fatal\n}\nservers {\nprotocols h1 h2\n}\n}\n"
+    site = render_site(Service("ui", "ui", domain="NAME")).partition("http://NAME")[0].replace(":8472", f":{port}")
+    site = site.replace("NAME {", f"https://127.0.0.1:{https} {{\nbind 127.0.0.1\ntls {chain} {key}")
+    (tmp_path / "Caddyfile").write_text(options + site)
+    segno.make_qr("photo").save(photo := tmp_path / "photo.png", scale=8)
+    async with AsyncExitStack() as stack:
+        environment = {"HOME": str(tmp_path), "PATH": os.environ["PATH"]}
+        caddy = await asyncio.create_subprocess_exec(
+            "caddy", "run", cwd=tmp_path, env=environment, stderr=subprocess.DEVNULL
+        )
+        stack.push_async_callback(caddy.wait)
+        stack.callback(caddy.kill)
+        service = await stack.enter_async_context(run_push_service(tmp_path / "push"))
+        ada.environment |= {"UNIBUS_IDENTITY": str(ada.home / "ada.nk"), "SSL_CERT_FILE": str(service.ca)}
+        ada.run_ok("room", "create", "ops")
+        ada.run_ok("room", "add", "ops", "bob")
+        assert ada.run("recovery", "new", "--file", "code").status == 0
+        bob = await stack.enter_async_context(node.bus.connect_as("bob"))
+        while True:
+            assert caddy.returncode is None
+            with suppress(ConnectionRefusedError):
+                (await asyncio.open_connection("127.0.0.1", https))[1].close()
+                break
+            await asyncio.sleep(0.05)
+        yield Story(ada, bob, await bob.room("ops"), service, f"https://127.0.0.1:{https}", port, photo)
+
+
+async def tap(page: Page, button: str) -> None:
+    await page.get_by_role("button", name=button, exact=True).tap()
+
+
+async def check_only_chat_is_offered(page: Page) -> None:
+    await tap(page, "Room details")
+    await see(page, "Key epoch")
+    assert await page.locator(".panel-body button").evaluate_all("(all) => all.map((item) => item.ariaLabel)") == [
+        "Fingerprint of ada",
+        "Fingerprint of bob",
+    ]
+    await tap(page, "Close")
+    await page.get_by_role("link", name="Menu").tap()
+    await see(page, "Direct messages")
+    await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["ops"])
+    await tap(page, "Settings")
+    await see(page, "This browser is paired as pixel")
+    await tap(page, "Close")
+    await page.evaluate("location.hash = '/devices'")
+    await see(page, "Use your computer for this")
+
+
+async def test_story_in_chromium(story: Story) -> None:
+    subscribers, errors = [], []
+
+    def subscribe(key: str) -> object:
+        subscribers.append(story.service.subscribe(key))
+        return subscribers[-1].to_json()
+
+    async with launch_chromium("--ignore-certificate-errors") as browser:
+        desktop, phone = await browser.new_context(), await browser.new_context(**PHONE)
+        for context in (desktop, phone):
+            context.set_default_timeout(TIMEOUT_MS)
+            context.on("weberror", lambda event: errors.append(event.error.stack))
+            context.on("console", lambda item: errors.append(item.text) if "Security Policy" in item.text else None)
+        await phone.expose_function("subscribe", subscribe)
+        await phone.add_init_script(FAKE_PUSH)
+        local, page = await desktop.new_page(), await phone.new_page()
+
+        async with story.running() as link:
+            await local.goto(link)
+            await visit(local, "Devices")
+            await press(local, "Add a phone")
+            await local.get_by_label("Name").fill("pixel")
+            await see(local, "approve as you")
+            await press(local, "Show the code")
+            await check_screen(local, "phones-code", "Waiting for the phone")
+            await page.goto(story.origin)
+            await check_screen(page, "phone-pair", "from unibus ui pair NAME")
+            await page.get_by_label("Pairing code").fill(await local.locator(".groups").inner_text())
+            await tap(page, "Pair")
+            await check_screen(page, "phone-offer", "Get alerts while")
+            await phone.grant_permissions(["notifications"])
+            await tap(page, "Turn on notifications")
+            await expect(local.get_by_role("dialog")).to_have_count(0)
+            await check_screen(local, "phones-list", "Notifications on")
+            cdp = await phone.new_cdp_session(page)
+            assert (await cdp.send("Page.getAppManifest"))["errors"] == []
+            await check_only_chat_is_offered(page)
+            registrations: asyncio.Queue[Any] = asyncio.Queue()
+            cdp.on("ServiceWorker.workerRegistrationUpdated", registrations.put_nowait)
+            await cdp.send("ServiceWorker.enable")
+            while not (known := (await registrations.get())["registrations"]):
+                pass
+            push = {"origin": story.origin, "registrationId": known[0]["registrationId"]}
+            await page.goto("about:blank")
+
+            (subscriber,), (worker,) = subscribers, phone.service_workers
+            await subscriber.receive()
+            await worker.evaluate(TAP_NEXT_NOTIFICATION)
+            approval = story.ask()
+            data = json.dumps({"notification": await subscriber.receive()})
+            await cdp.send("ServiceWorker.deliverPushMessage", push | {"data": data})
+            title, body, opened = await asyncio.wait_for(worker.evaluate("tapped"), TIMEOUT_MS / 1000)
+            assert (title, body) == ("bob in ops", QUESTION)
+            await page.goto(opened)
+            await page.locator(".revealed", has_text=QUESTION).tap()
+            await check_screen(page, "phone-opened", QUESTION)
+            await tap(page, "Reply")
+            await composer(page).fill("approve")
+            await tap(page, "Send")
+            assert await approval
+
+            await page.locator("input[type=file]").set_input_files(story.photo)
+            await tap(page, "Send")
+            assert await story.received_photo()
+            await expect(page.get_by_alt_text("Preview of photo.png")).to_be_visible()
+            await check_screen(page, "phone-photo", "photo.png")
+            await expect(local).to_have_title("unibus")
+            async with session_for(link) as http:
+                assert await call(http, "notifications/take", any=True) == []
+
+            async with page.expect_request("**/api/events"):  # a connection that was suspended may be dead
+                await page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
+            await composer(page).fill("a draft")
+            await cdp.send("Debugger.enable")
+            await cdp.send("Debugger.pause")
+
+        await story.room.send("disk full", headers={"priority": "5"})
+        await asyncio.gather(*(story.room.send_nowait(f"routine {number}") for number in range(120)))
+        async with story.running():
+            while (await subscriber.receive())["body"] != "disk full":
+                pass
+            await cdp.send("Debugger.disable")
+            await expect(bodies(page).filter(has_text="disk full")).to_be_in_viewport()
+            await tap(page, "Jump to latest")
+            await expect(bodies(page).last).to_have_text("routine 119")
+            await page.reload()
+            await expect(composer(page)).to_have_value("a draft")
+            assert await page.evaluate("caches.keys()") == []
+
+            await asyncio.to_thread(story.ada.run_ok, "ui", "unpair", "pixel")
+            await see(page, "Pair this browser")
+            assert await page.evaluate("[sessionStorage.length, localStorage.subscription ?? null]") == [0, None]
+    assert (errors, len(subscribers)) == ([], 1)
+
+
+async def test_story_in_firefox(story: Story, tmp_path: Path) -> None:
+    shown = "(await (await navigator.serviceWorker.ready).getNotifications())"
+
+    async def follow_notification(body: str) -> str:
+        await firefox.call("Navigate", url=f"{story.origin}/static/manifest.json")
+        title, link = await firefox.wait_for(
+            f"{shown}.filter((n) => n.body === {body!r}).map((n) => [n.title, n.data])[0]"
+        )
+        await firefox.call("Navigate", url=link)
+        await firefox.wait_for(f"document.querySelector('.revealed')?.textContent.includes({body!r})")
+        return str(title)
+
+    def phones() -> list[Any]:
+        return [(item["name"], item["notifications"]) for item in story.ada.run_json("ui", "phones")]
+
+    preferences = FIREFOX | {"dom.push.serverURL": story.service.socket_url, "devtools.jsonview.enabled": False}
+    async with launch_firefox(tmp_path / "push", preferences) as firefox:
+        async with story.running():
+            assert "▄" in story.ada.run_ok("ui", "pair", "phone")
+            await firefox.call("Navigate", url=story.ada.run_json("ui", "pair", "phone")[0]["url"])
+            await firefox.click(".pair button")
+            await firefox.wait_for(f"document.querySelector('.workspace') && {shown}.length")
+            while await asyncio.to_thread(phones) != [("phone", True)]:
+                pass
+            await firefox.call("Navigate", url="about:blank")
+
+            approval = story.ask()
+            assert await follow_notification(QUESTION) == "bob in ops"
+            await firefox.click(".revealed .prose")
+            await firefox.click(".revealed [aria-label=Reply]")
+            await firefox.type("textarea", "approve")
+            await firefox.click("[aria-label=Send]:enabled")
+            assert await approval
+            await firefox.type("input[type=file]", str(story.photo))
+            await firefox.click("[aria-label=Send]:enabled")
+            assert await story.received_photo()
+            await firefox.call("Navigate", url="about:blank")
+
+        await story.room.send("Größe", headers={"priority": "5"})
+        async with story.running():
+            assert await follow_notification("Größe") == "Urgent: bob in ops"
+            await asyncio.to_thread(story.ada.run_ok, "ui", "unpair", "phone")
+            while "Pair this" not in await firefox.call("GetPageSource"):  # noqa: ASYNC110 - it reloads
+                await asyncio.sleep(0.1)
+            assert await firefox.wait_for(f"!{shown}.length")

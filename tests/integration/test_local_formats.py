@@ -18,9 +18,9 @@ from tests.support.push_service import Subscriber
 from unibus import Position, Profile
 from unibus.apps.gateway.tokens import Token, TokenStore
 from unibus.apps.ui.instance import Instance
-from unibus.apps.ui.pairing import Pairings
+from unibus.apps.ui.phones.pairing import Pairings
+from unibus.apps.ui.phones.webpush import Subscription
 from unibus.apps.ui.preferences import Preferences
-from unibus.apps.ui.push.protocol import Subscription
 from unibus.client._blobs.resume import FileUploadJournal
 from unibus.client._config.profiles import draft_profile
 from unibus.client._state.cursors import DurableCursor

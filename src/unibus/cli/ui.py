@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from yarl import URL
 
     from unibus import Client
-    from unibus.apps.ui.pairing import Pairings
+    from unibus.apps.ui.phones.pairing import Pairings
     from unibus.apps.ui.public import PublicOptions
 
 DEFAULT_PUBLIC_PORT = 8472
@@ -106,7 +106,7 @@ def pair(cli: CliContext, name: str) -> None:
 
     Run it on the machine that serves --public-url, with the same profile.
     """
-    from unibus.apps.ui.pairing import CODE_LIFETIME
+    from unibus.apps.ui.phones.pairing import CODE_LIFETIME
 
     code, link = _open_pairings(cli).add(name)
     if not cli.json:
@@ -145,7 +145,7 @@ def unpair(cli: CliContext, name: str) -> None:
 
 
 def _open_pairings(cli: CliContext) -> "Pairings":
-    from unibus.apps.ui.pairing import Pairings
+    from unibus.apps.ui.phones.pairing import Pairings
 
     return Pairings(cli.profile)
 

@@ -3,14 +3,17 @@
 import asyncio
 import io
 import json
+import shutil
 import time
 from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
 
-from tests.support.gateway import AppBus, run_bus, run_gateway, serve_gateway
+from tests.support.gateway import AppBus, populate, run_bus, run_gateway, serve_gateway
+from tests.support.ui import run_node
 from unibus import Room, connect
 from unibus.apps.gateway.routes import subscribe
 from unibus.crypto.identity import IdentityKeys
@@ -159,3 +162,25 @@ async def test_open_subscriptions_are_limited(phone: aiohttp.ClientSession, room
     assert {response.status for response in responses} == {200, 429}
     for response in responses:
         response.close()
+
+
+@pytest.mark.system
+async def test_subscribers_get_alerts_after_a_disk_snapshot(tmp_path: Path) -> None:
+    data_dir = tmp_path / "data"
+    async with run_node(data_dir) as node, aiohttp.ClientSession() as session:
+        restored = await populate(node.bus.url, data_dir, tmp_path)
+        token = restored.add_token("reader", "--read", "ops", "--read", "private")
+        await node.kill()
+        shutil.copytree(data_dir, tmp_path / "snapshot")
+        await node.start()
+        with run_gateway(restored.app) as url:
+            async with restored.room() as room, session.get(f"{url}/ops,private/raw?token={token}") as stream:
+                assert await stream.content.readline() == b"\n"
+                await room.send("lost")
+                assert await stream.content.readline() == b"lost\n"
+                await node.kill()
+                shutil.rmtree(data_dir)
+                shutil.copytree(tmp_path / "snapshot", data_dir)
+                await node.start()
+                await room.send("restored")
+                assert await stream.content.readline() == b"restored\n"

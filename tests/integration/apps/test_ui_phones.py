@@ -20,7 +20,7 @@ from tests.support.directories import read_tree
 from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones
 from tests.support.ui import account_of, call, run_node, wait_phase
 from unibus.admin import new_recovery_code
-from unibus.apps.ui.pairing import CODE_LIFETIME, Pairings
+from unibus.apps.ui.phones.pairing import CODE_LIFETIME, Pairings
 from unibus.apps.ui.public import ATTEMPT_BURST, COOKIE
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.server import STATIC
@@ -81,6 +81,7 @@ async def test_stranger_gets_only_the_page(ui: Interface, phone: ClientSession, 
     for secret in secrets:
         stranger = await ui.browser(f"{COOKIE}={secret}", PAGE | as_if_local)
         assert {await status(stranger, *route) for route in ROUTES + OWN_ROUTES} == {401}
+    stranger = await ui.browser()
     for path in ("/static/..%2fserver.py", "/static/", "/%61pi/users", "//api/users", "/static/../api/users"):
         assert await status(stranger, "GET", URL.build(path=path, encoded=True)) in {401, 403, 404}, path
     async with stranger.get("/") as response:
@@ -99,7 +100,7 @@ async def test_code_works_once_and_cannot_be_guessed(ui: Interface, monkeypatch:
     assert sorted(await asyncio.gather(*(redeem(ui, typed, "192.0.2.2") for _ in range(3)))) == [200, 401, 401]
     assert await status(ui.local, "POST", "/api/phones/pair", json={"name": "a"}) == 400
     expired = time.time() + CODE_LIFETIME
-    monkeypatch.setattr("unibus.apps.ui.pairing.time", type("Clock", (), {"time": lambda: expired}))
+    monkeypatch.setattr("unibus.apps.ui.phones.pairing.time", type("Clock", (), {"time": lambda: expired}))
     assert await redeem(ui, late, "192.0.2.2") == 401
 
 

@@ -17,8 +17,8 @@ from tests.support.ui import RestartableNode, account_of, call, run_node
 from unibus import connect
 from unibus.admin import new_recovery_code
 from unibus.apps.ui.account import Account
-from unibus.apps.ui.pairing import Pairings
-from unibus.apps.ui.push.protocol import is_public
+from unibus.apps.ui.phones.pairing import Pairings
+from unibus.apps.ui.phones.webpush import is_public
 
 URGENT = {"priority": "5"}
 

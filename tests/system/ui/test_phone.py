@@ -108,7 +108,7 @@ async def story(node: RestartableNode, tmp_path: Path) -> AsyncIterator[Story]:
     site = render_site(Service("ui", "ui", domain="NAME")).partition("http://NAME")[0].replace(":8472", f":{port}")
     site = site.replace("NAME {", f"https://127.0.0.1:{https} {{\nbind 127.0.0.1\ntls {chain} {key}")
     (tmp_path / "Caddyfile").write_text(options + site)
-    segno.make_qr("photo").save(photo := tmp_path / "photo.png", scale=8)
+    segno.make_qr("photo").save(str(photo := tmp_path / "photo.png"), scale=8)
     async with AsyncExitStack() as stack:
         environment = {"HOME": str(tmp_path), "PATH": os.environ["PATH"]}
         caddy = await asyncio.create_subprocess_exec(

@@ -20,9 +20,9 @@ from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.apps._json_file import hash_secret
 from unibus.apps._web import mark_authenticated
 from unibus.apps.ui.notifications.notice import describe_outage
-from unibus.apps.ui.pairing import Browser, Pairings
-from unibus.apps.ui.push.delivery import PushDelivery
-from unibus.apps.ui.push.protocol import PushSender, Subscription
+from unibus.apps.ui.phones.delivery import PushDelivery
+from unibus.apps.ui.phones.pairing import Browser, Pairings
+from unibus.apps.ui.phones.webpush import PushSender, Subscription
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.routes.table import BROWSER
 from unibus.apps.ui.session import Session

@@ -25,9 +25,9 @@ from unibus.apps._web import error_middleware, mark_authenticated, serve
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.launch import Launch, new_secret
 from unibus.apps.ui.notifications.desktop import notify_desktop
-from unibus.apps.ui.pairing import Pairings
+from unibus.apps.ui.phones.pairing import Pairings
+from unibus.apps.ui.phones.webpush import PushSender
 from unibus.apps.ui.public import PublicAccess, PublicOptions
-from unibus.apps.ui.push.protocol import PushSender
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, PUBLIC_ORIGIN, SESSION
 from unibus.apps.ui.session import Session

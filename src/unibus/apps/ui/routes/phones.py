@@ -2,7 +2,7 @@
 
 import segno
 
-from unibus.apps.ui.pairing import Pairings
+from unibus.apps.ui.phones.pairing import Pairings
 from unibus.apps.ui.routes.table import PUBLIC_ORIGIN, Call, Params, RouteTable
 from unibus.errors import NotFoundError
 
@@ -18,7 +18,8 @@ def _pairings(call: Call) -> Pairings:
 @routes.get("/api/phones")
 async def _list_phones(call: Call) -> dict[str, object]:
     browsers = [browser.describe() for browser in _pairings(call).browsers().values()]
-    return {"origin": call.request.app.get(PUBLIC_ORIGIN), "browsers": browsers}
+    origin = call.request.app.get(PUBLIC_ORIGIN)
+    return {"origin": origin, "browsers": browsers}
 
 
 class _Phone(Params, str_strip_whitespace=True):

@@ -12,7 +12,7 @@ from unibus import Client, Position, Room
 from unibus._facade import parse_position
 from unibus.apps.ui.feed import RoomFeed
 from unibus.apps.ui.launch import Launch
-from unibus.apps.ui.pairing import Browser
+from unibus.apps.ui.phones.pairing import Browser
 from unibus.apps.ui.session import Session
 from unibus.errors import NotFoundError
 

@@ -1,4 +1,4 @@
-// The paired browsers on the Devices screen, and pairing another. See pairing.py.
+// The paired browsers on the Devices screen, and pairing another. See phones/pairing.py.
 import { useEffect } from "preact/hooks";
 import { post, useResource } from "../api.js";
 import { Badge, confirmDanger, ErrorText, Field, Groups, html, Icon, openDialog } from "../components.js";

@@ -12,8 +12,8 @@ from unibus.apps._json_file import hash_secret
 from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, shorten
 from unibus.apps.ui.notifications.notice import Notice
 from unibus.apps.ui.notifications.outlet import Outlet
-from unibus.apps.ui.pairing import Browser, Pairings
-from unibus.apps.ui.push.protocol import PushSender, Subscription
+from unibus.apps.ui.phones.pairing import Browser, Pairings
+from unibus.apps.ui.phones.webpush import PushSender, Subscription
 from unibus.apps.ui.session import Session
 from unibus.errors import NotFoundError, UnibusError
 

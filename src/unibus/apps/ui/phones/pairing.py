@@ -12,7 +12,7 @@ from unibus import Profile
 from unibus._util.versions import FileFormat
 from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.apps.ui.launch import new_secret
-from unibus.apps.ui.push.protocol import Subscription
+from unibus.apps.ui.phones.webpush import Subscription
 from unibus.errors import InvalidInputError, NotFoundError
 
 CODE_LIFETIME = 600  # seconds

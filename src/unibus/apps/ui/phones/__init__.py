@@ -1,0 +1,1 @@
+"""Paired browsers: what is saved about them, and their Web Push notifications."""

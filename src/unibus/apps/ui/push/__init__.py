@@ -1,1 +1,0 @@
-"""Web Push: delivers notifications to paired browsers."""

@@ -70,9 +70,9 @@ def replace_python_script() -> str:
     def create(prefix: Path) -> None:
         prefix.rmdir()
         command = ["micromamba", "create", "--quiet", "--yes", "-c", "conda-forge", "-p", str(prefix), "python=3.13"]
-        subprocess.run(command, check=True)
+        subprocess.run([*command, f"--relocate-prefix={MOUNT}/{prefix.stem}"], check=True)
 
-    python = f"{MOUNT}/{_get_cached('python', '3.13', create).name}/bin/python3.13"
+    python = f"{MOUNT}/{_get_cached('python', 'python=3.13', create).name}/bin/python3.13"
     return f"rm /usr/bin/python3.11 && ln -s -f {python} /usr/bin/python3"
 
 

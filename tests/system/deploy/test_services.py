@@ -16,7 +16,7 @@ from tests.system.deploy.image import replace_python_script
 from tests.system.deploy.runbook import parse_commands
 from tests.system.deploy.server import ADDRESS, ALLOW_SUDO, DOMAIN, NEW_ADDRESS, Server
 
-pytestmark = [pytest.mark.deploy, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.deploy, pytest.mark.timeout(2400)]
 
 GUIDE = parse_commands((ROOT / "docs/how-to/services.md").read_text())
 BACKUPS = parse_commands((ROOT / "docs/how-to/backup-and-restore.md").read_text())

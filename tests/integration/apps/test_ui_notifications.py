@@ -136,12 +136,12 @@ async def test_deleted_read_silenced_and_watched_messages_do_not_notify(team: Te
         await send(session, team.bob, "sorry")
         assert take(phone) == take(session.local_outlet) == [("bob in ops", "sorry")]
 
-        feed.watched_until = float("inf")
+        feed.unread.watched_until = float("inf")
         await send(session, team.bob, "seen", priority="5")
         assert take(phone) == []
         session.preferences.read[team.bob.id] = feed.last
         await send(session, team.bob, f"@{team.handle} unseen")
-        feed.watched_until = 0
+        feed.unread.watched_until = 0
         assert take(phone) == [("bob in ops", f"@{team.handle} unseen")]
         assert len(phone.withdrawn()) == 2
 
@@ -231,10 +231,10 @@ async def test_the_desktop_is_notified_without_a_tab(
     team: Team, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     for name in ("TAB_TIMEOUT", "RETRY_INTERVAL"):
-        monkeypatch.setattr(f"unibus.apps.ui.notifications.desktop.{name}", 0.05)
+        monkeypatch.setattr(f"unibus.apps.ui.desktop.{name}", 0.05)
     opened: list[str] = []
     monkeypatch.setattr("webbrowser.open", opened.append)
-    caplog.set_level("DEBUG", "unibus.apps.ui.notifications.desktop")
+    caplog.set_level("DEBUG", "unibus.apps.ui.desktop")
     command = "dbus-daemon", "--session", "--print-address", f"--address=unix:abstract={tmp_path.name}{team.handle}"
     async with serve_ui(team.account) as link, session_for(link) as http:
         alert = await team.bob.send('<a href="http://evil.invalid">disk</a>', headers=URGENT)

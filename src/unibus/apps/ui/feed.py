@@ -36,7 +36,6 @@ class RoomFeed:
     ) -> None:
         self.room = room
         self.unread = Unread(client, room, preferences)
-        self.watched_until = 0.0  # on the monotonic clock
         self.error: str | None = None
         self.last_upload: Blob | None = None
         self._client = client
@@ -60,11 +59,6 @@ class RoomFeed:
     def role(self) -> RoomRole | None:
         """This user's role, or None after a removal."""
         return state_of(self.room).role(self._client.user_id, directory_of(self._client))
-
-    @property
-    def is_watched(self) -> bool:
-        """Whether someone is at a tab that shows this room's new messages. Notifications wait meanwhile."""
-        return time.monotonic() < self.watched_until
 
     @property
     def last(self) -> Position:

@@ -23,8 +23,8 @@ from unibus._util import files
 from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import error_middleware, mark_authenticated, serve
 from unibus.apps.ui.account import Account
+from unibus.apps.ui.desktop import notify_desktop
 from unibus.apps.ui.launch import Launch, new_secret
-from unibus.apps.ui.notifications.desktop import notify_desktop
 from unibus.apps.ui.phones.pairing import Pairings
 from unibus.apps.ui.phones.webpush import PushSender
 from unibus.apps.ui.public import PublicAccess, PublicOptions

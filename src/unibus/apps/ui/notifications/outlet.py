@@ -12,7 +12,6 @@ from typing import NamedTuple, Protocol
 
 from unibus import Position
 from unibus._facade import START
-from unibus.apps.ui.feed import RoomFeed
 from unibus.apps.ui.notifications.notice import MAX_COUNT, MAX_LINES, Kind, Notice, describe
 from unibus.apps.ui.notifications.unread import KINDS, Entry, Unread
 from unibus.apps.ui.preferences import Preferences
@@ -21,13 +20,23 @@ MAX_SINGLE = 10  # in `RATE_PERIOD`, for each room and kind
 RATE_PERIOD = 60.0  # seconds
 
 
+class Feed(Protocol):
+    """What an outlet needs from a room's feed."""
+
+    unread: Unread
+
+    @property
+    def last(self) -> Position:
+        """The position of the latest message."""
+
+
 class Source(Protocol):
     """What an outlet needs from the session."""
 
     preferences: Preferences
 
     @property
-    def feeds(self) -> Mapping[str, RoomFeed]:
+    def feeds(self) -> Mapping[str, Feed]:
         """By room id."""
 
     def status_notices(self) -> list[Notice]:
@@ -116,7 +125,8 @@ class Outlet:
     def _list_due(self) -> Iterator[Due]:
         cursors, status = self._cursors, self._source.status_notices()
         self._announced &= {notice.id for notice in status}
-        rooms = [(feed.unread, feed.unread.wanted()) for feed in self._source.feeds.values() if not feed.is_watched]
+        unwatched = (feed.unread for feed in self._source.feeds.values() if not feed.unread.is_watched)
+        rooms = [(unread, unread.wanted()) for unread in unwatched]
         for kind in KINDS:
             for unread, wanted in rooms:
                 if entries := wanted.get(kind):

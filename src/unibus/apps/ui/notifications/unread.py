@@ -1,5 +1,6 @@
 """A room's unread messages. Only the latest of each kind are kept, so that chat cannot bury an alert."""
 
+import time
 from collections import deque
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -49,12 +50,18 @@ class Unread:
         self.room = room
         self.label = room.name
         self.complete = False
+        self.watched_until = 0.0  # on the monotonic clock
         self._user = client.user_id
         self._handle = directory_of(client).handle_of(client.user_id)
         self._preferences = preferences
         self._is_new = room.id not in preferences.notify_after
         self._history_before = datetime.now(UTC) - MAX_HISTORY_AGE
         self._entries: dict[Kind, deque[Entry]] = {kind: deque(maxlen=MAX_COUNT) for kind in KINDS}
+
+    @property
+    def is_watched(self) -> bool:
+        """Whether someone is at a tab that shows this room's new messages. Notifications wait meanwhile."""
+        return time.monotonic() < self.watched_until
 
     @property
     def level(self) -> NotificationLevel:

@@ -1,6 +1,6 @@
 // The screen that answers a first direct message, or an invitation to a room.
 import { useState } from "preact/hooks";
-import { post } from "./api.js";
+import { paired, post } from "./api.js";
 import { Empty, ErrorText, Header, html } from "./components.js";
 
 const describe = ({ direct, inviter, name, role }) =>
@@ -10,6 +10,7 @@ const describe = ({ direct, inviter, name, role }) =>
 
 export function Invitation({ invitation }) {
   const { id, direct, inviter } = invitation;
+  const canAccept = direct || !paired;
   const [status, setStatus] = useState({});
   async function answer(choice) {
     setStatus({ busy: true });
@@ -27,8 +28,9 @@ export function Invitation({ invitation }) {
       ${describe(invitation)}
       <div class="row">
         <button class="quiet" disabled=${status.busy} onClick=${() => answer("decline")}>Decline</button>
-        <button disabled=${status.busy} onClick=${() => answer("accept")}>Accept</button>
+        <button disabled=${status.busy || !canAccept} onClick=${() => answer("accept")}>Accept</button>
       </div>
+      ${!canAccept && html`<small>A paired phone cannot join a room. Accept on your computer.</small>`}
       <${ErrorText} error=${status.error} />
     <//>`;
 }

@@ -73,7 +73,7 @@ const revoke = (user) =>
   });
 
 const inviteText = (token) => `You are invited to unibus, our end-to-end encrypted chat.
-1. Install Python 3.11 or newer and pipx. Then, in the copy of unibus that I send you, run: pipx install .
+1. Install Python 3.11 or newer and pipx. Then, in the source folder that I send you, run: pipx install .
 2. Run: unibus ui
 3. Paste this line as your invite:
 unibus join ${token}`;

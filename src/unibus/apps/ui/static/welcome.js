@@ -73,7 +73,7 @@ const Connecting = ({ error }) =>
 
 const Locked = () => html`
   <${Empty} icon="lock" title="This page is locked">
-    <p>To unlock it, open unibus from your desktop’s menu, or run <code>unibus ui</code> in a terminal.</p>
+    <p>To unlock it, use the entry in your desktop’s menu, or run <code>unibus ui</code> in a terminal.</p>
   <//>`;
 
 const Impostor = () => html`

@@ -63,9 +63,7 @@ async def test_main_story(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
             await see(firefox, ".message:not(.pending)", "hello @bob from Firefox")
             assert (await room.history(1))[0].text == "hello @bob from Firefox"
 
-            monkeypatch.setattr(
-                "unibus.apps.ui.notifications.unread.Unread.is_watched", False
-            )  # nobody is there
+            monkeypatch.setattr("unibus.apps.ui.notifications.unread.Unread.is_watched", False)  # nobody is there
             await room.send("disk full", headers={"priority": "5"})
             await see(firefox, ".timeline .message", "disk full")
             await firefox.wait_for("window.notified.includes('disk full')")

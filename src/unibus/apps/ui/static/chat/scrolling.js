@@ -1,6 +1,6 @@
 // The timeline's scroll position: where it starts, how it stays put, and what it lets the user see.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { isAttended, useInput } from "./attention.js";
+import { useInput } from "./attention.js";
 
 // In pixels.
 const BOTTOM_TOLERANCE = 8;
@@ -71,7 +71,7 @@ export function useScrolling(scroller, store) {
 
   function checkView() {
     const element = scroller.current;
-    if (!store.loaded || !element?.clientHeight) return;
+    if (!store.loaded || !element.clientHeight) return;
     if (!store.following) {
       if (distanceToBottom(element) < BOTTOM_TOLERANCE && !store.hasNewer) store.setFollowing(true);
       if (distanceToBottom(element) < PRELOAD_DISTANCE) store.loadNewer();
@@ -82,7 +82,7 @@ export function useScrolling(scroller, store) {
     // One position records what was read, so it must not pass a message that was skipped.
     const skipped = store.hasUnreadBefore(visible[0]);
     setUnreadAbove(skipped);
-    if (isAttended() && !skipped) store.markSeen(visible.at(-1).position);
+    store.markSeen(skipped ? null : visible.at(-1).position);
   }
 
   function onScroll() {
@@ -93,7 +93,7 @@ export function useScrolling(scroller, store) {
     checkView();
   }
 
-  useInput(() => store.confirmPresence() && requestAnimationFrame(checkView));
+  useInput(() => store.confirmPresence());
   useStickToBottom(scroller, store.following, previousTop);
   useScrollAnchor(scroller, store.following);
   useScrollToTarget(scroller, store.target);

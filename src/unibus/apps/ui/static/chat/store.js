@@ -47,6 +47,8 @@ export class MessageStore {
   #saveTimer = null;
   /** @type {?string} The room's last position when the user last did something. */
   #presentAt = null;
+  /** @type {?string} The last position in view, unless an unread message before it was skipped. */
+  #inView = null;
   /** The id of the message that the page's address last led to. */
   #linked = null;
 
@@ -196,14 +198,16 @@ export class MessageStore {
     return Boolean(unread) && isAfter(position, unread.position);
   }
 
-  /** Record that the user has done something. Returns whether that may mark more as read. */
+  /** Record that the user has done something. */
   confirmPresence() {
     if (this.#room.loaded) this.#presentAt = this.#room.last;
-    return isAfter(this.end, this.read);
+    this.markSeen(this.#inView);
   }
 
   /** Mark what is in view as read. A mention or an urgent alert needs a sign of the user after it arrived. */
   markSeen(position) {
+    this.#inView = position;
+    if (!position || !isAfter(position, this.read) || !isAttended()) return;
     const since = latestOf(this.read, this.#presentAt);
     const { messages } = this;
     const index = messages.findIndex((message) => isImportant(message) && isAfter(message.position, since));

@@ -18,7 +18,7 @@ class TlsTransport:
     """Encrypts writes, and leaves flow control to `transport`, whose protocol passes its input to `decrypt`."""
 
     def __init__(self, transport: asyncio.Transport, context: ssl.SSLContext) -> None:
-        self._transport = transport
+        self._transport, self._context = transport, context
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._partial_record = b""
@@ -35,13 +35,13 @@ class TlsTransport:
 
     def get_extra_info(self, name: str, default: object = None) -> object:
         """Return `sslcontext`, by which aiohttp recognizes HTTPS, or a property of the socket."""
-        return self._tls.context if name == "sslcontext" else self._transport.get_extra_info(name, default)
+        return self._context if name == "sslcontext" else self._transport.get_extra_info(name, default)
 
     def decrypt(self, data: bytes) -> bytes:
         """Return the plaintext that `data` completes. A TLS error or the client's close_notify closes the transport."""
         rest, plaintext = memoryview(self._partial_record + data), list[bytes]()
         try:
-            while len(rest) >= _HEADER_BYTES:
+            while len(rest) >= _HEADER_BYTES and not self._transport.is_closing():
                 length = int.from_bytes(rest[3:5]) if rest[0] in _RECORD_TYPES else 0  # OpenSSL rejects other types
                 if len(rest) < (end := _HEADER_BYTES + min(length, _MAX_RECORD_BYTES)):
                     break
@@ -87,10 +87,16 @@ class TlsTransport:
 
     def close(self) -> None:
         """Send close_notify or a pending alert, and close without waiting for the client's reply."""
-        with suppress(ssl.SSLError):
-            self._tls.unwrap()
-        self._send(self._outgoing.read())
-        self._transport.close()
+        if not self._transport.is_closing():
+            with suppress(ssl.SSLError):
+                self._tls.unwrap()
+            self._send(self._outgoing.read())
+            self._transport.close()
+
+    def abort(self) -> None:
+        """Close, and free OpenSSL's buffers at once: a flood can fill many more before the event loop's next turn."""
+        self._transport.abort()
+        vars(self).pop("_tls", None)
 
     def _send(self, records: bytes) -> None:
         if records and not self._transport.is_closing():

@@ -33,6 +33,7 @@ if [ ! -e etc/ssh/host ]; then
 	cp -r "$ssh" etc/ssh/host
 	chmod 755 etc/ssh/host
 	echo "$name" >etc/hostname
+	echo "127.0.0.1 localhost $name" >etc/hosts # or sudo waits for a name server that it cannot reach
 	: >etc/machine-id
 	chroot . usermod -p '*' root
 	rm -rf etc/systemd/system/*.wants

@@ -57,7 +57,8 @@ async def build_token(
     """Describe a new token, and check that the gateway and the user `handle` are in its rooms."""
     user = None if handle is None else client.find_user(handle)
     token = Token(name=name, user=user.id if user else None, handle=user.handle if user else None)
-    for access, names in dict[Access, Iterable[str]](read=read, write=write).items():
+    scopes: dict[Access, Iterable[str]] = {"read": read, "write": write}
+    for access, names in scopes.items():
         for room_name in names:
             token.check_user(access, client, room := await client.room(room_name))
             getattr(token, access)[room_name] = room.id

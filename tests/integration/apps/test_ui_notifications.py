@@ -26,6 +26,7 @@ from unibus.apps.ui.menu import install_menu_entry
 from unibus.apps.ui.notifications.outlet import Outlet
 from unibus.apps.ui.server import serve_ui
 from unibus.apps.ui.session import Session
+from unibus.client._sending.outbox import Outbox
 from unibus.profiles import join_profile
 
 pytestmark = pytest.mark.system
@@ -65,9 +66,9 @@ async def team(node: RestartableNode, monkeypatch: pytest.MonkeyPatch) -> AsyncI
 
 
 @asynccontextmanager
-async def run_session(team: Team, url: str | None = None) -> AsyncIterator[Session]:
+async def run_session(team: Team, url: str | None = None, session: Session | None = None) -> AsyncIterator[Session]:
     assert team.account.profile
-    session = Session(Account(replace(team.account.profile, url=url)) if url else team.account)
+    session = session or Session(Account(replace(team.account.profile, url=url)) if url else team.account)
     task = asyncio.create_task(session.run())
     try:
         await wait_until(lambda: team.ada.id in session.feeds and session.feeds[team.ada.id].view().loaded)
@@ -153,6 +154,40 @@ async def test_deleted_read_silenced_and_watched_messages_do_not_notify(team: Te
         assert take(phone) == [("Urgent: bob in ops", "fire")]
 
 
+async def test_a_member_cannot_bury_an_alert(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    await team.ada.send("fire", headers=URGENT)
+    with monkeypatch.context() as patch:  # in a room that is new to the interface, this looks like old history
+        seal_next = Outbox._seal_next  # noqa: SLF001 - a hostile client
+        patch.setattr(Outbox, "_seal_next", lambda self, seal: seal_next(self, lambda data, **_: seal(data, sent_at=1)))
+        await asyncio.gather(*(team.bob.send("backdated", headers=URGENT) for _ in range(150)))
+    for _launch in range(2):
+        async with run_session(team) as session:
+            await wait_until(lambda: session.feeds[team.bob.id].unread.complete)
+            assert (due := session.local_outlet.peek())
+            assert due.notice.body == "fire"
+
+    async with run_session(team) as session:
+        phone, feed = Outlet(session, "phone", merge_interval=0), session.feeds[team.bob.id]
+        feed.unread.mark_read(feed.last)
+        assert take(phone) == []
+        await send(session, team.bob, "disk full", priority="5")
+        alert = feed.last
+        await send(session, team.bob, *["flapping"] * 150, priority="5", sequence_id="cpu")
+        assert [body for _, body in take(phone)] == ["disk full", "flapping"]
+
+        await send(session, team.bob, *["noise"] * 10, priority="5")
+        phone.take()
+        await send(session, team.ada, "flood", priority="5")
+        opened = feed.last
+        await send(session, team.bob, *["noise"] * 150, priority="5")
+        assert "ada: flood" in take(phone)[0][1]
+
+        feed.unread.mark_read(opened, only=True)
+        assert (feed.view().important, feed.unread.read < alert) == (99, True)
+        await send(session, team.bob, "noise", priority="5")
+        assert "ada" not in take(phone)[0][1]
+
+
 async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     await team.bob.send("old history", headers=URGENT)
     monkeypatch.setattr("unibus.apps.ui.notifications.unread.MAX_HISTORY_AGE", timedelta(0))
@@ -174,10 +209,13 @@ async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPa
         assert session.local_outlet.peek() is None
 
     monkeypatch.setattr("unibus.apps.ui.feed.RETRY_INTERVAL", 0.05)
-    async with run_session(team) as session:
+    session = Session(team.account)
+    unsaved = Outlet(session, "a phone whose cursors were never saved")
+    async with run_session(team, session=session):
         await wait_until(lambda: session.feeds[team.bob.id].view().important == 4)
         assert [body for _, body in take(session.local_outlet)] == ["buried", "live"]
         assert [body for _, body in take(Outlet(session, "phone"))] == ["first", "buried", "live"]
+        assert [body for _, body in take(unsaved)] == ["first", "buried", "live"]
     assert team.account.profile
     assert "buried" not in await asyncio.to_thread(Path(f"{team.account.profile.state_path}.ui").read_text)
 

@@ -114,6 +114,7 @@ async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(site: Si
             await ops.send("refused", headers=URGENT)
             await ops.send("refused too")
             await wait_for_problem(ui, "503")
+            await call(phone, f"rooms/{ops.id}/notifications/set_level", level="all")
         await ops.delete_message((await ops.frame_messages(password))[0])
         service.status = None
         await ops.send("while stopped", headers=URGENT)

@@ -112,6 +112,7 @@ async def test_notifications_lead_to_their_message(team: Team, open_page: OpenPa
 
     await click_notification(page, "Urgent: bob in ops")
     await expect(page.locator(".message.revealed")).to_contain_text("disk full")
+    await expect(page.get_by_role("link", name="ops").locator(".important")).to_have_count(0)
     await expect(page.get_by_role("link", name="Open 127.0.0.1:8")).to_be_in_viewport()
     assert await page.locator(".message:not(.continued)", has_text="backup done").count() == 1
     await check_variants(page, "alert-link", "Open 127.0.0.1:8")

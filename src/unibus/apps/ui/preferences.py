@@ -6,7 +6,8 @@ from typing import Literal, Self
 
 from pydantic import BaseModel
 
-from unibus import Position
+from unibus import Message, Position
+from unibus._facade import START
 from unibus._util.versions import FileFormat
 from unibus.errors import UnibusError
 
@@ -21,6 +22,7 @@ class Preferences(BaseModel):
     """The theme, the last room used, the compared fingerprints, and room settings.
 
     Attributes:
+        opened: By room, the messages after the read position that were opened from their notifications.
         notify_after: By room, the end of its old history, or its last position when the level was set.
         notified: By outlet, and then by room and kind of message, the position up to which all were delivered.
         invite_rooms: By open invite, the rooms to which its user will be added.
@@ -29,11 +31,17 @@ class Preferences(BaseModel):
     theme: Theme = "system"
     last_room: str | None = None
     read: dict[str, Position] = {}
+    opened: dict[str, set[Position]] = {}
     notification_levels: dict[str, NotificationLevel] = {}
     notify_after: dict[str, Position] = {}
     notified: dict[str, dict[str, Position]] = {LOCAL_OUTLET: {}}
     invite_rooms: dict[str, list[str]] = {}
     verified: set[str] = set()
+
+    def has_read(self, message: Message) -> bool:
+        """Return whether the user has read a message, in any browser."""
+        room = message.room_id
+        return message.position <= self.read.get(room, START) or message.position in self.opened.get(room, ())
 
     @classmethod
     def load(cls, path: Path) -> Self:

@@ -43,6 +43,13 @@ class Notice:
     at: float = field(default_factory=time.time)
 
 
+def choose_lines(messages: list[Message]) -> list[Message]:
+    """Return the messages that a notice quotes, newest first. Each sender's latest goes before anyone's second."""
+    latest = {message.sender_id: message for message in messages}
+    chosen = sorted(messages, key=lambda message: latest[message.sender_id] is message)[-MAX_LINES:]
+    return sorted(chosen, key=lambda message: message.position, reverse=True)
+
+
 def describe(room: str, kind: Kind, messages: list[Message], tag: str, *, direct: bool) -> Notice:
     """Describe messages of one kind, given oldest first."""
     first, last, count = messages[0], messages[-1], len(messages)
@@ -51,10 +58,11 @@ def describe(room: str, kind: Kind, messages: list[Message], tag: str, *, direct
         title, body = f"Urgent: {source}" if kind == "urgent" else source, _one_line(first)
     else:
         title = f"{count if count < MAX_COUNT else '99+'} {_PLURALS[kind]} {'from' if direct else 'in'} {room}"
-        body = "\n".join(f"{message.handle}: {_one_line(message)}" for message in reversed(messages[-MAX_LINES:]))
+        body = "\n".join(f"{message.handle}: {_one_line(message)}" for message in choose_lines(messages))
     priority = max(read_priority(last.headers), DEFAULT_PRIORITY if kind == "mention" else 1)
     route = f"#/{first.room_id}/{first.position}/{first.id}"
-    return Notice(f"{tag} {last.id}", title, body, tag, route, priority, last.sent_at.timestamp())
+    at = min(max(message.sent_at for message in messages).timestamp(), time.time())  # senders choose these times
+    return Notice(f"{tag} {last.id}", title, body, tag, route, priority, at)
 
 
 def describe_outage(cause: str) -> Notice:

@@ -10,9 +10,9 @@ from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
 from typing import NamedTuple, Protocol
 
-from unibus import Position
+from unibus import Message, Position
 from unibus._facade import START
-from unibus.apps.ui.notifications.notice import MAX_COUNT, MAX_LINES, Kind, Notice, describe
+from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind, Notice, choose_lines, describe
 from unibus.apps.ui.notifications.unread import KINDS, Entry, Unread
 from unibus.apps.ui.preferences import Preferences
 
@@ -59,26 +59,23 @@ class Outlet:
 
     Args:
         source: The session.
-        name: Identifies the cursors, which outlast the process. With a new name, only later messages notify.
+        name: Identifies the cursors, which outlast the process. A new name skips the messages loaded so far.
         merge_interval: The least number of seconds between two merged notices of one room and kind.
     """
 
     def __init__(self, source: Source, name: str, merge_interval: float = 5.0) -> None:
         self._source = source
         self._name = name
+        self._initial = {f"{room} {kind}": feed.last for room, feed in source.feeds.items() for kind in KINDS}
         self._merge_interval = merge_interval
         self._single_at: defaultdict[str, deque[float]] = defaultdict(lambda: deque(maxlen=MAX_SINGLE))
         self._next_merge_at: dict[str, float] = {}
         self._announced: set[str] = set()
-        self._delivered: deque[Due] = deque(maxlen=MAX_COUNT)
+        self._delivered: deque[tuple[str, list[Message]]] = deque(maxlen=MAX_COUNT)
 
     @property
     def _cursors(self) -> dict[str, Position]:
-        notified = self._source.preferences.notified
-        if self._name not in notified:
-            feeds = self._source.feeds.items()
-            notified[self._name] = {f"{room} {kind}": feed.last for room, feed in feeds for kind in KINDS}
-        return notified[self._name]
+        return self._source.preferences.notified.setdefault(self._name, self._initial)
 
     async def next(self) -> Due:
         """Wait for the most important notice. After a failed delivery, call this again instead of reusing it."""
@@ -108,19 +105,17 @@ class Outlet:
             self._single_at[due.lane].append(time.monotonic())
         for entry in due.entries:
             entry.sent[self._name] = due.notice.tag
-        self._delivered.append(due._replace(entries=due.entries[-MAX_LINES:]))
+        self._delivered.append((due.notice.id, choose_lines([entry.message for entry in due.entries])))
 
     def withdrawn(self) -> list[str]:
         """Return the ids of recent notices that no longer apply, such as those of read or deleted messages."""
-        read = self._source.preferences.read
 
-        def applies(due: Due) -> bool:
-            if not due.entries:
-                return due.notice.id in self._announced
-            last = due.entries[-1].message
-            return last.position > read.get(last.room_id, START) and not any(e.message.deleted for e in due.entries)
+        def applies(notice: str, lines: list[Message]) -> bool:
+            if not lines:
+                return notice in self._announced
+            return not all(map(self._source.preferences.has_read, lines)) and not any(line.deleted for line in lines)
 
-        return [due.notice.id for due in self._delivered if not applies(due)]
+        return [notice for notice, lines in self._delivered if not applies(notice, lines)]
 
     def _list_due(self) -> Iterator[Due]:
         cursors, status = self._cursors, self._source.status_notices()

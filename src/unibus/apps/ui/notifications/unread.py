@@ -1,9 +1,10 @@
 """A room's unread messages. Only the latest of each kind are kept, so that chat cannot bury an alert."""
 
 import time
-from collections import deque
+from collections import Counter, deque
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from itertools import chain, takewhile
 from typing import get_args
 
 from unibus import Client, Message, Position, Room
@@ -31,11 +32,28 @@ def classify(priority: int, *, mentioned: bool) -> Kind:
 
 @dataclass(slots=True, eq=False)
 class Entry:
-    """A message. `series` is set if it has a sequence id, and `sent` has the tag with which each outlet notified it."""
+    """An incoming message.
+
+    Attributes:
+        series: Set if it has a sequence id.
+        old: It is history of a room that is new to this interface, and only counted.
+        sent: By outlet, the tag with which it was notified.
+    """
 
     message: Message
     series: str | None
+    old: bool
     sent: dict[str, str] = field(default_factory=dict)
+
+
+def _append(entries: deque[Entry], entry: Entry) -> None:
+    """Keep at most `MAX_COUNT`. A flood displaces only its sender's own messages, and replaced ones first."""
+    entries.append(entry)
+    if len(entries) > MAX_COUNT:
+        [(sender, _)] = Counter(item.message.sender_id for item in entries).most_common(1)
+        own = [item for item in entries if item.message.sender_id == sender]
+        latest = {item.series: item for item in own if item.series}
+        entries.remove(next((item for item in own if item.series and latest[item.series] is not item), own[0]))
 
 
 class Unread:
@@ -56,7 +74,7 @@ class Unread:
         self._preferences = preferences
         self._is_new = room.id not in preferences.notify_after
         self._history_before = datetime.now(UTC) - MAX_HISTORY_AGE
-        self._entries: dict[Kind, deque[Entry]] = {kind: deque(maxlen=MAX_COUNT) for kind in KINDS}
+        self._entries: dict[Kind, deque[Entry]] = {kind: deque() for kind in KINDS}
 
     @property
     def is_watched(self) -> bool:
@@ -79,20 +97,32 @@ class Unread:
 
     def add(self, message: Message, *, stored: bool = False) -> None:
         """Add the next message. `stored` means that it is from before this launch."""
-        if stored and self._is_new and message.sent_at < self._history_before:
-            self._preferences.notify_after[self.room.id] = max(self._notify_after, message.position)
         if is_incoming(message, self._user):
             headers = message.headers
             kind = classify(read_priority(headers), mentioned=mentions_user(message, self._handle))
             series = headers.get("sequence-id") and f"{self.room.id} {message.sender_id} {headers['sequence-id']}"
-            self._entries[kind].append(Entry(message, series))
+            old = stored and self._is_new and message.sent_at < self._history_before
+            _append(self._entries[kind], Entry(message, series, old))
 
     def prepend(self, older: "Unread") -> None:
         """Add the rest of the unread history."""
         for kind, entries in older._entries.items():  # noqa: SLF001 - the same class
-            self._entries[kind] = deque([*entries, *self._entries[kind]], MAX_COUNT)
-        self._preferences.notify_after.setdefault(self.room.id, START)
+            for entry in self._entries[kind]:
+                _append(entries, entry)
+            self._entries[kind] = entries
+        # A sender chooses the time, so old history ends at the first message that is not old.
+        ordered = sorted(chain(*self._entries.values()), key=lambda entry: entry.message.position)
+        history = [entry.message.position for entry in takewhile(lambda entry: entry.old, ordered)]
+        self._preferences.notify_after[self.room.id] = max([self._notify_after, *history])
         self.complete = True
+
+    def mark_read(self, position: Position, *, only: bool = False) -> None:
+        """Record that the user has read up to a message, or `only` that one."""
+        opened = self._preferences.opened.pop(self.room.id, set()) | {position}
+        if not only:
+            self._preferences.read[self.room.id] = max(self.read, position)
+        if opened := {item for item in opened if item > self.read}:
+            self._preferences.opened[self.room.id] = set(sorted(opened)[-MAX_COUNT:])
 
     def _list(self, kind: Kind) -> list[Entry]:
         entries, read = self._entries[kind], self.read
@@ -102,7 +132,7 @@ class Unread:
 
     def count_important(self) -> int:
         """Return the number of unread mentions and urgent alerts."""
-        return sum(len(self._list(kind)) for kind in IMPORTANT)
+        return sum(not self._preferences.has_read(entry.message) for kind in IMPORTANT for entry in self._list(kind))
 
     def wanted(self) -> dict[Kind, list[Entry]]:
         """Return the messages that may notify, oldest first. Of those with one sequence id, that is the latest."""
@@ -111,9 +141,13 @@ class Unread:
         found = {kind: [entry for entry in self._list(kind) if entry.message.position > start] for kind in kinds}
         in_series = (entry for entries in found.values() for entry in entries if entry.series)
         latest = {entry.series: entry for entry in sorted(in_series, key=lambda entry: entry.message.position)}
-        return {
-            kind: [item for item in items if latest.get(item.series, item) is item] for kind, items in found.items()
-        }
+
+        def is_wanted(entry: Entry) -> bool:
+            return latest.get(entry.series, entry) is entry and not (
+                entry.old or self._preferences.has_read(entry.message)
+            )
+
+        return {kind: list(filter(is_wanted, entries)) for kind, entries in found.items()}
 
     def rewind(self, end: Position) -> None:
         """Forget what came after `end`. After a restore of the server, new messages may get those positions."""
@@ -121,5 +155,7 @@ class Unread:
             while entries and entries[-1].message.position > end:
                 entries.pop()
         preferences = self._preferences
+        if opened := preferences.opened.get(self.room.id):
+            opened -= {position for position in opened if position > end}
         for positions in (preferences.read, preferences.notify_after, *preferences.notified.values()):
             positions |= {key: min(value, end) for key, value in positions.items() if key.startswith(self.room.id)}

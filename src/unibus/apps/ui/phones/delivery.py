@@ -69,7 +69,6 @@ class PushDelivery:
             self._running.pop(key).cancel()
         for key in subscribed - self._running.keys():
             outlet = Outlet(self._session, _OUTLET_PREFIX + key[0])
-            outlet.peek()  # a new outlet's cursors start now
             self._running[key] = self._track(asyncio.create_task(self._deliver(outlet, *key), name="push"))
         cursors = self._session.preferences.notified
         for name in list(cursors):

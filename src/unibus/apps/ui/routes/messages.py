@@ -121,9 +121,14 @@ async def _search(call: Call, params: _Search) -> SearchView:
     return SearchView(messages=await _render(call, matches), searched=searched, next=str(last) if last else None)
 
 
+class _Read(_Position):
+    only: bool = False
+
+
 @routes.post("/api/rooms/{room}/read")
-async def _mark_read(call: Call, params: _Position) -> None:
-    call.session.preferences.read[call.room.id] = max(call.feed.unread.read, min(params.position, call.feed.last))
+async def _mark_read(call: Call, params: _Read) -> None:
+    if not params.only or params.position <= call.feed.last:
+        call.feed.unread.mark_read(min(params.position, call.feed.last), only=params.only)
 
 
 class _Reference(Params):

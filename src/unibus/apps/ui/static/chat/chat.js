@@ -55,8 +55,11 @@ export function Chat({ state, room, target }) {
     [store],
   );
   useEffect(() => {
+    if (!target || store.target?.id !== target.id) return;
+    const position = store.get(target.id)?.position;
+    if (position) post(`rooms/${room.id}/read`, { position, only: true }).catch(console.warn);
     // Otherwise a reload or a restart would return to this message, instead of showing what is unread.
-    if (target && store.target?.id === target.id) location.replace(`#/${room.id}`);
+    location.replace(`#/${room.id}`);
   });
   useEffect(() => {
     if (focused) post(`rooms/${room.id}/visit`).catch(console.warn);

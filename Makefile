@@ -55,6 +55,7 @@ test-system: $(STAMP) ## clusters, other clients, system tools and longer integr
 
 test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data; too long for CI
 	@tests/install-packages $(PACKAGES)
+	@tests/install-packages tests/system/ui/debian-packages-webkit.txt
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m slow
 
 test-large: $(STAMP) ## transfer 2 GiB through a daemon limited to 200 MB; needs 4 GiB of disk

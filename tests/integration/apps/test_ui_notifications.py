@@ -157,7 +157,7 @@ async def test_deleted_read_silenced_and_watched_messages_do_not_notify(team: Te
 async def test_a_member_cannot_bury_an_alert(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     await team.ada.send("fire", headers=URGENT)
     with monkeypatch.context() as patch:  # in a room that is new to the interface, this looks like old history
-        seal_next = Outbox._seal_next  # noqa: SLF001 - a hostile client
+        seal_next = vars(Outbox)["_seal_next"]
         patch.setattr(Outbox, "_seal_next", lambda self, seal: seal_next(self, lambda data, **_: seal(data, sent_at=1)))
         await asyncio.gather(*(team.bob.send("backdated", headers=URGENT) for _ in range(150)))
     for _launch in range(2):

@@ -22,6 +22,7 @@ from tests.support.firefox import launch_firefox
 from tests.support.pki import LocalCA
 from tests.support.push_service import PushService, run_push_service
 from tests.support.ui import RestartableNode, account_of, call, session_for, wait_phase
+from tests.support.webkit import launch_webkit
 from tests.system.ui.conftest import TIMEOUT_MS
 from tests.system.ui.pages import bodies, check_screen, composer, press, see, visit
 from unibus import Client, Room
@@ -29,7 +30,8 @@ from unibus.deploy.ports import free_ports
 from unibus.deploy.services.caddy import render_site
 from unibus.deploy.services.units import Service
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(300)]
+STORY_TIMEOUT = 300  # seconds
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(STORY_TIMEOUT)]
 QUESTION = "May I restart db-1? Reply to this message with approve or deny."
 PHONE: dict[str, Any] = {"viewport": {"width": 390, "height": 800}, "has_touch": True, "is_mobile": True}
 # Chromium can subscribe only with Google's service, so the test takes the place of both.
@@ -90,7 +92,7 @@ class Story:
             assert "internal error" not in self.ada.finish(process).err
 
     def ask(self) -> "asyncio.Task[bool]":
-        return asyncio.create_task(ask(self.bob, self.room, "restart db-1", ["ada"], TIMEOUT_MS / 500))
+        return asyncio.create_task(ask(self.bob, self.room, "restart db-1", ["ada"], STORY_TIMEOUT))
 
     async def received_photo(self) -> bool:
         return (
@@ -265,7 +267,7 @@ async def test_story_in_firefox(story: Story, tmp_path: Path) -> None:
 
     preferences = FIREFOX | {"dom.push.serverURL": story.service.socket_url, "devtools.jsonview.enabled": False}
     async with launch_firefox(tmp_path / "push", preferences) as firefox:
-        async with story.running():
+        async with story.running() as link:
             assert "▄" in story.ada.run_ok("ui", "pair", "phone")
             await firefox.call("Navigate", url=story.ada.run_json("ui", "pair", "phone")[0]["url"])
             await firefox.click(".pair button")
@@ -273,6 +275,8 @@ async def test_story_in_firefox(story: Story, tmp_path: Path) -> None:
             while await asyncio.to_thread(phones) != [("phone", True)]:
                 pass
             await firefox.call("Navigate", url="about:blank")
+            async with session_for(link) as http:  # or the push waits for 35 s, in case the closed tab is still read
+                await call(http, f"rooms/{story.room.id}/visit", watching=False)
 
             approval = story.ask()
             assert await follow_notification(QUESTION) == "bob in ops"
@@ -293,3 +297,25 @@ async def test_story_in_firefox(story: Story, tmp_path: Path) -> None:
             while "Pair this" not in await firefox.call("GetPageSource"):  # noqa: ASYNC110 - it reloads
                 await asyncio.sleep(0.1)
             assert await firefox.wait_for(f"!{shown}.length")
+
+
+@pytest.mark.slow
+async def test_pairing_and_chat_in_webkit(story: Story, tmp_path: Path) -> None:
+    """WebKitGTK has Safari's engine, but no Web Push."""
+    async with launch_webkit(tmp_path) as webkit, story.running():
+        await webkit.call("url", url=story.ada.run_json("ui", "pair", "phone")[0]["url"])
+        await webkit.click(".pair button")
+        await webkit.find(".intro")
+        approval = story.ask()
+        await webkit.click(".message .prose")
+        await webkit.click(".message [aria-label=Reply]")
+        await webkit.type("textarea", "approve")
+        await webkit.click("[aria-label=Send]:enabled")
+        assert await approval
+        await webkit.type("input[type=file]", str(story.photo))
+        await webkit.click("[aria-label=Send]:enabled")
+        assert await story.received_photo()
+        await webkit.call("refresh")
+        await webkit.find("[alt='Preview of photo.png']")
+        await asyncio.to_thread(story.ada.run_ok, "ui", "unpair", "phone")
+        await webkit.find(".pair")

@@ -12,6 +12,7 @@ from typing import Any
 _HEADER_BYTES, _MAX_PLAINTEXT_BYTES, _MAX_RECORD_BYTES = 5, 2**14, 2**14 + 2048  # RFC 5246, section 6.2
 _RECORD_TYPES = range(20, 24)
 _MAX_MESSAGE_BYTES = 192 * 1024  # OpenSSL allocates the announced length of a handshake message, up to about this
+_FLOW_CONTROL = {"is_closing", "pause_reading", "resume_reading", "get_write_buffer_size"}
 
 
 class TlsTransport:
@@ -26,6 +27,8 @@ class TlsTransport:
         self.established = False
 
     def __getattr__(self, name: str) -> Any:
+        if name not in _FLOW_CONTROL:  # anything else could bypass the encryption, as `loop.sendfile` would
+            raise AttributeError(name)
         return getattr(self._transport, name)
 
     @property

@@ -152,3 +152,19 @@ async def test_failed_handshake_releases_the_slot(server: RunningServer, data: b
         await asyncio.sleep(0.01)
     writer.close()
     assert server.log == []
+
+
+async def test_sendfile_cannot_bypass_tls(ca: LocalCA, client_tls: ssl.SSLContext) -> None:
+    async def send_file(request: web.Request) -> web.Response:
+        assert request.transport is not None
+        with ca.ca.open("rb") as file, pytest.raises(RuntimeError, match="not supported"):
+            await asyncio.get_running_loop().sendfile(request.transport, file)
+        return web.Response()
+
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    tls.load_cert_chain(*ca.server())
+    async with serve([web.get("/", send_file)], tls=tls) as server:
+        reader, writer = await asyncio.open_connection("127.0.0.1", server.port, ssl=client_tls)
+        writer.write(GET)
+        assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
+        writer.close()

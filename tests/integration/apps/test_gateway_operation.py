@@ -12,10 +12,11 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 from yarl import URL
 
-from tests.support.builders import identity
+from tests.support.builders import first_identity, identity
 from tests.support.daemon import Daemon, fork
 from tests.support.gateway import AppBus, populate, serve_gateway
 from tests.support.pki import LocalCA
+from tests.support.users import add_moved_user
 from unibus import connect
 from unibus.apps.gateway import health
 
@@ -67,6 +68,19 @@ async def test_token_works_only_where_its_user_is_a_member(app_bus: AppBus) -> N
                 assert await statuses(room.name) == [[403], [403]]
 
 
+async def test_token_stops_while_its_user_is_locked(app_bus: AppBus) -> None:
+    kept = first_identity("desktop of victim")
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        await add_moved_user(ada, "victim", first_identity("victim"), identity("victim"))
+        await (await ada.room("ops")).add("victim")
+        async with connect(app_bus.url, identity("victim")) as victim:
+            await victim.devices.add("desktop", kept)
+        async with serve_gateway(app_bus, app_bus.add_token("stolen", "--user=victim", "--read=ops")) as http:
+            assert (await http.get("/ops/auth")).status == 200
+            await ada.devices.lock("victim", keep=["desktop"])
+            assert "who is locked" in await (await http.get("/ops/auth")).text()
+
+
 @pytest.mark.system
 async def test_health_gives_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -108,7 +122,8 @@ async def test_health_gives_the_reason(
                 await wait_for("room-lost")
                 await ada.admin.revoke_user("app")
                 await wait_for("revoked")
-        assert "was revoked" in bus.app.run_error("gateway", "--port=0")
+        async with serve_gateway(bus, "") as http:
+            await wait_for("revoked")
     finally:
         if daemon.process.returncode is None:
             await daemon.stop()

@@ -114,8 +114,9 @@ async def test_commands_do_not_wait_in_vain(
     assert "use http://" in await fail(bus.url.replace("http", "https"))
     if "ops" in command:
         assert "not in a room called 'ops'" in await fail(bus.url)
-    bus.room.client.admin.revoke_user(handle)
-    assert "admin" in await fail(bus.url)
+    if "gateway" not in command:  # it starts, so that its health check can give the reason
+        bus.room.client.admin.revoke_user(handle)
+        assert "admin" in await fail(bus.url)
 
 
 async def test_bot_does_not_wait_for_a_wrong_url(bus: TemporaryBus, handle: str, web_site: str) -> None:

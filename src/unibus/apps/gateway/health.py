@@ -43,7 +43,9 @@ class HealthMonitor:
         try:
             lost = ", ".join(await self._find_lost_rooms())
         except UnknownUserError:
-            return {"revoked": "the gateway's user or device was revoked: give it a new one and restart it"}
+            return {
+                "revoked": "the gateway's user or device was revoked, or is unknown: give it a new one and restart it"
+            }
         except Exception as error:  # noqa: BLE001 - a stale result would hide the failure
             reason = "bus-unreachable" if isinstance(error, UnavailableError) else "other"
             return {reason: error.message if isinstance(error, UnibusError) else repr(error)}

@@ -29,7 +29,7 @@ from unibus.apps.gateway.routes.publish import PublishRoutes
 from unibus.apps.gateway.routes.request import PUBLIC_URL
 from unibus.apps.gateway.routes.subscribe import SubscribeRoutes
 from unibus.apps.gateway.tokens import TokenStore
-from unibus.errors import RollbackError, UnavailableError
+from unibus.errors import RollbackError, UnavailableError, UnknownUserError
 
 _NTFY_CODES = {401: 40101, 403: 40301, 404: 40401, 413: 41301, 429: 42901}  # others are the status and 00
 _log = logging.getLogger(__name__)
@@ -79,14 +79,14 @@ async def run_gateway(
 
 
 def create_app(options: GatewayOptions) -> web.Application:
-    """Create the gateway. It starts even if the bus is unreachable."""
+    """Create the gateway. It starts even if the bus is unreachable or has revoked it."""
     bus = Bus(options.connect, options.timeout)
     access, publisher = AccessControl(options.tokens, options.rate, bus), Publisher(bus)
     health = HealthMonitor(bus, options.tokens)
 
     async def lifespan(_app: web.Application) -> AsyncIterator[None]:
         async with aclosing(bus):
-            with suppress(UnavailableError, RollbackError):  # the health check reports these
+            with suppress(UnavailableError, RollbackError, UnknownUserError):  # the health check reports these
                 await bus.client()
             checks = asyncio.create_task(health.run(), name="health checks")
             yield

@@ -43,8 +43,10 @@ class Token(BaseModel, frozen=True, extra="allow"):
 
     def check_user(self, access: Access, client: Client, room: Room) -> None:
         """Raise ForbiddenError if the token's user lacks this access, as of the last sync or announcement."""
-        state = state_of(room)
-        if self.user and not (state.role if access == "read" else state.may_write)(self.user, directory_of(client)):
+        state, directory = state_of(room), directory_of(client)
+        if self.user in directory.exposed:  # the token may be on the stolen device
+            raise ForbiddenError(f"token {self.name!r} is for {self.handle}, who is locked: ask an admin")
+        if self.user and not (state.role if access == "read" else state.may_write)(self.user, directory):
             raise ForbiddenError(
                 f"token {self.name!r} is for {self.handle}, who has no {access} access to {room.name!r}: "
                 "ask an owner of the room"

@@ -164,6 +164,7 @@ def test_job_ends_with_its_command(ada: CliUser, room: str) -> None:
 
 def test_submit_cancel_purge_and_list(ada: CliUser, room: str) -> None:
     queue = (room, "--queue", "q")
+    (ada.home / "fixed").unlink(missing_ok=True)  # the tests share this directory
     with worker(ada, room, "--attempts", "1") as process:
         read_until(process, "working on queue")
         assert ada.run_ok("queue", "submit", *queue, stdin=b"hello\n").startswith("hello from ada")

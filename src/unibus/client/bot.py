@@ -33,7 +33,7 @@ from unibus.client._bots.policy import (
 from unibus.client._config.profiles import Profile, ProfileSettings, resolve_profile
 from unibus.client._internals import directory_of, state_of
 from unibus.client._logs.invitations import RoomInvitation
-from unibus.client._queues.queue import check_queue_name
+from unibus.client._queues.queue import check_queue_name, screen_jobs
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, bookmark_after
@@ -97,7 +97,8 @@ class Bot:
         include_own: Also handle this identity's own messages. Those that a bot sent need `include_bots` too.
         include_removed: Also handle messages whose sender is no longer in the room, or whose device was revoked since.
         queue: The name of a queue group, whose replicas share the messages and requests; see `Queue`. A handler that
-            fails is then retried, a command that is too old is marked as failed, and the order may change.
+            fails is then retried, and the order may change. A command that is too old, and what `allow` excludes, is
+            marked as failed.
         workers: With `queue`, the handles of all users who run replicas. Defaults to the bot's own.
         concurrency: With `queue`, how many messages of a room this replica handles at once.
         attempts: With `queue`, how often a message is tried before it is marked as failed.
@@ -369,15 +370,23 @@ class Bot:
                         await self._dispatch(room, message, self._call, reason)
 
     async def _work(self, room: Room, queue: str, joined: datetime) -> None:
-        async def run_job(message: Message) -> None:
-            if self._include_own or message.sender_id != self.client.user_id:
-                # A new replica must not skip the backlog, so its own first run does not count here.
-                reason = None if len(self._queue_workers) > 1 else _explain_earlier(message, joined, joined)
-                with self._chains.handling(message):
-                    await self._dispatch(room, message, lambda _label, handler, *arguments: handler(*arguments), reason)
+        def screen(message: Message) -> str | None:
+            if message.sender_id == self.client.user_id and not self._include_own:
+                return ""
+            if command := self._find_command("".join(message.text.split(maxsplit=1)[:1])):
+                return self._explain_refusal(room, message, self._allow, command[1])
+            is_handled = self._message_handlers and (self._include_bots or not message.bot)
+            return self._explain_refusal(room, message, self._allow) if is_handled else ""
 
+        async def run_job(message: Message) -> None:
+            # A new replica must not skip the backlog, so its own first run does not count here.
+            reason = None if len(self._queue_workers) > 1 else _explain_earlier(message, joined, joined)
+            with self._chains.handling(message):
+                await self._dispatch(room, message, lambda _label, handler, *arguments: handler(*arguments), reason)
+
+        screen_jobs(group := room.queue(queue, workers=self._queue_workers), screen)
         with self._workers.busy():
-            await room.queue(queue, workers=self._queue_workers).work(
+            await group.work(
                 run_job,
                 concurrency=self._concurrency,
                 attempts=self._attempts,

@@ -357,7 +357,8 @@ class Room:
             InvalidInputError: The name is invalid, or a worker is not a user.
         """
         # Unmarked replies would loop with a bot that reacts to every message, and could pass as a person's.
-        return Queue(self._context, self._session, Room(self._context, self._session, bot=True), self, name, workers)
+        marked = Room(self._context, self._session, bot=True)
+        return Queue(self._context, self._session, marked, self, idempotent_sender(marked), name, workers)
 
     async def queues(self) -> dict[str, list[str]]:
         """Find the room's queue groups, which reads the whole room.

@@ -6,20 +6,22 @@ import shutil
 import threading
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
 from unibus import Bot, Message, Request, Room, connect, sync
+from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import new_identity
 from unibus.client._queues import backlog
 from unibus.client._queues.events import Cancel, Failure, Purge, QueueEvent, Retry, Snapshot, Update
 from unibus.client._queues.log import QueueLog
-from unibus.client.messages import iter_frame_messages
+from unibus.client._sending.batching import PublishFuture
+from unibus.client.messages import Receipt, iter_frame_messages
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError, ReplyTimeoutError
 from unibus.queues import Job, Queue
 from unibus.testing import TemporaryBus
@@ -530,6 +532,15 @@ async def test_submit_returns_the_workers_result_or_failure(open_as: Open, handl
 
     with pytest.raises(ReplyTimeoutError, match="stays in the queue"):
         await queue.submit("early", timeout=0)
+    deleted = asyncio.create_task(queue.submit("deleted"))
+    async for message in alice.messages("start"):
+        if message.text == "deleted":
+            break
+    with pytest.raises(InvalidInputError, match="omit reply_to"):
+        await room.queue("q").submit("never a job", reply_to=message)
+    await (await open_as("alice")).delete_message(message)
+    with pytest.raises(JobError, match="cancelled or deleted"):
+        await asyncio.wait_for(deleted, TIMEOUT)
     async with working(room.queue("q"), handler, attempts=2, backoff=0), working(room.queue("r"), other_queue):
         reply = await queue.submit("flaky")
         assert (reply and reply.text, await queue.submit("quiet")) == ("FLAKY", None)
@@ -581,10 +592,48 @@ async def test_flood_from_outside_the_allow_list_is_rejected_in_batches(open_as:
     async with working(room.queue("q"), handler, allow=["alice"]):
         await handler.wait_for("last")
         assert (await alice.send("marker")).sequence - last.sequence < 50
-        await wait_for_jobs(room.queue("q"), ["failed"] * 600)
+        jobs = await wait_for_jobs(room.queue("q"), ["failed"] * 600)
+        with pytest.raises(ForbiddenError, match="only a worker or a room owner"):
+            await bob.queue("q", workers=[handle]).retry(*jobs)
         with pytest.raises(JobError, match="bob is not in the allow list"):
             await bob.queue("q", workers=[handle]).submit("more")
     assert handler.texts == ["first", "last", "marker"]
+
+
+async def test_full_queue_does_not_repeat_a_rejection(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("unibus.client._queues.state.MAX_ACTIVE", 1)
+    alice, bob, room, handler = await open_as("alice"), await open_as("bob"), await open_as(handle), Recorder()
+    async with working(room.queue("q"), handler, allow=["alice"], concurrency=2):
+        await alice.send("block")
+        await handler.wait_for("block")
+        await bob.send("rejected")
+        await wait_for_jobs(room.queue("q"), ["running", "waiting"])
+        handler.unblock.set()
+        await wait_for_jobs(room.queue("q"), ["failed"])
+    assert caplog.text.count("rejecting") == 1
+
+
+async def test_reply_whose_acknowledgement_is_lost_is_stored_once(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    room, resolve, lost = await open_as(handle), PublishFuture.__await__, list[PublishFuture]()
+
+    def lose_acknowledgement(future: PublishFuture) -> Generator[Any, None, Receipt]:
+        receipt = yield from resolve(future)
+        if future in lost or (not lost and cast("asyncio.Task[None]", asyncio.current_task()).get_name()[:4] == "job "):
+            lost.append(future)
+            raise BrokerUnavailableError
+        return receipt
+
+    async def handler(_: Message) -> str:
+        return "reply"
+
+    monkeypatch.setattr(PublishFuture, "__await__", lose_acknowledgement)
+    async with working(room.queue("q"), handler):
+        await room.queue("q").submit("job")
+    assert (bool(lost), [message.text for message in await room.history()]) == (True, ["job", "reply"])
 
 
 @pytest.mark.system
@@ -688,6 +737,20 @@ def test_replica_keeps_a_command_that_is_too_old(
         next(room.messages(room.send("ping"), timeout=TIMEOUT))
     (job,) = room.queue("deploys", workers=[handle]).jobs()
     assert (calls, job.state, "max_command_age is 0" in str(job.error)) == ([], "failed", True)
+
+
+def test_replica_rejects_commands_in_batches(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    calls: list[str] = []
+    room.add("bob")
+    with bus.run_bot(replica(calls, allow=["alice"]), handle), sync.connect(profile=bus.profile("bob")) as bob:
+        bobs = bob.room(room.id)
+        for text in ["/deploy flood", "chat"] * 100:
+            bobs.send_nowait(text)
+        with pytest.raises(JobError, match="bob is not in the allow list"):
+            bobs.queue("deploys", workers=[handle]).submit("/deploy more")
+        room.queue("deploys", workers=[handle]).submit("/deploy mine")
+    jobs = room.queue("deploys", workers=[handle]).jobs()
+    assert (calls, [(job.state, job.attempts) for job in jobs]) == (["mine"], [("failed", 0)] * 101)
 
 
 def test_blocking_worker(room: sync.Room) -> None:

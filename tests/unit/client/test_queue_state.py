@@ -58,6 +58,17 @@ def test_rejections_use_no_slot_and_a_purge_spares_running_jobs() -> None:
     assert (list(state.active), list(state.failed), state.cursor) == ([IDS[1], IDS[5]], IDS[3:4], JOBS[9][1])
 
 
+def test_sender_cannot_retry_a_rejected_job() -> None:
+    state, rejection = claimed(), failure(IDS[1]).model_copy(update={"attempts": 0})
+    state.apply(
+        Update(worker="a", lease=30, failed=(failure(IDS[0]),), count=1, claim=JOBS[:2], reject=(rejection,)), 0
+    )
+    state.retry(IDS[:2], 0, only_from="alice")
+    assert (list(state.active), list(state.failed)) == (IDS[:1], IDS[1:2])
+    state.retry(IDS[:2], 0)
+    assert not state.failed
+
+
 def test_former_holder_can_only_finish_a_job() -> None:
     state = claimed()
     state.apply(Update(worker="b", lease=30, count=1, reclaim=((IDS[0], 1),)), 30)

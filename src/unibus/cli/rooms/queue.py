@@ -167,7 +167,7 @@ def show(cli: CliContext, room: str, queue: str, workers: tuple[str, ...]) -> No
 def retry(
     cli: CliContext, room: str, positions: tuple[str, ...], *, queue: str, workers: tuple[str, ...], everything: bool
 ) -> None:
-    """Give failed jobs a new set of attempts. A job's sender, the workers and the room's owners can."""
+    """Give failed jobs a new set of attempts. The workers and the room's owners can, and a job's sender if it ran."""
     if bool(positions) == everything:
         raise click.UsageError("pass either the positions of failed jobs or --all")
 

@@ -183,6 +183,10 @@ class QueueLog:
 
     async def wait_for_revocation(self, state: QueueState) -> None:
         """Return once a device that `state` trusts is revoked."""
+        await self.wait_until(lambda: self._any_revoked(state.devices))
+
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Return once a condition on the directory or the room's log holds."""
         changed, observers = asyncio.Event(), self.context.replica.observers
 
         def on_records(*_: object) -> None:
@@ -190,7 +194,7 @@ class QueueLog:
 
         observers.add(on_records)
         try:
-            while not self._any_revoked(state.devices):
+            while not condition():
                 await changed.wait()
                 changed.clear()
         finally:

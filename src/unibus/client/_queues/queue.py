@@ -1,6 +1,7 @@
 """The public `Queue` class: spreads the messages of a room over several workers."""
 
 import asyncio
+import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -15,9 +16,10 @@ from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry, Snapsho
 from unibus.client._queues.log import QueueLog, log
 from unibus.client._queues.requests import claim_requests
 from unibus.client._queues.results import QUEUE_HEADER, wait_for_result
-from unibus.client._queues.state import MAX_ACTIVE, QueueState
+from unibus.client._queues.state import MAX_ACTIVE, QueueState, may_retry
 from unibus.client._queues.worker import Limits, Worker
 from unibus.client._room_session import RoomSession
+from unibus.client._sending.idempotency import IdempotentSender
 from unibus.client._signals.requests import Request
 from unibus.client.messages import Message, MessageRoom, Payload, SendOptions, StartPosition, parse_start
 from unibus.client.outages import retry_outages
@@ -67,6 +69,7 @@ class Queue:
         session: RoomSession,
         room: _Room,
         sender: MessageRoom,
+        replies: IdempotentSender,
         name: str,
         workers: Sequence[str],
     ) -> None:
@@ -79,6 +82,8 @@ class Queue:
         self._context = context
         self._room = room
         self._sender = sender  # it adds no bot mark of its own
+        self._replies = replies
+        self._screen: Callable[[Message], str | None] = lambda _: None
         self._room_log = session.log
         self._log = QueueLog(context, session, room, name, handles)
 
@@ -141,21 +146,28 @@ class Queue:
             room, directory = self._room_log.state, self._context.directory
             return explain_refusal(
                 message, room, directory, allowed, include_removed=include_removed, writers_only=True
-            )
+            ) or self._screen(message)
 
         async def run_job(message: Message) -> None:
             with handling(message):
                 if (reply := await call_with_timeout(handler(message), handler_timeout)) is not None:
-                    try:
-                        await retry_outages(lambda: message.reply(reply, headers={QUEUE_HEADER: self.name}))
-                    except InvalidInputError as error:
-                        raise JobError(f"it ran, but its reply cannot be sent: {error.message}", retry=False) from error
+                    await self._reply(message, reply)
 
         await self._log.session.sealer.prepare(False)  # checks write access
         open_queue = partial(self._log.open, start, refuse_old_jobs=since is None)
         state = await open_queue()
         on_ready()
         await Worker(self._log, state, open_queue, run_job, check_job, limits, stop or asyncio.Event()).run()
+
+    async def _reply(self, job: Message, reply: Payload) -> None:
+        key = secrets.token_urlsafe(12)  # a reply that was not acknowledged may still have been stored
+        try:
+            await self._log.session.outbox.wait_writable()
+            await retry_outages(lambda: self._replies.send(key, reply, reply_to=job, headers={QUEUE_HEADER: self.name}))
+        except InvalidInputError as error:
+            raise JobError(f"it ran, but its reply cannot be sent: {error.message}", retry=False) from error
+        finally:
+            self._replies.forget(key)
 
     async def submit(
         self, data: Payload, *, timeout: float | None = None, **options: Unpack[SendOptions]
@@ -175,7 +187,10 @@ class Queue:
             ReplyTimeoutError: The job did not end in time. It stays in the queue.
             NotFoundError: Only other users than the trusted workers have worked on this queue. Nothing was sent.
             BusRestoredError: The bus lost messages meanwhile, so the job may be gone.
+            InvalidInputError: A worker's user passed `reply_to`.
         """
+        if options.get("reply_to") is not None and self._handle in self._log.workers:
+            raise InvalidInputError(f"a reply from {self._handle}, who is a worker, is never a job: omit reply_to")
         if (state := await self._log.load(evicted=False)) is None:
             if self._log.strangers:
                 raise self._not_found()
@@ -247,14 +262,16 @@ class Queue:
 
         Raises:
             InvalidInputError: A job is not marked as failed. No job is retried then.
-            ForbiddenError: This identity is not a job's sender, a worker or an owner of the room.
+            ForbiddenError: This identity is not a job's sender, a worker or an owner of the room. A sender cannot
+                retry a job that was rejected without an attempt.
         """
         state, only_from = await self._load(), self._log.restriction_of(self._context.user)
         for job in jobs:
-            if job.message.id not in state.failed and job.message.id not in state.evicted:
+            if (failed := state.failed.get(job.message.id) or state.evicted.get(job.message.id)) is None:
                 raise InvalidInputError(f"job {job.message.position} has not failed, so it cannot be retried")
-            if only_from not in {None, job.message.sender_id}:
-                raise ForbiddenError(f"only its sender, a worker or a room owner can retry job {job.message.position}")
+            if not may_retry(failed, only_from):
+                sender = "its sender, " if failed.attempts else ""
+                raise ForbiddenError(f"only {sender}a worker or a room owner can retry job {job.message.position}")
         recent = [job for job in jobs if job.message.id in state.failed]
         slots = state.free_slots if self._handle in self._log.workers else 0
         evicted = [job for job in jobs if job.message.id in state.evicted][:slots]
@@ -313,6 +330,11 @@ class Queue:
         return NotFoundError(
             f"{self._room_log.name} has no queue {self.name!r} that is run by {_join(self._log.workers)}: {hint}"
         )
+
+
+def screen_jobs(queue: Queue, screen: Callable[[Message], str | None]) -> None:
+    """Have `queue.work` refuse more jobs in batches. `screen` is like the `check` of a `Worker`."""
+    queue._screen = screen  # noqa: SLF001 - a method would be public API
 
 
 def _join(handles: Iterable[str]) -> str:

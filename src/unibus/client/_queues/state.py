@@ -140,9 +140,9 @@ class QueueState:
                 self._assign(job, "", 0.0, now)
 
     def retry(self, job_ids: Iterable[str], now: float, *, only_from: str | None = None) -> None:
-        """Give failed jobs a new set of attempts. With `only_from`, leave the jobs of other senders alone."""
+        """Give failed jobs a new set of attempts. `only_from` is as for `may_retry`."""
         for job_id in job_ids:
-            if (job := self.failed.get(job_id)) and only_from in {None, job.sender}:
+            if (job := self.failed.get(job_id)) and may_retry(job, only_from):
                 job.attempts = 0
                 self.active[job_id], self._due_at[job_id] = self.failed.pop(job_id), now
                 self._keep(job_id)
@@ -210,6 +210,14 @@ class QueueState:
         for jobs in (self.active, self.failed, self.evicted, self._due_at):
             jobs.pop(job_id, None)
         self._unchecked.discard(job_id)
+
+
+def may_retry(job: ClaimedJob, only_from: str | None) -> bool:
+    """Return whether a failed job may be retried by the user `only_from`, or if that is None by a worker or an owner.
+
+    Retries come before waiting jobs, one claim each, so a sender could block the queue with those that were rejected.
+    """
+    return only_from is None or (only_from == job.sender and job.attempts > 0)
 
 
 def retry_delay(attempts: int, max_attempts: int, backoff: float) -> float | None:

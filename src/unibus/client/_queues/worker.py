@@ -290,7 +290,7 @@ class Worker:
             return state.snapshot()
         count = self._count_free()
         reclaim, claim = state.choose_candidates(self._id, count, self._backlog, now)
-        claim, refused = self._backlog.screen(count, len(claim), self._check)
+        claim, refused = self._backlog.screen(min(count, len(claim)), len(claim), self._check)
         is_probe = count and state.needs_round_trip(self._id, now)
         if not (renew or reclaim or claim or self._done or self._failures or is_probe):
             return None

@@ -32,6 +32,7 @@ SERVER_TIMEOUT = 2.0
 """Short, because system requests need no disk access and revocations wait for them."""
 _PING_INTERVAL = 5
 _RETRY_INTERVAL = 0.01
+_HANDSHAKE_RETRIES = 2
 _RECONNECT_OPTIONS = {"allow_reconnect": True, "max_reconnect_attempts": -1, "reconnect_time_wait": 0.2}
 """Options that make nats-py reconnect, set after the first connect."""
 _MAX_CONCURRENT_KICKS = 32
@@ -209,10 +210,21 @@ async def _connect(
     address: str, key: SigningKey, lost: asyncio.Future[str], log: FilteringBoundLogger, tls: ssl.SSLContext | None
 ) -> tuple[nats_compat.HardenedClient, asyncio.Event]:
     """Return the client, and an event that is set once nats-py has finished closing it."""
-    closed, throttle = asyncio.Event(), LogBudget(_MAX_ERRORS_PER_HOUR)
+    # On a stalled machine, nats-server stops waiting for the handshake and greets in plaintext. That either breaks the
+    # handshake, or is dropped unread, after which both sides wait.
+    for _ in range(_HANDSHAKE_RETRIES if tls else 0):
+        with contextlib.suppress(ssl.SSLError, TimeoutError):
+            return await _connect_once(address, key, lost, log, tls)
+    return await _connect_once(address, key, lost, log, tls)
+
+
+async def _connect_once(
+    address: str, key: SigningKey, lost: asyncio.Future[str], log: FilteringBoundLogger, tls: ssl.SSLContext | None
+) -> tuple[nats_compat.HardenedClient, asyncio.Event]:
+    closed, throttle, is_connected = asyncio.Event(), LogBudget(_MAX_ERRORS_PER_HOUR), False
 
     async def on_closed() -> None:
-        if not lost.done():
+        if is_connected and not lost.done():
             is_stale = isinstance(client.last_error, nats.errors.StaleConnectionError)
             lost.set_result(_NOT_RESPONDING if is_stale else "lost the connection to nats-server")
         closed.set()
@@ -244,6 +256,7 @@ async def _connect(
     except BaseException:
         await nats_compat.close(client)  # nats-py leaves the socket of a failed connect open
         raise
+    is_connected = True
     return client, closed
 
 

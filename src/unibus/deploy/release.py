@@ -36,6 +36,10 @@ _CARRIED = "unibus/_source/"
 SOURCE = _PACKAGE / "_source" if (_PACKAGE / "_source").is_dir() else _PACKAGE.parents[1]
 """The checkout, or the installed copy of those of its files that pyproject.toml puts in the wheel."""
 _COMPLETE, _DATA_FORMATS = "complete", "data-formats.json"
+# A checkout may have other files among these, such as keys, an editor's copies and hidden caches.
+_PACKAGED = re.compile(
+    r"unibus(/(?!__pycache__/)[^./][^/]*)*(\.(py|typed|js|json|css|html|md|sh|png|svg|woff2)|/LICENSE)"
+)
 _MAX_REASON_LINES = 12
 
 
@@ -44,10 +48,11 @@ def write_wheel(directory: Path, checkout: Path | None = None) -> Path:
     package, source = (checkout / "src/unibus", checkout) if checkout else (_PACKAGE, SOURCE)
     settings = tomllib.loads((source / "pyproject.toml").read_text("utf-8"))
     target = settings["tool"]["hatch"]["build"]["targets"]["wheel"]
-    paths = {f"unibus/{path.relative_to(package)}": path for path in package.rglob("[!.]*") if path.is_file()}
+    paths = {f"unibus/{path.relative_to(package)}": path for path in package.rglob("*") if path.is_file()}
+    paths = {name: path for name, path in paths.items() if _PACKAGED.fullmatch(name)}
     carried = [*target["force-include"], *(name for name in target["only-include"] if name.startswith("deploy/"))]
     paths |= {_CARRIED + name: source / name for name in carried}
-    files = {name: path.read_bytes() for name, path in sorted(paths.items()) if "/__pycache__/" not in name}
+    files = {name: path.read_bytes() for name, path in sorted(paths.items())}
     version = _read_version(files)
     info = f"unibus-{version}.dist-info"
     scripts = "".join(f"{name} = {function}\n" for name, function in settings["project"]["scripts"].items())
@@ -216,9 +221,13 @@ def read_data_formats(data_dir: Path) -> dict[str, int]:
 
 
 def prune(root: Path) -> None:
-    """Delete the releases that no link in `root` points to. Call it when nothing runs from them any more."""
-    linked = {find(root, path.name) for path in root.iterdir()}
-    for release in set(root.glob("releases/*")) - linked:
+    """Delete the releases that no link in `root` points to, and from which no process has loaded a module."""
+    kept, releases = {find(root, path.name) for path in root.iterdir()}, set(root.glob("releases/*"))
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has exited, or belongs to another user
+            loaded = (process / "maps").read_bytes()
+            kept |= {release for release in releases if os.fsencode(f"{release.resolve()}/") in loaded}
+    for release in releases - kept:
         (release / _COMPLETE).unlink(missing_ok=True)
         sync(release)
         shutil.rmtree(release)

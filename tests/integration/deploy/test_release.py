@@ -1,12 +1,16 @@
 """Tests for packing wheels and switching releases. `make test-deploy` builds and runs real ones."""
 
 import contextlib
+import mmap
+import shutil
 import sqlite3
 import sys
+import zipfile
 from pathlib import Path
 
 import pytest
 
+from tests.support.paths import ROOT
 from unibus.deploy import release
 from unibus.errors import ConstraintError, InvalidInputError
 from unibus.server.data_dir import FORMAT_FILE, STORE_FILE
@@ -36,6 +40,29 @@ def test_wheel_is_reproducible_and_carries_its_pins(tmp_path: Path) -> None:
     wheel.write_bytes(first[:1000])
     with pytest.raises(InvalidInputError, match="is not a wheel of unibus"):
         release.read_pins(wheel)
+
+
+def test_wheel_has_the_whole_package_and_no_stray_files(tmp_path: Path) -> None:
+    package = shutil.copytree(
+        ROOT / "src/unibus", tmp_path / "src/unibus", ignore=shutil.ignore_patterns("__py*", ".*")
+    )
+    expected = {str(path.relative_to(package.parent)) for path in package.rglob("*") if path.is_file()}
+    for name in ("deploy", "pyproject.toml", "requirements.lock"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    for name in ("backup.key", "errors.py~", ".cache/a.json", "cli/.env", "local_files/bootstrap-token"):
+        (package / name).parent.mkdir(exist_ok=True)
+        (package / name).touch()
+    with zipfile.ZipFile(release.write_wheel(tmp_path, tmp_path)) as wheel:
+        assert {name for name in wheel.namelist() if not name.startswith(("unibus-", "unibus/_source/"))} == expected
+
+
+def test_release_in_use_is_not_pruned(tmp_path: Path) -> None:
+    used = create_release(tmp_path, "used")
+    with (used / "bin/python").open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ):
+        release.prune(tmp_path)
+    assert (used / "complete").exists()
+    release.prune(tmp_path)
+    assert not used.exists()
 
 
 def test_switch_prune_and_switch_back(tmp_path: Path) -> None:

@@ -151,11 +151,13 @@ class DataDir:
         for name in (BACKUP_DIR, MIGRATION_DIR, RESTORING_DIR, CONVERTING_DIR):
             shutil.rmtree(self.path / name, ignore_errors=True)
         # The release that migrated a store never served it, so the previous release can have it back.
-        for link in filter(Path.exists, self.path.glob(f"*{UNDO_SUFFIX}")):
-            for suffix in SIDECAR_SUFFIXES:
-                link.with_name(link.stem + suffix).unlink(missing_ok=True)
-            sync(self.path)
-            link.resolve().rename(link.with_suffix(""))
+        for link in self.path.glob(f"*{UNDO_SUFFIX}"):
+            # A sandboxed daemon must not get a command to move other files to it, so only the target's name counts.
+            if (copy := self.path / link.resolve().name).is_file():
+                for suffix in SIDECAR_SUFFIXES:
+                    link.with_name(link.stem + suffix).unlink(missing_ok=True)
+                sync(self.path)
+                copy.rename(link.with_suffix(""))
         commit_migrations(self.path)
         if (self.path / RESTORED_DIR).is_dir():
             self.finish_restore()

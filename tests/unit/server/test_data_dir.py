@@ -123,3 +123,13 @@ def test_interrupted_conversion_is_rolled_back_or_completed(tmp_path: Path, comp
     with DataDir(tmp_path):
         files = {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()} - {"lock"}
     assert files == ({FORMAT_FILE, "unibus.sqlite3", "nats-before-kv/old", *new} if completed else old)
+
+
+def test_undo_link_cannot_fetch_a_file_from_outside(tmp_path: Path) -> None:
+    data, identity = tmp_path / "data", tmp_path / "identity"
+    data.mkdir(0o700)
+    identity.touch()
+    (data / "stolen.undo").symlink_to(identity)
+    with DataDir(data):
+        assert identity.exists()
+        assert {path.name for path in data.iterdir()} == {FORMAT_FILE, "lock"}

@@ -3,6 +3,7 @@
 import re
 import shutil
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from itertools import chain, count
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
 _CERTIFICATE_TIMEOUT = 60  # seconds
 _BACKUP_USER = "backup"  # and its profile
+_MAX_BACKUP_AGE = 26 * 3600  # seconds
 
 
 def _parse_domain(_context: click.Context, _option: click.Parameter, name: str | None) -> str:
@@ -149,12 +151,14 @@ def install_bot(cli: CliContext, name: str, words: tuple[str, ...]) -> None:
     metavar="RECIPIENT",
     help="An age or SSH public key, or a file that lists some. Repeatable.",
 )
-@click.option("--directory", default="~/backups", show_default=True, metavar="DIR", help="Where to put the backups.")
-@click.option("--keep", type=click.IntRange(1), default=30, show_default=True, help="How many backups to keep.")
+@click.option(
+    "--directory", metavar="DIR", help="Where to put the backups, at first ~/backups. Later runs remember it."
+)
+@click.option("--keep", type=click.IntRange(1), help="How many backups to keep, at first 30. Later runs remember it.")
 @recovery_file_option
 @pass_cli
 def install_backup(
-    cli: CliContext, recipients: tuple[str, ...], directory: str, keep: int, recovery_file: Path | None
+    cli: CliContext, recipients: tuple[str, ...], directory: str | None, keep: int | None, recovery_file: Path | None
 ) -> None:
     """Take an encrypted backup now and every night, with the profile `backup`.
 
@@ -172,8 +176,10 @@ def install_backup(
         )
         manager.report(f"created the backup user {handle}")
 
-    target = units.check_path(Path(directory).expanduser().absolute())
     with _open_manager(cli) as manager:
+        old = manager.services.get("backup") or Service("backup", "backup")
+        target = units.check_path(Path(directory or old.directory or "~/backups").expanduser().absolute())
+        keep = keep or old.keep or 30
         _check_overrides(cli)
         if _run_as_root(manager, host.plan_packages("age"), "to install age"):
             raise StartupError("encrypted backups need age: install it, then repeat this command")
@@ -182,9 +188,8 @@ def install_backup(
         if _BACKUP_USER not in {profile.name for profile in unibus.profiles.list_profiles()}:
             run_with_code(cli, recovery_file, create_user)
         keys = [text if text.startswith(("age1", "ssh-")) else str(Path(text).absolute()) for text in recipients]
-        _install(
-            cli, manager, Service("backup", "backup", _BACKUP_USER, (units.backup_script(keys, keep),), str(target))
-        )
+        script = units.backup_script(keys, keep)
+        _install(cli, manager, Service("backup", "backup", _BACKUP_USER, (script,), str(target), keep=keep))
 
 
 @command.command("status")
@@ -324,7 +329,9 @@ def _print_status(cli: CliContext, manager: "ServiceManager", services: Sequence
         unit, enabled = host.show(service.unit), host.show(service.enabled_unit)
         state = {"active": "running", "inactive": "stopped"}.get(enabled.state, "failing")
         if service.kind == "backup" and state == "running":
-            state = "scheduled" if unit.result == "success" else "failing"
+            stamp = Path(service.directory, units.BACKUP_STAMP)
+            is_recent = stamp.exists() and time.time() - stamp.stat().st_mtime < _MAX_BACKUP_AGE
+            state = "scheduled" if unit.result == "success" and is_recent else "failing"
         elif state == "running" and (unit.problems or not service.digest):
             state = "degraded" if unit.problems else "outdated"
         if state not in {"running", "scheduled", "stopped"}:

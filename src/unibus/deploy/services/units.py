@@ -13,6 +13,8 @@ ROOT = ".local/share/unibus"
 NODE_UNIT = "unibus-membershipd.service"
 RELEASE_PROGRAMS = ("unibus", "python", "python3")
 """A command that starts with one of these runs it from the current release."""
+BACKUP_STAMP = ".last-success"
+"""A file in the directory of the backups. Unlike systemd's result, it outlives a reboot."""
 _BIN = f"%h/{ROOT}/current/bin"
 _TIMER = "[Timer]\nOnCalendar=03:00\nRandomizedDelaySec=30min\nPersistent=yes\n\n[Install]\nWantedBy=timers.target\n"
 
@@ -41,7 +43,11 @@ KINDS = {
     ),
     # A worker stops its own jobs, and asks for the time.
     "bot": Kind("", ("Type=exec", "Restart=always", "KillMode=mixed", "NotifyAccess=all")),
-    "backup": Kind("/bin/sh -ec", ("Type=oneshot", "Environment=TMPDIR=/var/tmp")),
+    # The timer starts no backup while an earlier one hangs.
+    "backup": Kind(
+        "/bin/sh -ec",
+        ("Type=oneshot", "TimeoutStartSec=23h", "Environment=TMPDIR=/var/tmp", f"ExecStartPost=touch {BACKUP_STAMP}"),
+    ),
 }
 
 
@@ -57,6 +63,7 @@ class Service:
         directory: Its working directory, if that is not the home directory.
         domain: The name under which Caddy serves it.
         sandbox: Whether the node's sandbox is on.
+        keep: How many backups it keeps.
         release: The release on which it last started successfully, or to which it moved while stopped.
         digest: A digest of that release and of its settings then. It is empty while a restart is due.
     """
@@ -68,6 +75,7 @@ class Service:
     directory: str = ""
     domain: str = ""
     sandbox: bool = False
+    keep: int = 0
     release: str = ""
     digest: str = ""
 

@@ -15,12 +15,10 @@ from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerProcess
 from pathlib import Path
 
-import unibus.client.client
-import unibus.server.daemon.main  # noqa: F401 - loaded once, here
 from unibus.cli import start
 
 _CONTEXT = multiprocessing.get_context("forkserver")
-_CONTEXT.set_forkserver_preload([__name__])
+_CONTEXT.set_forkserver_preload([__name__, "tests.support.preload"])
 _PROGRAMS = {"unibus": start.command, "unibus-membershipd": start.daemon}
 DEVNULL = Path(os.devnull)
 NEXT_RELEASE = "TEST_NEXT_RELEASE"

@@ -1,0 +1,23 @@
+"""What the fork server does once, so that the programs forked from it need not."""
+
+import gc
+import pkgutil
+from importlib import import_module
+
+from pydantic import BaseModel
+
+import unibus.cli
+import unibus.client.client
+import unibus.server.daemon.main
+
+for module in pkgutil.walk_packages(unibus.cli.__path__, "unibus.cli."):
+    import_module(module.name)
+
+models: list[type[BaseModel]] = [BaseModel]
+for model in models:  # some build their validators on first use
+    models += model.__subclasses__()
+    if model.__module__.startswith("unibus."):
+        model.model_rebuild()
+
+gc.collect()
+gc.freeze()  # a full collection in a child would copy every page, and stall it

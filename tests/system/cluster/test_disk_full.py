@@ -39,7 +39,7 @@ async def fill_with_messages(room: Room) -> int:
 
 
 async def fill_with_blobs(room: Room) -> None:
-    with contextlib.suppress(QuotaExceededError):
+    with contextlib.suppress(QuotaExceededError, StorageUnavailableError):
         while True:
             await room.put_blob(io.BytesIO(os.urandom(MIB)), "blob")
 

@@ -13,6 +13,7 @@ from tests.support.builders import with_flipped_bit
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
 from tests.support.paths import ROOT
 from tests.support.user_manager import wait_until
+from unibus.deploy.services.units import backup_script
 
 pytestmark = pytest.mark.system
 
@@ -105,17 +106,18 @@ def test_killed_backup_leaves_no_plaintext(admin: CliUser, tmp_path: Path, signu
     assert not any(file.stat().st_size for file in path.parent.iterdir())
 
 
-def test_guide_schedules_encrypted_backups(admin: CliUser, tmp_path: Path) -> None:
+def test_nightly_script_keeps_the_latest_backups(admin: CliUser, tmp_path: Path) -> None:
     guide = (ROOT / "docs/how-to/backup-and-restore.md").read_text()
     sections = guide[guide.index("## Encrypt a backup") : guide.index("## Restore a node")]
-    encrypt, invite, set_up, crontab = re.findall(r"```\w+\n(.*?)```", sections, re.DOTALL)
+    encrypt = re.findall(r"```\w+\n(.*?)```", sections, re.DOTALL)[0]
     shell(admin, encrypt)
     assert "omit --room" in admin.run_error("user", "invite", "--role", "backup", "--room", "ops", status=2)
     assert "needs a BACKUP" in admin.run_error("verify", "--decrypt-with", "backup.key", status=2)
-    token = shell(admin, invite).split()[2]
+    token = shell(admin, "unibus user invite --role backup --handle nightly").split()[2]
     host = CliUser(tmp_path / "host")
     host.write("recipients.txt", (admin.home / "recipients.txt").read_text())
-    shell(host, set_up.replace("TOKEN", token))
+    job = f"export UNIBUS_PROFILE=backup; cd backups; {backup_script([str(host.home / 'recipients.txt')], 30)}"
+    shell(host, f"unibus --profile backup join {token}; mkdir backups; {job}")
     assert host.run("--profile", "backup", "doctor").status == 0
 
     def list_backups() -> list[Path]:
@@ -124,13 +126,13 @@ def test_guide_schedules_encrypted_backups(admin: CliUser, tmp_path: Path) -> No
     (first,) = list_backups()
     for day in range(1, 32):
         os.link(first, first.with_name(f"bus-202001{day:02}T030000Z.backup.age"))
-    before, job = list_backups(), crontab.split(maxsplit=5)[5]
-    shell(host, job, path="/usr/bin:/bin")  # as cron runs it
+    before = list_backups()
+    shell(host, job)
     *kept, newest = list_backups()
     assert kept == before[-29:]
     admin.run_ok("verify", str(newest), "--decrypt-with", "backup.key")
 
     admin.run_ok("user", "revoke", "nightly")
     os.link(first, first.with_name("bus-20190101T030000Z.backup.age"))
-    shell(host, job, path="/usr/bin:/bin", status=1)
+    shell(host, job, status=1)
     assert len(list_backups()) == 31

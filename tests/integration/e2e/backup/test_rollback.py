@@ -279,8 +279,8 @@ async def test_programs_that_start_after_a_rollback_wait_for_confirmation(
 
     bus.app.environment["UNIBUS_IDENTITY"] = str(bus.app.identity)
     async with bus.run_bot("bot") as handled, bus.run_command("gateway", "--port", "0") as expect:
-        await expect(COMMAND)
-        await expect("listening")
+        first = await expect("")  # the health check and the listener start at the same time
+        await expect("listening" if COMMAND in first else COMMAND)
         await wait_until(lambda: COMMAND in caplog.text)
         assert (await asyncio.to_thread(answer, b"\n"), handled) == (1, [])
         assert await asyncio.to_thread(answer, b"y\n") == 0

@@ -211,9 +211,9 @@ async def _connect(
 ) -> tuple[nats_compat.HardenedClient, asyncio.Event]:
     """Return the client, and an event that is set once nats-py has finished closing it."""
     # On a stalled machine, nats-server stops waiting for the handshake and greets in plaintext. That either breaks the
-    # handshake, or is dropped unread, after which both sides wait.
+    # handshake, or is dropped unread, after which both sides wait until one gives up.
     for _ in range(_HANDSHAKE_RETRIES if tls else 0):
-        with contextlib.suppress(ssl.SSLError, TimeoutError):
+        with contextlib.suppress(ssl.SSLError, TimeoutError, nats.errors.Error):
             return await _connect_once(address, key, lost, log, tls)
     return await _connect_once(address, key, lost, log, tls)
 

@@ -30,7 +30,7 @@ from unibus.errors import UnibusError
 from unibus.model.subjects import STREAM
 
 TIMEOUT = 40.0  # seconds for a cluster to recover from any fault
-_POLL_INTERVAL = 0.05
+_POLL_INTERVAL = 0.25  # each poll costs both sides a TLS handshake
 Health = Mapping[str, Any]
 LEADERS: Mapping[str, Callable[[Health], object]] = {
     "records": lambda health: health["store"].get("leader"),

@@ -201,7 +201,7 @@ def status(cli: CliContext) -> None:
             raise click.exceptions.Exit(1)
 
 
-@command.command("upgrade", epilog=examples("pipx install --force ./unibus-*.whl && unibus service upgrade"))
+@command.command("upgrade", epilog=examples("unibus service upgrade", "unibus service upgrade unibus-*.whl"))
 @click.argument("wheel", type=click.Path(path_type=Path, dir_okay=False, exists=True), required=False)
 @pass_cli
 def upgrade(cli: CliContext, wheel: Path | None) -> None:

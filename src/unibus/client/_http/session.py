@@ -62,7 +62,8 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> UnibusEr
         error, aiohttp.ClientProxyConnectionError | aiohttp.ClientHttpProxyError | aiohttp.ClientConnectorDNSError
     ) and (proxy := proxy_for(url)):
         return _proxy_error(url, proxy, error)
-    certificate_required = isinstance(cause, ssl.SSLError) and "CERTIFICATE_REQUIRED" in str(cause)
+    # An alert after the client's handshake has ended is an aiohttp.ClientOSError with OpenSSL's text.
+    certificate_required = ("_ALERT_" if cause is error else "CERTIFICATE_REQUIRED") in str(cause)
     disconnected = isinstance(cause, aiohttp.ServerDisconnectedError | ConnectionResetError) or (
         isinstance(cause, OSError) and cause.errno == errno.ECONNRESET  # aiohttp's ClientOSError
     )

@@ -11,6 +11,7 @@ from tests.support.internals import context_of
 from tests.support.world import World
 from unibus import connect
 from unibus._errors import UnreachableError
+from unibus.errors import UnavailableError
 
 DIRECTORY = "/v1/directory/records"
 BOB = identity("bob")
@@ -43,5 +44,7 @@ async def test_reader_resumes_after_outage(server: FakeControlPlane, room_id: st
             add_new_user(server.world, room_id)
             broker.frames = [(7, *build_frame(server.world, room_id, "ada", "dan is here"))]
             server.handlers[DIRECTORY] = respond_with(503)
+            with pytest.raises(UnavailableError, match="HTTP 503"):
+                await anext(room.messages("start", follow=False))
             asyncio.get_running_loop().call_later(1.5, server.handlers.clear)
-            assert [message.text async for message in room.messages("start", follow=False)] == ["dan is here"]
+            assert [message.text async for message in room.messages("start", limit=1)] == ["dan is here"]

@@ -51,7 +51,7 @@ test: $(STAMP) ## unit tests and quick integration tests; needs only Python and 
 test-system: $(STAMP) ## clusters, other clients, system tools and longer integration tests; needs root, Debian packages and micromamba
 	@tests/install-packages $(PACKAGES)
 	@tests/install-clients
-	$(BIN)/python -m pytest -n 4 --dist worksteal -m "system and $(NOT_LONG)"
+	$(BIN)/python -m pytest -n 5 --dist worksteal -m "system and $(NOT_LONG)"
 
 test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data; too long for CI
 	@tests/install-packages $(PACKAGES)

@@ -293,7 +293,7 @@ def commands_not_run(history: list[str]) -> set[str]:
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("proxy", ["nginx", "caddy"])
+@pytest.mark.parametrize("proxy", [pytest.param("nginx", marks=pytest.mark.slow), "caddy"])
 def test_commands_through_the_example(site: Site, proxy: str) -> None:
     site.daemon("--public-url", site.url, "--trusted-proxy", "127.0.0.1")
     getattr(site, proxy)()

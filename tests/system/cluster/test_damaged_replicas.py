@@ -171,6 +171,7 @@ async def test_equally_damaged_replicas_are_not_trusted_while_the_third_is_down(
     await wait_intact(nodes)
 
 
+@pytest.mark.slow
 async def test_verify_tells_intact_from_unchecked(nodes: Cluster) -> None:
     await wait_intact(nodes)
     async with nodes.connect_as("ada") as ada:

@@ -105,6 +105,7 @@ async def test_revocation_works_on_full_disks(tmp_path: Path) -> None:
         await wait_for_reason(nodes, BLOBS_NEARLY_FULL)
 
 
+@pytest.mark.slow
 async def test_unequal_limits_are_lowered_below_usage(tmp_path: Path) -> None:
     async with open_cluster(tmp_path / "cluster") as nodes:
         set_store_limit(STORE_BYTES, nodes["n1"])

@@ -35,6 +35,7 @@ def link_of(result: subprocess.CompletedProcess[str]) -> URL:
     return URL(json.loads(result.stdout.splitlines()[0])["url"])
 
 
+@pytest.mark.slow
 def test_one_instance_keeps_its_port_until_it_is_taken(ui: Run, tmp_path: Path) -> None:
     first = link_of(ui("--background"))
     again = ui()

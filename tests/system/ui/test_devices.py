@@ -30,7 +30,7 @@ class EmptyBus:
     ca: Path | None = None
 
 
-@pytest_asyncio.fixture(params=["one node", "three nodes"], loop_scope="module")
+@pytest_asyncio.fixture(params=["one node", pytest.param("three nodes", marks=pytest.mark.slow)], loop_scope="module")
 async def bus(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[EmptyBus]:
     if request.param == "one node":
         async with run_node(tmp_path / "data") as node:

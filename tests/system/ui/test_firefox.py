@@ -31,6 +31,7 @@ async def see(firefox: Firefox, selector: str, text: str) -> None:
 
 
 @pytest.mark.timeout(200)
+@pytest.mark.slow
 async def test_main_story(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     profile, upload, download = tmp_path / "firefox", tmp_path / "notes.bin", tmp_path / "report.bin"
     content = os.urandom(1000)

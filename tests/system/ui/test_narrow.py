@@ -21,6 +21,7 @@ SCREENS = {
 }
 
 
+@pytest.mark.slow
 async def test_tables_fit(open_page: OpenPage, tmp_path: Path) -> None:
     async with open_cluster(tmp_path / "cluster") as cluster:
         await cluster.start()

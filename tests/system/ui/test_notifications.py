@@ -173,6 +173,7 @@ async def test_own_alerts_notify_and_own_chat_does_not(team: Team, node: Restart
     await expect(page).to_have_title("unibus")
 
 
+@pytest.mark.slow
 async def test_levels_apply_and_persist(team: Team, open_page: OpenPage) -> None:
     async with serve_ui(team.ada) as link:
         page = await record_notifications(await open_page(link))

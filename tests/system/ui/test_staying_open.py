@@ -74,6 +74,7 @@ async def test_tab_survives_a_restart_and_tells_an_impostor_nothing(
         await expect(composer(page)).to_have_value("half written")
 
 
+@pytest.mark.slow
 async def test_eight_tabs_work_and_one_notifies(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
     await create_rooms(node, "general", "ops")
     account = account_of("ada", node.bus.url, tmp_path)

@@ -19,7 +19,14 @@ export PYTHONDONTWRITEBYTECODE :=
 help: ## show this list
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 16
 
-$(RUNTIME): requirements.lock pyproject.toml
+# An environment stops working when the distribution replaces its Python.
+FINDS_UNIBUS := $(BIN)/python -I -c 'import importlib.util as u; exit(not u.find_spec("unibus"))'
+BROKEN := $(shell [ ! -e $(RUNTIME) ] || $(FINDS_UNIBUS) 2>/dev/null || echo remove-broken-venv)
+.PHONY: remove-broken-venv
+remove-broken-venv:
+	rm -rf $(VENV)
+
+$(RUNTIME): requirements.lock pyproject.toml $(BROKEN)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "unibus needs python 3.11 or newer: make run PYTHON=python3.12")'
 	$(PYTHON) -m venv $(VENV)
 	PYTHONPATH=src $(BIN)/python -m unibus.deploy.pins >$(VENV)/runtime.txt
@@ -28,7 +35,7 @@ $(RUNTIME): requirements.lock pyproject.toml
 	@touch $@
 
 # The development tools, in addition.
-$(STAMP): requirements.lock pyproject.toml
+$(STAMP): requirements.lock pyproject.toml $(BROKEN)
 	@$(MAKE) --no-print-directory $(RUNTIME)
 	$(PIP) --no-compile --require-hashes -r requirements.lock
 	@touch $@
@@ -44,10 +51,11 @@ test: $(STAMP) ## unit tests and quick integration tests; needs only Python and 
 test-system: $(STAMP) ## clusters, other clients, system tools and longer integration tests; needs root, Debian packages and micromamba
 	@tests/install-packages $(PACKAGES)
 	@tests/install-clients
-	$(BIN)/python -m pytest -n 4 --dist worksteal -m "system and $(NOT_LONG)"
+	$(BIN)/python -m pytest -n 5 --dist worksteal -m "system and $(NOT_LONG)"
 
 test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data; too long for CI
 	@tests/install-packages $(PACKAGES)
+	@tests/install-packages tests/system/ui/debian-packages-webkit.txt
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m slow
 
 test-large: $(STAMP) ## transfer 2 GiB through a daemon limited to 200 MB; needs 4 GiB of disk
@@ -110,7 +118,6 @@ lock: $(STAMP) ## regenerate requirements.lock from pyproject.toml
 
 check-ui: ## lint the web interface; needs npm
 	cd src/unibus/apps/ui && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings
-	cd src/unibus/apps/gateway/push && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings
 
 vendor-ui: ## refresh the web interface's pinned third-party files; needs npm
 	src/unibus/apps/ui/vendor.sh

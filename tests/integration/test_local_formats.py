@@ -11,15 +11,15 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 import unibus
 from tests.support.builders import identity
+from tests.support.push_service import Subscriber
 from unibus import Position, Profile
-from unibus.apps.gateway.push.devices import DeviceStore, Subscription
 from unibus.apps.gateway.tokens import Token, TokenStore
 from unibus.apps.ui.instance import Instance
+from unibus.apps.ui.phones.pairing import Pairings
+from unibus.apps.ui.phones.webpush import Subscription
 from unibus.apps.ui.preferences import Preferences
 from unibus.client._blobs.resume import FileUploadJournal
 from unibus.client._config.profiles import draft_profile
@@ -28,17 +28,12 @@ from unibus.client._state.trust_store import TrustStore
 from unibus.client.bot import _record_first_run
 from unibus.client.messages import Bookmark
 from unibus.crypto import jws
-from unibus.crypto.encoding import b64u
 from unibus.crypto.identity import CARD_TYP, IdentityKeys, check_card_version, read_card
 from unibus.crypto.invites import read_token
 from unibus.crypto.recovery import read_recovery_code
 from unibus.errors import InvalidInputError, KeyStoreError, UpgradeRequiredError
 
 Change = Callable[[], object]
-PUSH_KEY = (
-    ec.derive_private_key(1, ec.SECP256R1()).public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
-)
-SUBSCRIPTION = {"endpoint": "https://push", "keys": {"p256dh": b64u(PUSH_KEY), "auth": b64u(bytes(16))}}
 WORK = Profile("work", "https://work", Path("/work.nk"))
 
 
@@ -89,11 +84,13 @@ def use_tokens(home: Path, meanwhile: Change) -> None:
     store.add(Token(name=name))
 
 
-def use_devices(home: Path, meanwhile: Change) -> None:
-    store = DeviceStore(home / "devices")
-    name = f"phone-{len(store.devices())}"
+def use_pairings(home: Path, meanwhile: Change) -> None:
+    pairings = Pairings(replace(WORK, state=home / "state"))
+    pairings.publish("https://chat")
+    name = f"phone-{len(pairings.browsers())}"
     meanwhile()
-    store.pair(store.add(name, {}, 1), Subscription.model_validate(SUBSCRIPTION), "")
+    pairings.redeem(pairings.add(name)[0])
+    pairings.update(list(pairings.browsers())[-1], subscription=Subscription(**Subscriber("https://push").to_json()))
 
 
 def use_preferences(home: Path, meanwhile: Change) -> None:
@@ -122,9 +119,9 @@ class Format(NamedTuple):
         return path
 
 
-def device_entries(document: Any) -> list[Any]:
-    device = document["devices"]["phone-0"]
-    return [device, device["subscription"], device["subscription"]["keys"]]
+def browser_entries(document: Any) -> list[Any]:
+    browser = next(iter(document["browsers"].values()))
+    return [browser, browser["subscription"], browser["subscription"]["keys"]]
 
 
 FORMATS = [
@@ -133,7 +130,7 @@ FORMATS = [
     Format(use_cursor, "room.name.json"),
     Format(use_first_run, "*.first-run"),
     Format(use_tokens, "tokens", lambda document: [next(iter(document["tokens"].values()))]),
-    Format(use_devices, "devices", device_entries),
+    Format(use_pairings, "state.ui-browsers", browser_entries),
     Format(use_preferences, "ui"),
     Format(use_address, "address.json"),
 ]
@@ -207,12 +204,6 @@ def test_running_gateway_accepts_no_token_of_a_newer_file(tmp_path: Path) -> Non
     for _ in range(2):  # the second lookup must not fall back on the cache
         with pytest.raises(UpgradeRequiredError):
             store.find(secret)
-
-
-def test_browser_cannot_add_members_to_the_device_file(tmp_path: Path) -> None:
-    store = DeviceStore(path := tmp_path / "devices")
-    store.pair(store.add("phone", {}, 1), Subscription.model_validate(SUBSCRIPTION | {"later": 1}), "")
-    assert read(path)["devices"]["phone"]["subscription"] == SUBSCRIPTION
 
 
 def test_newer_profile_affects_no_other(tmp_path: Path) -> None:

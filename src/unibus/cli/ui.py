@@ -1,23 +1,47 @@
 """`unibus ui`: serve the web interface on loopback and open it."""
 
+import socket
 import sys
 import tempfile
 import threading
 import webbrowser
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
+from unibus import _facade
 from unibus._errors import StartupError
 from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples, print_note, with_global_options
+from unibus.cli.output import examples, local_time, print_note, print_qr, sanitize, with_global_options
+from unibus.errors import ConstraintError, InvalidInputError, UnavailableError
 
+if TYPE_CHECKING:
+    from yarl import URL
+
+    from unibus import Client
+    from unibus.apps.ui.phones.pairing import Pairings
+    from unibus.apps.ui.public import PublicOptions
+
+DEFAULT_PUBLIC_PORT = 8472
+_PROGRAM = "from unibus.cli.start import command; command()"
 _IN_FOREGROUND = "unibus is running at this private link (Ctrl-C stops it):"
 _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops it):"
 
 
-@click.command("ui", epilog=examples("unibus ui", "unibus ui --background", "unibus ui --stop", "unibus ui --demo"))
+@click.group(
+    "ui",
+    invoke_without_command=True,
+    subcommand_metavar="[COMMAND ...]",
+    epilog=examples(
+        "unibus ui",
+        "unibus ui --background",
+        "unibus ui --stop",
+        "unibus ui --demo",
+        "unibus ui --public-url https://chat.example.org",
+    ),
+)
 @click.option(
     "--port", type=click.IntRange(0, 65535), help="Port on 127.0.0.1, or 0 for a new one.  [default: the last one]"
 )
@@ -25,25 +49,148 @@ _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops
 @click.option("--background", is_flag=True, help="Keep running after this command and its terminal have ended.")
 @click.option("--stop", is_flag=True, help="Stop the running interface.")
 @click.option("--demo", is_flag=True, help="Use a temporary bus with sample rooms and a bot.")
+@click.option("--public-url", metavar="URL", help="Also serve paired phones, through a proxy at this https:// address.")
+@click.option(
+    "--public-port",
+    type=click.IntRange(1, 65535),
+    default=DEFAULT_PUBLIC_PORT,
+    show_default=True,
+    help="Port on 127.0.0.1 for that proxy.",
+)
+@click.option("--on-bus-host", is_flag=True, help="Allow --public-url on the machine that runs the bus.")
+@click.option("--push-service", metavar="URL", multiple=True, help="Allow a push service on a private network.")
 @pass_cli
-def command(cli: CliContext, port: int | None, no_browser: bool, background: bool, stop: bool, demo: bool) -> None:
+def command(
+    cli: CliContext,
+    port: int | None,
+    no_browser: bool,
+    background: bool,
+    stop: bool,
+    demo: bool,
+    public_url: str | None,
+    public_port: int,
+    on_bus_host: bool,
+    push_service: tuple[str, ...],
+) -> None:
     """Chat and manage the bus in your browser.
 
     The page is served from this machine, and your keys never leave this process. If the interface is already running
     for this profile, this opens it. Without a profile, it asks for an invite. Anyone on this machine who has the link
     can act as you.
     """
+    if click.get_current_context().invoked_subcommand is not None:
+        return
+    from unibus.apps.ui.public import PublicOptions
+
     if background + stop + demo > 1:
         raise click.UsageError("use only one of --background, --stop and --demo")
+    public = None
+    if public_url:
+        if stop or demo:
+            raise click.UsageError("--public-url cannot be used with --stop or --demo")
+        services = [_parse_origin(url) for url in push_service]
+        public = PublicOptions(check_public_url(cli, public_url, on_bus_host=on_bus_host), public_port, services)
     if stop:
         run(_stop(cli))
     elif demo:
         run(_serve_demo(cli, port, browser=not no_browser))
     else:
-        run(_open(cli, port, browser=not no_browser, background=background))
+        run(_open(cli, port, public, browser=not no_browser, background=background))
 
 
-async def _open(cli: CliContext, port: int | None, *, browser: bool, background: bool) -> None:
+@command.command("pair", epilog=examples("unibus ui pair iphone"))
+@click.argument("name")
+@pass_cli
+def pair(cli: CliContext, name: str) -> None:
+    """Show a QR code and a one-time code that pair a phone.
+
+    Run it on the machine that serves --public-url, with the same profile.
+    """
+    from unibus.apps.ui.phones.pairing import CODE_LIFETIME
+
+    code, link = _open_pairings(cli).add(name)
+    if not cli.json:
+        print_qr(link)
+    cli.print_result(
+        {"name": name, "url": link, "code": code, "seconds": CODE_LIFETIME},
+        f"scan this, or open {link.partition('#')[0]} and type {code}",
+        f"it works once, for {CODE_LIFETIME // 60} minutes",
+        "whoever uses it can read all your history, and can write, command bots and approve as you",
+    )
+
+
+@command.command("phones", epilog=examples("unibus ui phones"))
+@pass_cli
+def list_phones(cli: CliContext) -> None:
+    """List the paired phones and other browsers."""
+    browsers = _open_pairings(cli).browsers().values()
+    rows = [
+        (
+            browser.name,
+            f"{local_time(browser.used_at):%Y-%m-%d %H:%M}" if browser.used_at else "not paired yet",
+            browser.problem or ("on" if browser.subscription else "off"),
+        )
+        for browser in browsers
+    ]
+    cli.print_table((browser.describe() for browser in browsers), ("NAME", "LAST USE", "NOTIFICATIONS"), rows)
+
+
+@command.command("unpair", epilog=examples("unibus ui unpair iphone"))
+@click.argument("name")
+@pass_cli
+def unpair(cli: CliContext, name: str) -> None:
+    """Cut a phone off at once, or cancel its code."""
+    _open_pairings(cli).remove(name)
+    cli.print_result({"unpaired": name}, f"unpaired {sanitize(name)}")
+
+
+def _open_pairings(cli: CliContext) -> "Pairings":
+    from unibus.apps.ui.phones.pairing import Pairings
+
+    return Pairings(cli.profile)
+
+
+def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
+    """Check that this profile may serve phones at a URL, and return its origin. Call this outside the event loop.
+
+    On the bus's host it asks for a confirmation, unless `on_bus_host` gives it.
+    """
+    origin = str(_parse_origin(text))
+
+    async def check_recovery_code(client: "Client") -> None:
+        if _facade.directory_of(client).recovery_key(client.user_id) is None:
+            raise ConstraintError("whoever breaks into this machine could take over your user: run unibus recovery new")
+
+    with suppress(UnavailableError):  # it must start before the bus does, so the listener checks this too
+        cli.run_with_client(check_recovery_code)
+    if not on_bus_host and any(_is_this_machine(node.host or "") for node in _facade.parse_urls(cli.url)):
+        print_note("this machine also runs the bus: whoever controls it gets your keys, and can read all your rooms")
+        if not (sys.stdin.isatty() and click.confirm("Serve phones from it anyway?", err=True)):
+            raise InvalidInputError("nothing was started: use another machine, or pass --on-bus-host")
+    return origin
+
+
+def _parse_origin(text: str) -> "URL":
+    from yarl import URL
+
+    with suppress(ValueError):
+        if (url := URL(text)).scheme == "https" and url.path_qs == "/" and not (url.user or url.fragment):
+            return url.origin()
+    raise InvalidInputError(f"invalid URL {text!r}: expected https://NAME or https://NAME:PORT, with no path")
+
+
+def _is_this_machine(host: str) -> bool:
+    with suppress(OSError):
+        for family, kind, _, _, address in socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM):
+            with suppress(OSError), socket.socket(family, kind) as probe:
+                probe.bind(address)
+                return True
+    return (Path.home() / ".config/unibus/membershipd.env").exists()  # behind NAT, its address is on no interface
+
+
+async def _open(
+    cli: CliContext, port: int | None, public: "PublicOptions | None", *, browser: bool, background: bool
+) -> None:
     import asyncio
 
     from unibus.apps._web import wait_for_stop
@@ -53,18 +200,30 @@ async def _open(cli: CliContext, port: int | None, *, browser: bool, background:
     account = Account.load(cli.profile_name, cli.overrides)
     instance = Instance.of(cli.profile_name, cli.overrides)
     last_port, link, stopped = instance.port, await instance.find(), asyncio.Event()
-    if link and port not in {None, last_port}:
+    if link and (public or port not in {None, last_port}):
         raise StartupError(f"unibus ui is already running on port {last_port}: run unibus ui --stop first")
     foreground = not link and not background
     async with AsyncExitStack() as stack:
         if foreground:
-            link = await stack.enter_async_context(instance.serve(account, port, stopped.set))
-        link = link or await instance.start_detached(_server_command(cli, port))
+            link = await stack.enter_async_context(instance.serve(account, port, stopped.set, public))
+        link = link or await instance.start_detached(_server_command(cli, port, public))
         if port is None and last_port not in {None, instance.port}:
             print_note(f"another program has taken port {last_port}: close the tabs that use it, without reloading")
         _announce(cli, link, instance.directory if browser else None, foreground=foreground)
         if foreground:
             await wait_for_stop(stopped)
+        elif background and browser:
+            add_menu_entry(cli)
+
+
+def add_menu_entry(cli: CliContext, python: str = sys.executable) -> None:
+    """Add an entry to the desktop's menu that opens this profile's interface, and starts it if necessary."""
+    from unibus.apps.ui.menu import install_menu_entry
+
+    options = {"profile": cli.profile_name, **cli.overrides}
+    values = {name: value.absolute() if isinstance(value, Path) else value for name, value in options.items() if value}
+    flags = [f"--{name.replace('_', '-')}={value}" for name, value in values.items()]
+    install_menu_entry([python, "-P", "-c", _PROGRAM, "ui", "--background", *flags], cli.profile_name)
 
 
 async def _stop(cli: CliContext) -> None:
@@ -91,11 +250,13 @@ async def _serve_demo(cli: CliContext, port: int | None, *, browser: bool) -> No
         await wait_for_stop()
 
 
-def _server_command(cli: CliContext, port: int | None) -> list[str]:
+def _server_command(cli: CliContext, port: int | None, public: "PublicOptions | None") -> list[str]:
     options = {"profile": cli.profile_name, **cli.overrides, "port": port}
     flags = [f"--{name.replace('_', '-')}={value}" for name, value in options.items() if value is not None]
-    program = "from unibus.cli.start import command; command()"
-    return [sys.executable, "-P", "-c", program, "ui", "--no-browser", *flags]
+    if public:
+        flags += [f"--public-url={public.origin}", f"--public-port={public.port}", "--on-bus-host"]  # already checked
+        flags += [f"--push-service={url}" for url in public.push_services]
+    return [sys.executable, "-P", "-c", _PROGRAM, "ui", "--no-browser", *flags]
 
 
 def _announce(cli: CliContext, link: str, redirect_directory: Path | None, *, foreground: bool) -> None:

@@ -18,6 +18,7 @@ from unibus.client._deletion import build_deletion, count_remaining, delete_atta
 from unibus.client._logs.history import RoomChange, fetch_changes
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.topic import check_topic
+from unibus.client._queues.log import QueueLog
 from unibus.client._queues.queue import Queue
 from unibus.client._reading.cursor import RewindRange
 from unibus.client._reading.history import read_page
@@ -224,6 +225,7 @@ class Room:
             VerificationError: The server's logs are invalid.
             KeyStoreError: The state file or the cursor cannot be written.
             CursorInUseError: Another reader is using the cursor `durable`.
+            UnavailableError: `follow` is false, and an outage has lasted for the client's `timeout`.
         """
         if limit is not None and limit < 1:
             raise InvalidInputError(f"limit must be at least 1, got {limit}")
@@ -272,7 +274,7 @@ class Room:
         *,
         on_rejected: Callable[[RejectedFrame], None] | None = None,
     ) -> list[Message]:
-        """Fetch the latest messages, with the same verification and errors as `messages`.
+        """Fetch the latest messages, with the same verification and errors as `messages` with `follow=False`.
 
         Args:
             limit: How many messages to return.
@@ -355,7 +357,16 @@ class Room:
             InvalidInputError: The name is invalid, or a worker is not a user.
         """
         # Unmarked replies would loop with a bot that reacts to every message, and could pass as a person's.
-        return Queue(self._context, self._session, Room(self._context, self._session, bot=True), name, workers)
+        marked = Room(self._context, self._session, bot=True)
+        return Queue(self._context, self._session, marked, self, idempotent_sender(marked), name, workers)
+
+    async def queues(self) -> dict[str, list[str]]:
+        """Find the room's queue groups, which reads the whole room.
+
+        Returns:
+            By queue name, the handles that have worked on it. Any writer can appear there, so do not trust the list.
+        """
+        return await QueueLog(self._context, self._session, self, "", set()).find_queues()
 
     async def signal(self, data: str | bytes) -> None:
         """Send an ephemeral message, such as a typing indicator, to the members who are listening.

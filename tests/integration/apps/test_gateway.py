@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import gzip
+import io
 import json
 import secrets
 import socket
@@ -18,12 +19,13 @@ import pytest
 import requests
 from yarl import URL
 
+from tests.support.advice import follow
 from tests.support.builders import identity
 from tests.support.daemon import Daemon, fork
 from tests.support.gateway import AppBus, populate, run_gateway
 from tests.support.pki import LocalCA
 from unibus import Room, connect
-from unibus.apps.gateway.connections import MAX_CONNECTIONS
+from unibus.apps._web import LIMITS
 
 
 @dataclass(frozen=True)
@@ -98,7 +100,7 @@ async def test_idle_connections_are_evicted_but_subscribers_are_not(
         ):
             assert (await read_event(stream))["event"] == "open"
             address = ("127.0.0.1", URL(url).port or 0)
-            idle = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(MAX_CONNECTIONS + 1)]
+            idle = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(LIMITS.connections + 1)]
             assert idle[0].recv(1) == b""
             idle[-1].sendall(b"GET / HTTP/1.1 malformed\r\n\r\n")  # `run_gateway` checks that this is not logged
             assert (await post(http, "/ops", data="during a flood"))[0] == 200
@@ -144,7 +146,7 @@ async def test_latin_1_title(gateway: Gateway, ops: Room) -> None:
 async def test_links_are_text_in_the_room_and_buttons_for_ntfy(http: aiohttp.ClientSession, ops: Room) -> None:
     action = {"action": "view", "label": "Open", "url": "https://a.example/1"}
     _, event = await post(http, "/", json={"topic": "ops", "message": "down", "actions": [action]})
-    assert (event["message"], event["actions"]) == ("down", [action | {"id": "0"}])
+    assert (event["message"], event["actions"]) == ("down", [action | {"id": "0", "clear": False}])
     assert (await ops.history(1))[0].text == "down\n\nOpen: https://a.example/1"
 
 
@@ -245,6 +247,23 @@ async def test_rejected_requests_say_why_and_store_nothing(
             assert (set(body), body["http"], body["code"] // 100) == ({"code", "http", "error"}, status, status)
         assert await private.history() == []
     assert (await ops.history(1), await ops.blobs()) == before
+
+
+async def test_advised_commands_do_what_the_gateway_cannot(
+    http: aiohttp.ClientSession, gateway: Gateway, app_bus: AppBus, ops: Room
+) -> None:
+    async def run_advice(method: str, path: str, command: str, **placeholders: str) -> str:
+        async with http.request(
+            method, path, headers=bearer(gateway.reader if method == "GET" else gateway.writer)
+        ) as response:
+            error = (await response.json())["error"]
+        return await asyncio.to_thread(follow, app_bus.app, error, command, **placeholders)
+
+    blob = await ops.put_blob(io.BytesIO(bytes(600_000)), "too large")
+    await run_advice("GET", f"/file/ops/{blob.id}", "blob get")
+    assert (app_bus.app.home / "too large").read_bytes() == bytes(600_000)
+    assert await run_advice("POST", "/ops?cache=no&m=hello", "signal", ROOM="ops", TEXT="hello") == "signal sent\n"
+    assert "revoke" in await run_advice("POST", "/v1/users", "gateway token")
 
 
 async def test_stream_requires_read_access(http: aiohttp.ClientSession, gateway: Gateway) -> None:

@@ -6,21 +6,23 @@ import shutil
 import threading
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
 from unibus import Bot, Message, Request, Room, connect, sync
+from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import new_identity
 from unibus.client._queues import backlog
-from unibus.client._queues.events import Failure, QueueEvent, Retry, Snapshot, Update
+from unibus.client._queues.events import Cancel, Failure, Purge, QueueEvent, Retry, Snapshot, Update
 from unibus.client._queues.log import QueueLog
-from unibus.client.messages import iter_frame_messages
-from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError
+from unibus.client._sending.batching import PublishFuture
+from unibus.client.messages import Receipt, iter_frame_messages
+from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError, ReplyTimeoutError
 from unibus.queues import Job, Queue
 from unibus.testing import TemporaryBus
 
@@ -205,7 +207,10 @@ async def test_timeout_and_final_error(open_as: Open, handle: str) -> None:
     async with working(room.queue("q"), handler, attempts=2, backoff=0, handler_timeout=0.05):
         await send_all(room, ["slow", "bad"])
         jobs = await wait_for_jobs(room.queue("q"), ["failed"] * 2)
-    assert [(job.attempts, job.error) for job in jobs] == [(2, "timed out after 0.05 s"), (1, "not an image")]
+    assert [(job.attempts, job.error) for job in jobs] == [
+        (2, "timed out after 0.05 s; raise --timeout (in Python, handler_timeout)"),
+        (1, "not an image"),
+    ]
 
 
 async def test_cancelled_worker_gives_its_job_back_without_using_an_attempt(open_as: Open, handle: str) -> None:
@@ -249,6 +254,9 @@ async def test_a_member_cannot_finish_hold_or_skip_jobs(
         failure = Failure(id=sent.id, sender="", attempts=9, error="forged")
         await forge(bob, Update(worker="w", lease=1, failed=(failure,), done=(ref, (sent.id, far))))
         await forge(bob, Snapshot(through=ref[1], start=far, cursor=far))
+        await forge(bob, Update(worker="w", lease=1, count=1, claim=(ref,), reject=(failure,)))
+        await forge(bob, Purge(waiting=ref[1]))
+        await forge(bob, Cancel(job=sent.id))
 
     await attack("block before the start")
     async with working(queue, handler):
@@ -474,6 +482,177 @@ async def test_worker_survives_an_outage_and_a_restored_disk_snapshot(tmp_path: 
                 await handler.wait_for("new")
 
 
+@pytest.mark.parametrize("lease", [pytest.param(3, marks=pytest.mark.system), pytest.param(10, marks=pytest.mark.slow)])
+async def test_outage_costs_no_lease_no_attempt_and_no_second_run(
+    bus: TemporaryBus, room: sync.Room, handle: str, monkeypatch: pytest.MonkeyPatch, lease: float
+) -> None:
+    monkeypatch.setattr("unibus.client._queues.worker.OUTAGE_DELAY", 0)
+    runs, is_down, is_back = list[str](), asyncio.Event(), asyncio.Event()
+
+    async def handler(message: Message) -> str:
+        runs.append(message.text)
+        await (is_back if message.text == "long" else is_down).wait()
+        if message.text == "sends":
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(message.reply("progress"))
+        return message.text
+
+    async with AsyncExitStack() as stack:
+        clients = [connect(profile=bus.profile(handle), send_timeout=lease) for _ in range(2)]
+        busy, idle = [(await (await stack.enter_async_context(item)).room(room.id)).queue("q") for item in clients]
+        for text in ("long", "replies", "sends"):
+            room.send(text)
+        await stack.enter_async_context(working(busy, handler, concurrency=3, attempts=1, lease=lease))
+        await wait_for_jobs(idle, ["running"] * 3)
+        await stack.enter_async_context(working(idle, handler, attempts=1))
+        await asyncio.to_thread(bus.stop)
+        is_down.set()
+        await asyncio.sleep(1.25 * lease)
+        bus.start()  # a daemon ends with the thread that started it
+        await wait_for_jobs(idle, ["running"])
+        is_back.set()
+        await wait_for_jobs(idle)
+    assert (runs.count("long"), runs.count("replies"), runs.count("sends") > 1) == (1, 1, True)
+
+
+async def test_submit_returns_the_workers_result_or_failure(open_as: Open, handle: str) -> None:
+    alice, bob, room = await open_as("alice"), await open_as("bob"), await open_as(handle)
+    queue, calls = alice.queue("q", workers=[handle]), list[str]()
+
+    async def handler(message: Message) -> str | bytes | None:
+        calls.append(message.text)
+        await bob.send("forged", reply_to=message, headers={"queue": "q"})
+        await forge(bob, Update(worker="w", lease=1, done=((message.id, (*message.position,)),)))
+        if message.text == "fail" or calls == ["early", "flaky"]:
+            raise JobError("no luck")
+        return {"quiet": None, "huge": bytes(2**21)}.get(message.text, message.text.upper())
+
+    async def other_queue(_: Message) -> str:
+        return "from another queue"
+
+    with pytest.raises(ReplyTimeoutError, match="stays in the queue"):
+        await queue.submit("early", timeout=0)
+    deleted = asyncio.create_task(queue.submit("deleted"))
+    async for message in alice.messages("start"):
+        if message.text == "deleted":
+            break
+    with pytest.raises(InvalidInputError, match="omit reply_to"):
+        await room.queue("q").submit("never a job", reply_to=message)
+    await (await open_as("alice")).delete_message(message)
+    with pytest.raises(JobError, match="cancelled or deleted"):
+        await asyncio.wait_for(deleted, TIMEOUT)
+    async with working(room.queue("q"), handler, attempts=2, backoff=0), working(room.queue("r"), other_queue):
+        reply = await queue.submit("flaky")
+        assert (reply and reply.text, await queue.submit("quiet")) == ("FLAKY", None)
+        for text, error in {"fail": "failed: no luck", "huge": "its reply cannot be sent"}.items():
+            with pytest.raises(JobError, match=error):
+                await queue.submit(text)
+    assert calls == ["early", "flaky", "flaky", "quiet", "fail", "fail", "huge"]
+    assert await alice.queues() == {"q": sorted([handle, "bob"]), "r": [handle]}
+    with pytest.raises(NotFoundError, match=f"name {handle} as a worker"):
+        await alice.queue("r").submit("to nobody")
+
+
+async def test_cancel_and_purge(open_as: Open, handle: str) -> None:
+    alice, bob, room, handler = await open_as("alice"), await open_as("bob"), await open_as(handle), Recorder()
+    owners, bobs = alice.queue("q", workers=[handle]), bob.queue("q", workers=[handle])
+    async with working(room.queue("q"), handler, attempts=1):
+        await send_all(alice, ["fail"])
+        blocked = asyncio.create_task(owners.submit("block"))
+        await handler.wait_for("block")
+        await bob.send("cancelled")
+        purged = asyncio.create_task(bobs.submit("purged"))
+        _, running, waiting, _ = await wait_for_jobs(owners, ["failed", "running", "waiting", "waiting"])
+        for call in (bobs.cancel(waiting, running), bobs.purge()):
+            with pytest.raises(ForbiddenError):
+                await call
+        await bobs.cancel(waiting)
+        assert await owners.purge() == 1
+        with pytest.raises(JobError, match="was purged"):
+            await purged
+        await owners.cancel(running)
+        with pytest.raises(JobError, match="was cancelled"):
+            await blocked
+        await bobs.submit("next")
+    await bob.send("purged while no worker runs")
+    assert await owners.purge() == 1
+    await owners.retry(*await wait_for_jobs(bobs, ["failed"]))
+    async with working(room.queue("q"), handler, attempts=1):
+        await bobs.submit("last")
+    assert handler.texts == ["fail", "block", "next", "fail", "last"]
+    assert await room.queue("q").purge(failed=True) == 1
+    await wait_for_jobs(bobs)
+
+
+async def test_flood_from_outside_the_allow_list_is_rejected_in_batches(open_as: Open, handle: str) -> None:
+    alice, bob, room, handler = await open_as("alice"), await open_as("bob"), await open_as(handle), Recorder()
+    first = await alice.send("first")
+    await asyncio.gather(*(bob.send_nowait("", reply_to=first if number % 2 else None) for number in range(1200)))
+    last = await alice.send("last")
+    async with working(room.queue("q"), handler, allow=["alice"]):
+        await handler.wait_for("last")
+        assert (await alice.send("marker")).sequence - last.sequence < 50
+        jobs = await wait_for_jobs(room.queue("q"), ["failed"] * 600)
+        with pytest.raises(ForbiddenError, match="only a worker or a room owner"):
+            await bob.queue("q", workers=[handle]).retry(*jobs)
+        with pytest.raises(JobError, match="bob is not in the allow list"):
+            await bob.queue("q", workers=[handle]).submit("more")
+    assert handler.texts == ["first", "last", "marker"]
+
+
+async def test_full_queue_does_not_repeat_a_rejection(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("unibus.client._queues.state.MAX_ACTIVE", 1)
+    alice, bob, room, handler = await open_as("alice"), await open_as("bob"), await open_as(handle), Recorder()
+    async with working(room.queue("q"), handler, allow=["alice"], concurrency=2):
+        await alice.send("block")
+        await handler.wait_for("block")
+        await bob.send("rejected")
+        await wait_for_jobs(room.queue("q"), ["running", "waiting"])
+        handler.unblock.set()
+        await wait_for_jobs(room.queue("q"), ["failed"])
+    assert caplog.text.count("rejecting") == 1
+
+
+async def test_reply_whose_acknowledgement_is_lost_is_stored_once(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    room, resolve, lost = await open_as(handle), PublishFuture.__await__, list[PublishFuture]()
+
+    def lose_acknowledgement(future: PublishFuture) -> Generator[Any, None, Receipt]:
+        receipt = yield from resolve(future)
+        if future in lost or (not lost and cast("asyncio.Task[None]", asyncio.current_task()).get_name()[:4] == "job "):
+            lost.append(future)
+            raise BrokerUnavailableError
+        return receipt
+
+    async def handler(_: Message) -> str:
+        return "reply"
+
+    monkeypatch.setattr(PublishFuture, "__await__", lose_acknowledgement)
+    async with working(room.queue("q"), handler):
+        await room.queue("q").submit("job")
+    assert (bool(lost), [message.text for message in await room.history()]) == (True, ["job", "reply"])
+
+
+@pytest.mark.system
+async def test_jobs_that_retention_removed_are_reported(
+    open_as: Open, handle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    alice, room, handler = await open_as("alice"), await open_as(handle), Recorder()
+    async with working(room.queue("q"), handler):
+        await room.queue("q").submit("done")
+    lost = await alice.send("lost")
+    for _ in range(3):
+        await alice.send(bytes(40_000))
+    await alice.set_retention(max_age=None, max_bytes=2**16)
+    while await alice.frame_messages(lost):  # noqa: ASYNC110 - no event to wait for
+        await asyncio.sleep(0.1)
+    async with working(room.queue("q"), handler):
+        assert "removed jobs of queue q before they ran" in caplog.text
+
+
 async def test_invalid_arguments(bus: TemporaryBus, open_as: Open, handle: str) -> None:
     room = await open_as(handle)
     with pytest.raises(InvalidInputError, match="invalid queue name 'A B'"):
@@ -558,6 +737,20 @@ def test_replica_keeps_a_command_that_is_too_old(
         next(room.messages(room.send("ping"), timeout=TIMEOUT))
     (job,) = room.queue("deploys", workers=[handle]).jobs()
     assert (calls, job.state, "max_command_age is 0" in str(job.error)) == ([], "failed", True)
+
+
+def test_replica_rejects_commands_in_batches(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    calls: list[str] = []
+    room.add("bob")
+    with bus.run_bot(replica(calls, allow=["alice"]), handle), sync.connect(profile=bus.profile("bob")) as bob:
+        bobs = bob.room(room.id)
+        for text in ["/deploy flood", "chat"] * 100:
+            bobs.send_nowait(text)
+        with pytest.raises(JobError, match="bob is not in the allow list"):
+            bobs.queue("deploys", workers=[handle]).submit("/deploy more")
+        room.queue("deploys", workers=[handle]).submit("/deploy mine")
+    jobs = room.queue("deploys", workers=[handle]).jobs()
+    assert (calls, [(job.state, job.attempts) for job in jobs]) == (["mine"], [("failed", 0)] * 101)
 
 
 def test_blocking_worker(room: sync.Room) -> None:

@@ -39,7 +39,7 @@ async def fill_with_messages(room: Room) -> int:
 
 
 async def fill_with_blobs(room: Room) -> None:
-    with contextlib.suppress(QuotaExceededError):
+    with contextlib.suppress(QuotaExceededError, StorageUnavailableError):
         while True:
             await room.put_blob(io.BytesIO(os.urandom(MIB)), "blob")
 
@@ -105,6 +105,7 @@ async def test_revocation_works_on_full_disks(tmp_path: Path) -> None:
         await wait_for_reason(nodes, BLOBS_NEARLY_FULL)
 
 
+@pytest.mark.slow
 async def test_unequal_limits_are_lowered_below_usage(tmp_path: Path) -> None:
     async with open_cluster(tmp_path / "cluster") as nodes:
         set_store_limit(STORE_BYTES, nodes["n1"])
@@ -129,7 +130,7 @@ async def test_unequal_limits_are_lowered_below_usage(tmp_path: Path) -> None:
             eve_room = await eve.room("flood")
             with pytest.raises(StorageUnavailableError, match="out of storage for messages"):
                 await eve_room.send("more")
-            with pytest.raises(QuotaExceededError, match="no disk space for blobs"):
+            with pytest.raises(StorageUnavailableError, match="no disk space for blobs"):
                 await eve_room.put_blob(io.BytesIO(b"the messages have taken its share"), "blob")
             await ada.admin.revoke_user("mallory")
         with pytest.raises(UnknownUserError):

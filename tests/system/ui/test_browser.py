@@ -3,6 +3,7 @@
 import asyncio
 import io
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -13,7 +14,18 @@ from yarl import URL
 
 from tests.support.cluster import open_cluster
 from tests.support.ui import RestartableNode, account_of
-from tests.system.ui.pages import OpenPage, bodies, check_screen, composer, press, say, see, submit, visit
+from tests.system.ui.pages import (
+    OpenPage,
+    bodies,
+    check_screen,
+    check_variants,
+    composer,
+    press,
+    say,
+    see,
+    submit,
+    visit,
+)
 from unibus import connect
 from unibus._util.version import full_version
 from unibus.apps._web import serve
@@ -94,9 +106,11 @@ async def test_every_screen(node: RestartableNode, open_page: OpenPage, tmp_path
         await visit(page, "Invites")
         await see(page, "No invites yet")
         await press(page, "Invite someone")
-        await check_screen(page, "invite", "Expires in")
+        await page.get_by_role("dialog").get_by_role("checkbox").first.check()
+        await check_variants(page, "invite", "works only on this machine")
         await press(page, "Create invite")
-        await check_screen(page, "invite-created", "Send this privately")
+        await check_variants(page, "invite-created", "this interface adds them to")
+        await expect(page.get_by_label("Invite", exact=True)).to_have_value(re.compile(r"pipx[\s\S]*unibus join \S+$"))
         await submit(page, "Close")
         await press(page, "Withdraw")
         await submit(page, "Withdraw")
@@ -244,9 +258,9 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
         for name in (f"{INJECTION}.html", "a.svg", "svg.png"):
             await room.send("", attachment=await room.put_blob(io.BytesIO(svg), name))
     page = await open_page(account_of("ada", node.bus.url, tmp_path))
-    await page.get_by_role("button", name="from bob").click()
-    await check_screen(page, "invitation", "Invitation from bob")
-    await submit(page, "Answer")
+    await page.get_by_role("link", name="from bob").click()
+    await check_screen(page, "invitation", "bob invites you to a room")
+    await press(page, "Accept")
     await expect(page.get_by_role("heading", level=1)).to_have_text(INJECTION)
     await expect(page.locator(".quote")).to_contain_text(INJECTION)
     await see(page, "not a valid image")
@@ -300,7 +314,7 @@ async def test_history_notifications_and_retry(node: RestartableNode, open_page:
                 constructor(...options) { console.info(super(...options).body); }
             }}"""
         )
-        async with page.expect_console_message(lambda message: message.text == "ping"):
+        async with page.expect_console_message(lambda message: "ping" in message.text):
             await quiet.send("ping")
         await see(page, "2 unread")
         await visit(page, "quiet")

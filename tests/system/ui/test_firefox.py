@@ -31,7 +31,8 @@ async def see(firefox: Firefox, selector: str, text: str) -> None:
 
 
 @pytest.mark.timeout(200)
-async def test_main_story(tmp_path: Path) -> None:
+@pytest.mark.slow
+async def test_main_story(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     profile, upload, download = tmp_path / "firefox", tmp_path / "notes.bin", tmp_path / "report.bin"
     content = os.urandom(1000)
     profile.mkdir()
@@ -63,6 +64,7 @@ async def test_main_story(tmp_path: Path) -> None:
             await see(firefox, ".message:not(.pending)", "hello @bob from Firefox")
             assert (await room.history(1))[0].text == "hello @bob from Firefox"
 
+            monkeypatch.setattr("unibus.apps.ui.notifications.unread.Unread.is_watched", False)  # nobody is there
             await room.send("disk full", headers={"priority": "5"})
             await see(firefox, ".timeline .message", "disk full")
             await firefox.wait_for("window.notified.includes('disk full')")

@@ -1,14 +1,16 @@
 """Gateway access tokens. The token file holds only their SHA-256 hashes."""
 
-import hashlib
 import secrets
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Literal
 
 from pydantic import BaseModel
 
+from unibus import Client, Room
+from unibus._facade import directory_of, state_of
 from unibus._util.versions import FileFormat
-from unibus.apps.gateway.json_file import JsonFile
+from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
 TOKEN_PREFIX = "tk_"  # noqa: S105 - ntfy clients recognize a token by this prefix
@@ -18,9 +20,14 @@ _FORMAT = FileFormat("token file", "all of the gateway's tokens stop working")
 
 
 class Token(BaseModel, frozen=True, extra="allow"):
-    """A token's scope. `read` and `write` map names in URLs to room ids, so a new room cannot take over a name."""
+    """A token's scope. `read` and `write` map names in URLs to room ids, so a new room cannot take over a name.
+
+    `user` is the id of the user whom it is for, if any, and `handle` their handle.
+    """
 
     name: str
+    user: str | None = None
+    handle: str | None = None
     read: dict[str, str] = {}
     write: dict[str, str] = {}
 
@@ -33,6 +40,31 @@ class Token(BaseModel, frozen=True, extra="allow"):
                 f"token {self.name!r} has no {access} access to {room!r}: see unibus gateway token list"
             )
         return room_id
+
+    def check_user(self, access: Access, client: Client, room: Room) -> None:
+        """Raise ForbiddenError if the token's user lacks this access, as of the last sync or announcement."""
+        state, directory = state_of(room), directory_of(client)
+        if self.user in directory.exposed:  # the token may be on the stolen device
+            raise ForbiddenError(f"token {self.name!r} is for {self.handle}, who is locked: ask an admin")
+        if self.user and not (state.role if access == "read" else state.may_write)(self.user, directory):
+            raise ForbiddenError(
+                f"token {self.name!r} is for {self.handle}, who has no {access} access to {room.name!r}: "
+                "ask an owner of the room"
+            )
+
+
+async def build_token(
+    client: Client, name: str, read: Iterable[str], write: Iterable[str], handle: str | None
+) -> Token:
+    """Describe a new token, and check that the gateway and the user `handle` are in its rooms."""
+    user = None if handle is None else client.find_user(handle)
+    token = Token(name=name, user=user.id if user else None, handle=user.handle if user else None)
+    scopes: dict[Access, Iterable[str]] = {"read": read, "write": write}
+    for access, names in scopes.items():
+        for room_name in names:
+            token.check_user(access, client, room := await client.room(room_name))
+            getattr(token, access)[room_name] = room.id
+    return token
 
 
 class _Content(BaseModel):
@@ -69,8 +101,3 @@ class TokenStore:
             if name not in hashes:
                 raise NotFoundError(f"there is no token called {name!r}: see unibus gateway token list")
             del content.tokens[hashes[name]]
-
-
-def hash_secret(secret: str) -> str:
-    """Return the form in which a secret is saved."""
-    return hashlib.sha256(secret.encode(errors="replace")).hexdigest()

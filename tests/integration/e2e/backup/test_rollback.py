@@ -14,6 +14,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from tests.support.advice import follow
 from tests.support.builders import identity, user
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.clients import TIMEOUT, tail
@@ -247,7 +248,7 @@ async def test_running_programs_continue_after_acceptance(bus: Scenario, caplog:
         for text in texts:
             await expect_tail(text)
         await wait_until(lambda: handled == ["before", "meanwhile", "after"])
-        await wait_until(lambda: not ui.warnings.rolled_back and ui.feeds[bus.ops.id].view(last).last == str(last))
+        await wait_until(lambda: not ui.warnings.rolled_back and ui.feeds[bus.ops.id].view().last == str(last))
         assert sorted(feed.room.name for feed in ui.feeds.values()) == ["dev", "ops"]
     await cancel_tasks(ui_task)
     assert await asyncio.to_thread(bus.app.run_ok, "rollback", "accept") == "nothing was rolled back\n"
@@ -278,8 +279,8 @@ async def test_programs_that_start_after_a_rollback_wait_for_confirmation(
 
     bus.app.environment["UNIBUS_IDENTITY"] = str(bus.app.identity)
     async with bus.run_bot("bot") as handled, bus.run_command("gateway", "--port", "0") as expect:
-        await expect(COMMAND)
-        await expect("listening")
+        first = await expect("")  # the health check and the listener start at the same time
+        await expect("listening" if COMMAND in first else COMMAND)
         await wait_until(lambda: COMMAND in caplog.text)
         assert (await asyncio.to_thread(answer, b"\n"), handled) == (1, [])
         assert await asyncio.to_thread(answer, b"y\n") == 0
@@ -336,20 +337,32 @@ async def test_restored_rooms_are_rotated_unless_a_removed_user_would_get_the_ke
         ]
 
 
-async def test_a_revoked_device_that_a_restore_brought_back_is_listed(bus: Scenario) -> None:
+async def test_listed_commands_take_back_the_access_that_a_restore_returned(bus: Scenario) -> None:
+    await add_users(bus.ada, "dan")
+    await bus.ada.admin.set_role("eve", "admin")
     await bus.ada.devices.add("stolen", identity("ada's stolen laptop"))
     await bus.ada.admin.backup(bus.directory / "backup")
     await bus.ada.devices.revoke("stolen")
+    await bus.ada.admin.revoke_user("dan")
+    await bus.ada.admin.set_role("eve", "member")
     await asyncio.to_thread(bus.app.run_ok, "room", "list")  # another user learns of the revocation
     await bus.restore_backup()
 
     result = await asyncio.to_thread(bus.app.run, "rollback", "accept")
-    (row,) = result.out.split("REGAINED ACCESS")[1].splitlines()[1:]  # not the first devices, which are still revoked
-    assert row.endswith("unibus device revoke stolen  # as ada")
+    rows = result.out.split("REGAINED ACCESS")[1]
+    assert len(rows.splitlines()[1:]) == 3  # not the first devices, which are still revoked
+    assert "unibus device revoke stolen  # as ada" in rows
 
     logs = await accept_rollback(agree, bus.profile("ada"))
-    assert [(item.user_id, item.device_name) for log in logs for item in log.undone] == [(user("ada"), "stolen")]
-    assert (await bus.ada.devices.revoke("stolen")).complete
+    assert (user("ada"), "stolen") in [(item.user_id, item.device_name) for log in logs for item in log.undone]
+    ada = CliUser(bus.directory, bus.node.bus.url)
+    for command in ("device revoke", "user revoke", "user role"):
+        await asyncio.to_thread(follow, ada, rows, command, "--identity", "ada.nk")
+    assert {entry.handle: entry.role for entry in await bus.ada.users()} == {
+        "ada": "admin",
+        "app": "member",
+        "eve": "member",
+    }
     await bus.ops.send("without the thief")
     assert [message.text for message in await bus.ops.history()] == ["without the thief"]
     with pytest.raises(UnknownUserError):

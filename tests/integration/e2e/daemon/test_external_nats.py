@@ -11,6 +11,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from tests.support.advice import follow
 from tests.support.builders import identity
 from tests.support.cli import CliUser
 from tests.support.clients import TIMEOUT, BusEndpoint, nats_url, tail
@@ -97,6 +98,21 @@ async def test_messaging_through_the_cli(tmp_path: Path, data_dir: Path, externa
 
 
 @pytest.mark.system
+async def test_invite_carries_the_private_ca_of_the_external_server(tmp_path: Path, data_dir: Path) -> None:
+    authority, home = LocalCA(tmp_path / "pki"), tmp_path / "operator"
+    tls = 'tls {{ cert_file: "{}", key_file: "{}", handshake_first: true }}'.format(*authority.server())
+    async with (
+        nats_server(home, configuration(home, await generate_config(tmp_path, data_dir), tls)) as server,
+        run_daemon(data_dir, f"tls://127.0.0.1:{server.port}", "--nats-ca", str(authority.ca)) as daemon,
+    ):
+        ada, bob = CliUser(tmp_path / "ada", daemon.url), CliUser(tmp_path / "bob")
+        await run(ada, "--ca", str(authority.ca), "init", "ada", "--token-file", str(data_dir / "bootstrap-token"))
+        await run(bob, "join", json.loads(await run(ada, "--json", "user", "invite", "--handle", "bob"))["token"])
+        await run(bob, "room", "create", "ops")
+        await run(bob, "send", "ops", "hello")
+
+
+@pytest.mark.system
 @pytest.mark.parametrize("scheme", ["nats", "tls"])
 async def test_relay_survives_a_crash_and_ends_on_revocation(tmp_path: Path, data_dir: Path, scheme: str) -> None:
     authority, home = LocalCA(tmp_path / "pki"), tmp_path / "operator"
@@ -170,13 +186,16 @@ async def test_messages_survive_a_daemon_crash(data_dir: Path, external: NatsSer
             assert await bob_reader.wait_for(1) == ["kept"]
 
 
-async def test_unconfigured_server_fails_startup(tmp_path: Path, data_dir: Path) -> None:
+async def test_unconfigured_server_is_configured_as_advised(tmp_path: Path, data_dir: Path) -> None:
     home = tmp_path / "operator"
     async with nats_server(home, configuration(home, "")) as server:
         status, stderr = await run_until_exit(data_dir, "--nats-url", server.url, **DEFAULT_BIND)
     assert status == 1
     assert "Traceback" not in stderr
-    assert "does not require authentication: include the output of `unibus nats-config`" in stderr.splitlines()[-1]
+    assert "does not require authentication" in stderr.splitlines()[-1]
+    block = await asyncio.to_thread(follow, CliUser(home), stderr, "nats-config", DIR=str(data_dir))
+    async with nats_server(home, configuration(home, block)) as server, run_daemon(data_dir, server.url):
+        pass
 
 
 @pytest.mark.slow

@@ -138,7 +138,7 @@ def apply_options(options: Mapping[str, str], base: Notification) -> Notificatio
         if options.get(name, "").lower() not in {"", "0", "no", "false"}:
             raise InvalidInputError(f"ntfy's {name} option is not supported: {alternative}")
     if not is_true(options.get("cache") or "yes"):
-        raise InvalidInputError("cache: no is not supported, because every message is stored: use unibus signal")
+        raise InvalidInputError("cache: no is not supported, as every message is stored: use unibus signal ROOM TEXT")
     title, click = options.get("title"), options.get("click")
     return replace(
         base,
@@ -165,6 +165,8 @@ def _parse_actions(text: str) -> str:
     for action in actions:
         if isinstance(action, dict) and isinstance(action.get("action"), str):
             action["action"] = action["action"].lower()
+            if isinstance(action.get("method"), str):
+                action["method"] = action["method"].upper()
     return ACTIONS.dump_json(ACTIONS.validate_python(actions), exclude_none=True).decode() if actions else ""
 
 

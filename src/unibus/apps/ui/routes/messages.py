@@ -8,7 +8,6 @@ from typing import TypeVar
 from aiohttp import web
 
 from unibus import Message, Position
-from unibus._facade import START
 from unibus.apps.notification import MARKDOWN
 from unibus.apps.ui.feed import PAGE_SIZE
 from unibus.apps.ui.rendering.body import choose_content_type
@@ -23,7 +22,7 @@ from unibus.apps.ui.views.messages import (
     message_views,
     source_view,
 )
-from unibus.errors import NotFoundError
+from unibus.errors import ForbiddenError, NotFoundError
 
 routes = RouteTable()
 _RENDERER = ThreadPoolExecutor(1, "render")  # the Markdown parser's link detection is not thread-safe
@@ -122,10 +121,14 @@ async def _search(call: Call, params: _Search) -> SearchView:
     return SearchView(messages=await _render(call, matches), searched=searched, next=str(last) if last else None)
 
 
+class _Read(_Position):
+    only: bool = False
+
+
 @routes.post("/api/rooms/{room}/read")
-async def _mark_read(call: Call, params: _Position) -> None:
-    read = call.session.preferences.read
-    read[call.room.id] = max(read.get(call.room.id, START), params.position)
+async def _mark_read(call: Call, params: _Read) -> None:
+    if not params.only or params.position <= call.feed.last:
+        call.feed.unread.mark_read(min(params.position, call.feed.last), only=params.only)
 
 
 class _Reference(Params):
@@ -170,4 +173,6 @@ class _Deletion(Params):
 @routes.post("/api/rooms/{room}/messages/{id}/delete")
 async def _delete_message(call: Call, params: _Deletion) -> None:
     message = await call.feed.find(call.path("id"), params.near)
+    if call.paired and message.sender_id != call.client.user_id:
+        raise ForbiddenError("a paired browser can delete only your own messages")
     await message.delete(whole_frame=params.whole_frame)

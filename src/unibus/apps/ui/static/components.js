@@ -7,6 +7,8 @@ import { capitalize } from "./format.js";
 
 export const html = htm.bind(h);
 
+export const isTouch = () => matchMedia("(pointer: coarse)").matches;
+
 export const Icon = ({ icon }) => html`<span class="icon" aria-hidden="true" data-icon=${icon} />`;
 
 export const IconButton = ({ icon, label, kind = "", ...props }) => html`
@@ -117,11 +119,11 @@ export function openDialog({ title, body, action, onDismiss, ...form }) {
 }
 
 /** A command to run on another machine. */
-export function Command({ label, command }) {
+export function Command({ label, command, ...props }) {
   const [copied, setCopied] = useState(false);
   const copy = () => navigator.clipboard.writeText(command).then(() => setCopied(true));
   return html`
-    <textarea class="mono" aria-label=${label} autocomplete="off" readonly rows="5" value=${command} />
+    <textarea class="mono" aria-label=${label} autocomplete="off" readonly rows="5" value=${command} ...${props} />
     <button type="button" onClick=${copy}><${Icon} icon=${copied ? "check" : "copy"} />${copied ? "Copied" : "Copy"}</button>`;
 }
 

@@ -1,14 +1,15 @@
 // Navigation: the rooms, the pages about the bus, and the room switcher.
+import { paired } from "./api.js";
 import { Avatar, Field, html, Icon, IconButton, openDialog } from "./components.js";
 import { Devices } from "./devices/devices.js";
 import { startDirectMessage } from "./direct.js";
 import { formatUnread } from "./format.js";
 import { Audit, Cluster, Storage } from "./operations.js";
 import { Invites, People } from "./people.js";
-import { answerInvitation, createRoom } from "./room.js";
+import { createRoom } from "./room.js";
 import { openSettings } from "./settings.js";
 
-export const PAGES = {
+const LOCAL_PAGES = {
   people: { title: "People", icon: "users", view: People },
   devices: { title: "Devices", icon: "laptop", view: Devices },
   invites: { title: "Invites", icon: "ticket", view: Invites, admin: true },
@@ -16,6 +17,8 @@ export const PAGES = {
   storage: { title: "Storage", icon: "database", view: Storage, admin: true },
   cluster: { title: "Cluster", icon: "server", view: Cluster },
 };
+export const PAGES = paired ? {} : LOCAL_PAGES;
+
 export const openSwitcher = (rooms) =>
   openDialog({
     title: "Go to a room",
@@ -59,10 +62,10 @@ function RoomLink({ room, route }) {
     <//>`;
 }
 
-const InvitationLink = ({ invitation }) => html`
-  <button class="link" onClick=${() => answerInvitation(invitation)}>
-    <${Icon} icon="ticket" /><span class="grow">${invitation.name}</span><small>from ${invitation.inviter}</small>
-  </button>`;
+const InvitationLink = ({ invitation: { id, name, direct, inviter }, route }) => html`
+  <${Link} to=${id} route=${route} title=${name} icon=${direct ? "user" : "ticket"} kind="unread">
+    <small>${direct ? "Request" : `from ${inviter}`}</small><${Count} count=${1} meaning="unread" />
+  <//>`;
 
 const Section = ({ title, children, links }) => html`
   <section aria-label=${title}>
@@ -73,12 +76,15 @@ const Section = ({ title, children, links }) => html`
 function RoomList({ rooms, invitations, route }) {
   const toLink = (room) => html`<${RoomLink} key=${room.id} room=${room} route=${route} />`;
   const shared = rooms.filter((room) => !room.direct).map(toLink);
-  const direct = rooms.filter((room) => room.direct).map(toLink);
-  const invited = invitations.map((item) => html`<${InvitationLink} key=${item.id} invitation=${item} />`);
+  const toRequest = (item) => html`<${InvitationLink} key=${item.id} invitation=${item} route=${route} />`;
+  const open = invitations.filter((item) => !rooms.some((room) => room.role && room.id === item.id));
+  const requests = open.filter((item) => item.direct).map(toRequest);
+  const direct = [requests, rooms.filter((room) => room.direct).map(toLink)];
+  const invited = open.filter((item) => !item.direct).map(toRequest);
   return html`
     <div class="rooms">
       <${Section} title="Rooms" links=${shared}>
-        <${IconButton} icon="plus" label="New room" onClick=${createRoom} />
+        ${!paired && html`<${IconButton} icon="plus" label="New room" onClick=${createRoom} />`}
       <//>
       <${Section} title="Direct messages" links=${direct}>
         <${IconButton} icon="plus" label="New direct message" onClick=${startDirectMessage} />
@@ -98,7 +104,7 @@ export function Sidebar({ state, route, online }) {
         <${Icon} icon="search" /><span class="grow">Go to a room</span><kbd>Ctrl K</kbd>
       </button>
       <${RoomList} rooms=${state.rooms} invitations=${state.invitations} route=${route} />
-      <div class="section"><h2>Bus</h2></div>
+      ${!paired && html`<div class="section"><h2>Bus</h2></div>`}
       ${Object.entries(PAGES)
         .filter(([, page]) => state.me.admin || !page.admin)
         .map(([name, page]) => html`<${Link} to=${name} route=${route} ...${page} />`)}

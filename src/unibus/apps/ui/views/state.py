@@ -37,7 +37,6 @@ class RoomView(View):
         read: The position up to which the user has read.
         unread: Counted among the latest `RECENT_MESSAGES` only.
         important: The number of unread mentions and urgent alerts.
-        notifications: Set while notifications wait to be taken, and changes with each new one.
     """
 
     id: str
@@ -57,7 +56,6 @@ class RoomView(View):
     unread: int
     important: int
     level: NotificationLevel
-    notifications: str | None
 
 
 class InvitationView(View):
@@ -78,6 +76,7 @@ class AccountView(View):
     has_recovery_code: bool
     only_admin: bool
     url: str
+    local_url: str | None
 
 
 class LinkingView(View):
@@ -88,7 +87,13 @@ class LinkingView(View):
 
 
 class StateView(View):
-    """What the page knows in every phase. The bus rejects both a `revoked` identity and one that is `unknown`."""
+    """What the page knows in every phase. The bus rejects both a `revoked` identity and one that is `unknown`.
+
+    Attributes:
+        outage: Why alerts cannot arrive, for the title.
+        next_notice: The id of a notice that waits for a tab to take it.
+        withdrawn_notices: The ids of the notices that tabs should close.
+    """
 
     phase: Literal["setup", "connecting", "ready", "revoked", "unknown"]
     version: str
@@ -96,6 +101,9 @@ class StateView(View):
     error: str | None
     warnings: list[WarningView]
     linking: LinkingView | None
+    outage: str | None
+    next_notice: str | None
+    withdrawn_notices: list[str]
 
 
 class ReadyView(StateView):
@@ -117,3 +125,14 @@ class ReadyView(StateView):
     rooms: list[RoomView]
     invitations: list[InvitationView]
     new_devices: list[DeviceView]
+
+
+def for_paired_browser(state: StateView) -> StateView:
+    """Return the state without what a paired browser may not see or answer."""
+    changes: dict[str, object] = {"linking": None, "next_notice": None, "withdrawn_notices": []}
+    if isinstance(state, ReadyView):
+        me = AccountView(
+            handle=state.me.handle, admin=False, has_recovery_code=True, only_admin=False, url="", local_url=None
+        )
+        changes |= {"me": me, "new_devices": [], "invitations": [item for item in state.invitations if item.direct]}
+    return state.model_copy(update=changes)

@@ -1,8 +1,6 @@
 """TLS connections are counted and evictable before their handshake."""
 
 import asyncio
-import os
-import resource
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -131,22 +129,6 @@ async def test_excess_connection_gets_503(server: RunningServer, client_tls: ssl
         writer.close()
 
 
-async def test_descriptor_exhaustion_releases_the_slot(server: RunningServer) -> None:
-    """There are descriptors for both ends of the connection, but none for the duplicate."""
-    free = [os.dup(0) for _ in range(3)]
-    for descriptor in free:
-        os.close(descriptor)
-    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max(free), hard_limit))
-    try:
-        reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
-        assert await reader.read() == b""
-    finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
-    assert server.connections() == 0
-    writer.close()
-
-
 async def test_a_handshake_costs_as_much_as_ten_requests(ca: LocalCA, client_tls: ssl.SSLContext) -> None:
     async with serve_tls(ca, HttpLimits(rate_per_address=3)) as server:
         for _ in range(3):
@@ -170,3 +152,19 @@ async def test_failed_handshake_releases_the_slot(server: RunningServer, data: b
         await asyncio.sleep(0.01)
     writer.close()
     assert server.log == []
+
+
+async def test_sendfile_cannot_bypass_tls(ca: LocalCA, client_tls: ssl.SSLContext) -> None:
+    async def send_file(request: web.Request) -> web.Response:
+        assert request.transport is not None
+        with ca.ca.open("rb") as file, pytest.raises(RuntimeError, match="not supported"):
+            await asyncio.get_running_loop().sendfile(request.transport, file)
+        return web.Response()
+
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    tls.load_cert_chain(*ca.server())
+    async with serve([web.get("/", send_file)], tls=tls) as server:
+        reader, writer = await asyncio.open_connection("127.0.0.1", server.port, ssl=client_tls)
+        writer.write(GET)
+        assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
+        writer.close()

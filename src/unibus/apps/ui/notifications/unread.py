@@ -1,0 +1,161 @@
+"""A room's unread messages. Only the latest of each kind are kept, so that chat cannot bury an alert."""
+
+import time
+from collections import Counter, deque
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from itertools import chain, takewhile
+from typing import get_args
+
+from unibus import Client, Message, Position, Room
+from unibus._facade import START, directory_of
+from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, read_priority
+from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind
+from unibus.apps.ui.preferences import NotificationLevel, Preferences
+from unibus.apps.ui.views.messages import is_incoming, mentions_user
+
+KINDS: tuple[Kind, ...] = get_args(Kind)
+IMPORTANT: tuple[Kind, ...] = ("urgent", "mention")
+MAX_HISTORY_AGE = timedelta(days=1)  # in a room that is new to this interface, older messages do not notify
+
+
+def classify(priority: int, *, mentioned: bool) -> Kind:
+    """Return a message's kind. Only messages of one kind are merged."""
+    if priority == URGENT:
+        return "urgent"
+    if mentioned:
+        return "mention"
+    if priority == DEFAULT_PRIORITY:
+        return "normal"
+    return "high" if priority > DEFAULT_PRIORITY else "low"
+
+
+@dataclass(slots=True, eq=False)
+class Entry:
+    """An incoming message.
+
+    Attributes:
+        series: Set if it has a sequence id.
+        old: It is history of a room that is new to this interface, and only counted.
+        sent: By outlet, the tag with which it was notified.
+    """
+
+    message: Message
+    series: str | None
+    old: bool
+    sent: dict[str, str] = field(default_factory=dict)
+
+
+def _append(entries: deque[Entry], entry: Entry) -> None:
+    """Keep at most `MAX_COUNT`. A flood displaces only its sender's own messages, and replaced ones first."""
+    entries.append(entry)
+    if len(entries) > MAX_COUNT:
+        [(sender, _)] = Counter(item.message.sender_id for item in entries).most_common(1)
+        own = [item for item in entries if item.message.sender_id == sender]
+        latest = {item.series: item for item in own if item.series}
+        entries.remove(next((item for item in own if item.series and latest[item.series] is not item), own[0]))
+
+
+class Unread:
+    """Collects a room's incoming messages, oldest first.
+
+    Attributes:
+        label: The room's name, made unique among the user's rooms.
+        complete: The unread history has been added.
+    """
+
+    def __init__(self, client: Client, room: Room, preferences: Preferences) -> None:
+        self.room = room
+        self.label = room.name
+        self.complete = False
+        self.watched_until = 0.0  # on the monotonic clock
+        self._user = client.user_id
+        self._handle = directory_of(client).handle_of(client.user_id)
+        self._preferences = preferences
+        self._is_new = room.id not in preferences.notify_after
+        self._history_before = datetime.now(UTC) - MAX_HISTORY_AGE
+        self._entries: dict[Kind, deque[Entry]] = {kind: deque() for kind in KINDS}
+
+    @property
+    def is_watched(self) -> bool:
+        """Whether someone is at a tab that shows this room's new messages. Notifications wait meanwhile."""
+        return time.monotonic() < self.watched_until
+
+    @property
+    def level(self) -> NotificationLevel:
+        """What the user wants to be notified of. `mentions` includes urgent alerts."""
+        return self._preferences.notification_levels.get(self.room.id, "all")
+
+    @property
+    def read(self) -> Position:
+        """The position up to which the user has read, in any browser."""
+        return self._preferences.read.get(self.room.id, START)
+
+    @property
+    def _notify_after(self) -> Position:
+        return self._preferences.notify_after.get(self.room.id, START)
+
+    def add(self, message: Message, *, stored: bool = False) -> None:
+        """Add the next message. `stored` means that it is from before this launch."""
+        if is_incoming(message, self._user):
+            headers = message.headers
+            kind = classify(read_priority(headers), mentioned=mentions_user(message, self._handle))
+            series = headers.get("sequence-id") and f"{self.room.id} {message.sender_id} {headers['sequence-id']}"
+            old = stored and self._is_new and message.sent_at < self._history_before
+            _append(self._entries[kind], Entry(message, series, old))
+
+    def prepend(self, older: "Unread") -> None:
+        """Add the rest of the unread history."""
+        for kind, entries in older._entries.items():  # noqa: SLF001 - the same class
+            for entry in self._entries[kind]:
+                _append(entries, entry)
+            self._entries[kind] = entries
+        # A sender chooses the time, so old history ends at the first message that is not old.
+        ordered = sorted(chain(*self._entries.values()), key=lambda entry: entry.message.position)
+        history = [entry.message.position for entry in takewhile(lambda entry: entry.old, ordered)]
+        self._preferences.notify_after[self.room.id] = max([self._notify_after, *history])
+        self.complete = True
+
+    def mark_read(self, position: Position, *, only: bool = False) -> None:
+        """Record that the user has read up to a message, or `only` that one."""
+        opened = self._preferences.opened.pop(self.room.id, set()) | {position}
+        if not only:
+            self._preferences.read[self.room.id] = max(self.read, position)
+        if opened := {item for item in opened if item > self.read}:
+            self._preferences.opened[self.room.id] = set(sorted(opened)[-MAX_COUNT:])
+
+    def _list(self, kind: Kind) -> list[Entry]:
+        entries, read = self._entries[kind], self.read
+        while entries and entries[0].message.position <= read:
+            entries.popleft()
+        return [entry for entry in entries if not entry.message.deleted]
+
+    def count_important(self) -> int:
+        """Return the number of unread mentions and urgent alerts."""
+        return sum(not self._preferences.has_read(entry.message) for kind in IMPORTANT for entry in self._list(kind))
+
+    def wanted(self) -> dict[Kind, list[Entry]]:
+        """Return the messages that may notify, oldest first. Of those with one sequence id, that is the latest."""
+        start = self._notify_after
+        kinds = {"all": KINDS, "mentions": IMPORTANT, "none": ()}[self.level]
+        found = {kind: [entry for entry in self._list(kind) if entry.message.position > start] for kind in kinds}
+        in_series = (entry for entries in found.values() for entry in entries if entry.series)
+        latest = {entry.series: entry for entry in sorted(in_series, key=lambda entry: entry.message.position)}
+
+        def is_wanted(entry: Entry) -> bool:
+            return latest.get(entry.series, entry) is entry and not (
+                entry.old or self._preferences.has_read(entry.message)
+            )
+
+        return {kind: list(filter(is_wanted, entries)) for kind, entries in found.items()}
+
+    def rewind(self, end: Position) -> None:
+        """Forget what came after `end`. After a restore of the server, new messages may get those positions."""
+        for entries in self._entries.values():
+            while entries and entries[-1].message.position > end:
+                entries.pop()
+        preferences = self._preferences
+        if opened := preferences.opened.get(self.room.id):
+            opened -= {position for position in opened if position > end}
+        for positions in (preferences.read, preferences.notify_after, *preferences.notified.values()):
+            positions |= {key: min(value, end) for key, value in positions.items() if key.startswith(self.room.id)}

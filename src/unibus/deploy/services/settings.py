@@ -1,0 +1,77 @@
+"""Edits the node's `membershipd.env`, and finds the settings in it that would have no effect.
+
+systemd skips lines that it cannot parse and keeps the last of two assignments, so the daemon never sees those.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from unibus._util.variables import CLIENT_NAMES, DAEMON_NAMES, PREFIX, describe_unknown, find_unknown
+from unibus.errors import InvalidInputError
+
+_ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)\s*=(.*)")
+_FIXED = {
+    "DATA_DIR": "the service keeps its data in local_files: mount a disk there instead",
+    "BUS_AUTH": "the service always enforces access control",
+}
+_ALSO_READ_BY_CLIENTS = {"DATA_DIR", "NATS_SERVER"}
+
+
+def find_problems(text: str, path: Path, environment: Mapping[str, str]) -> Iterator[str]:
+    """Yield one message for each ineffective line of the file, or daemon setting in the installer's `environment`."""
+    values: dict[str, str] = {}
+    for line in map(str.strip, text.replace("\\\n", "").splitlines()):
+        if not line or line[0] in "#;":
+            continue
+        if (match := _ASSIGNMENT.fullmatch(line)) is None:
+            yield f"{path}: the line that starts with {re.split('[ =]', line)[0]!r} must have the form NAME=VALUE"
+            continue
+        if problem := "it is set twice: keep one line" if match[1] in values else _check_name(match[1]):
+            yield f"{path}: {match[1]} has no effect: {problem}"
+        values[match[1]] = match[2].strip().strip("\"'")
+    for name, similar in find_unknown(values).items():
+        yield f"{path}: {describe_unknown(name, similar)}"
+    for name in sorted(PREFIX + name for name in (DAEMON_NAMES | {"MEMBERSHIPD_FLAGS"}) - _ALSO_READ_BY_CLIENTS):
+        if environment.get(name) and environment[name] != values.get(name):
+            yield f"the service does not inherit {name} from this shell: unset it, and set it in {path}"
+
+
+def _check_name(variable: str) -> str | None:
+    name = variable.removeprefix(PREFIX)
+    if variable in DAEMON_NAMES:
+        return f"did you mean {PREFIX}{variable}?"
+    if name != variable and name in CLIENT_NAMES:
+        return "only clients read it; remove it"
+    return _FIXED.get(name)
+
+
+def read_setting(text: str, name: str) -> str:
+    """Return the value of a variable, or an empty string."""
+    match = re.search(rf"(?m)^\s*{name}\s*=(.*)", text)
+    return match[1].strip().strip("\"'") if match else ""
+
+
+def configure(text: str, path: Path, domain: str, *, tls: bool) -> str:
+    """Return the settings for a node behind Caddy, or with its own CA. Raises InvalidInputError for a conflict."""
+    active = re.sub(r"(?m)^\s*[#;].*", "", text)
+    conflicts, values = {}, {}
+    if domain and tls:
+        raise InvalidInputError(f"Caddy handles TLS for this node: to change that, uninstall it and remove {path}")
+    if domain:
+        conflicts[r"UNIBUS_TLS\w*(?==.)|--tls[a-z-]*"] = "with --domain, Caddy handles TLS"
+        conflicts[r"--(http-bind|nats-bind|public-url|trusted-proxy)"] = "--domain sets this"
+        values = {"HTTP_BIND": "127.0.0.1:8470", "PUBLIC_URL": f"https://{domain}", "TRUSTED_PROXY": "127.0.0.1"}
+        if not re.search("UNIBUS_NATS_URL|--nats-url", active):
+            values["NATS_BIND"] = "127.0.0.1:4250"
+    elif tls:
+        conflicts[r"UNIBUS_TLS_(CERT|KEY)(?==.)|--(tls-cert|tls-key)"] = "--tls auto creates its own certificate"
+        values = {"TLS": "auto"}
+    for pattern, reason in conflicts.items():
+        if match := re.search(pattern, active):
+            raise InvalidInputError(f"{reason}: remove {match[0]} from {path}")
+    for name, value in values.items():
+        if read_setting(text, PREFIX + name) != value:
+            others = re.sub(rf"(?m)^[ \t]*{PREFIX}{name}\s*=.*\n?", "", text).rstrip("\n")
+            text = f"{others}\n{PREFIX}{name}={value}\n".lstrip("\n")
+    return text

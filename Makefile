@@ -47,12 +47,12 @@ run: $(RUNTIME) ## run the daemon in the foreground with default settings
 	@exec $(BIN)/unibus-membershipd
 
 test: $(STAMP) ## unit tests and quick integration tests; needs only Python and make
-	$(BIN)/python -m pytest -n 4 --dist worksteal -m "not system and $(NOT_LONG)"
+	$(BIN)/python -m pytest -n 4 --dist worksteal -m "not system and not extended and $(NOT_LONG)"
 
 test-system: $(STAMP) ## clusters, other clients, system tools and longer integration tests; needs root, Debian packages and micromamba
 	@tests/install-packages $(PACKAGES)
 	@tests/install-clients
-	$(BIN)/python -m pytest -n 5 --dist worksteal -m "system and $(NOT_LONG)"
+	$(BIN)/python -m pytest -n 5 --dist worksteal -m "(system or extended) and $(NOT_LONG)"
 
 test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data; too long for CI
 	@tests/install-packages $(PACKAGES)

@@ -12,6 +12,16 @@ from hypothesis import HealthCheck, settings
 
 from tests.system.interop.nodejs import MIN_NODE_VERSION, has_nodejs
 
+# These need nothing that `make test` lacks, but it has to finish in five minutes on two cores.
+EXTENDED = tuple(
+    f"tests/integration/{path}"
+    for path in (
+        *("e2e/backup/", "e2e/blobs/", "e2e/daemon/", "e2e/devices/", "e2e/signals/"),
+        *("server/backup/", "server/broker/", "server/store/"),
+        *("programs/test_bot.py", "programs/test_queue.py"),
+    )
+)
+
 # A shell script's background jobs ignore these signals, and processes started by tests would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
@@ -35,8 +45,10 @@ def isolate_profiles(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark everything in tests/system, except the smoke tests, so that `make test` leaves it out."""
+    """Mark what `make test` leaves to `make test-system`."""
     for item in items:
+        if item.nodeid.startswith(EXTENDED):
+            item.add_marker(pytest.mark.extended)
         if item.nodeid.startswith("tests/system/") and not item.get_closest_marker("smoke"):
             item.add_marker(pytest.mark.system)
 

@@ -250,6 +250,7 @@ async def test_story_in_chromium(story: Story) -> None:
     assert (errors, len(subscribers)) == ([], 1)
 
 
+@pytest.mark.slow
 async def test_story_in_firefox(story: Story, tmp_path: Path) -> None:
     shown = "(await (await navigator.serviceWorker.ready).getNotifications())"
 

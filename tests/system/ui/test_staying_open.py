@@ -96,7 +96,10 @@ async def test_eight_tabs_work_and_one_notifies(node: RestartableNode, open_page
                 await expect(tab).to_have_title(f"({count}) unibus")
             await tabs.pop(0).close()
 
-        await visit(tabs[-1], "ops")
+        async with tabs[-1].expect_response(  # until then, the server would notify
+            lambda response: ops.id in response.url and response.request.post_data == '{"watching":true}'
+        ):
+            await visit(tabs[-1], "ops")
         await ops.send("seen in a tab that does not lead")
         await see(tabs[-1], "seen in a tab")
         await expect(tabs[0]).to_have_title("unibus")

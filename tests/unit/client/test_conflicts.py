@@ -29,7 +29,7 @@ async def test_endless_conflicts_time_out() -> None:
     append = ConflictingAppend(1_000_000)
     with pytest.raises(HeadConflictError):
         await retry_on_conflict(append.attempt, timeout=0.2)
-    assert 1 < append.attempts < 60
+    assert 1 < append.attempts < 100
 
 
 async def test_other_errors_are_not_retried() -> None:

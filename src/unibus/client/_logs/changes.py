@@ -269,7 +269,7 @@ class LogWriter:
             await self._replica.sync_directory(since=since)
             if log is not None and log != DIRECTORY:
                 await self._replica.sync_room(log.removeprefix(ROOM_PREFIX), since=since, as_invitee=as_invitee)
-            since = inf  # a conflict means that a log is outdated
+            since = inf  # if `build` meets a conflict, a log is outdated
             try:
                 change = await build()
             except ValidationError as error:  # an unknown role, for example
@@ -280,6 +280,8 @@ class LogWriter:
             try:
                 await self._api.append(change.log, change.record, change.sealed)
             except HeadConflictError:
+                # The next attempt shares the following sync, or a busy writer could stay one request ahead forever.
+                since = time.monotonic()
                 # An earlier attempt may have succeeded with its response lost. Signing again would apply the change
                 # twice.
                 if not await self._was_appended(change):

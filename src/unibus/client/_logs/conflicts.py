@@ -11,8 +11,8 @@ from typing import TypeVar
 from unibus._errors import ContentionError, HeadConflictError
 
 CONFLICT_TIMEOUT = 30.0
-_IMMEDIATE_ATTEMPTS = 4
-_MAX_RETRY_DELAY = 0.05  # seconds
+_ATTEMPTS_PER_PAUSE = 4  # only an attempt that follows a conflict at once can overtake a writer that never pauses
+_MAX_RETRY_DELAY = 0.1  # seconds
 T = TypeVar("T")
 
 
@@ -27,5 +27,5 @@ async def retry_on_conflict(attempt: Callable[[], Awaitable[T]], timeout: float 
             attempts += 1
             if loop.time() >= deadline:
                 raise ContentionError(error.message, **error.extra) from error
-        if attempts >= _IMMEDIATE_ATTEMPTS:
+        if attempts % _ATTEMPTS_PER_PAUSE == 0:
             await asyncio.sleep(random.uniform(0.0, _MAX_RETRY_DELAY))  # noqa: S311 - jitter

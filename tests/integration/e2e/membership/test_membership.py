@@ -322,3 +322,28 @@ async def test_unverified_signatures_are_not_counted_as_authenticated(endpoint: 
                 r'^unibus_http_auth_total{outcome="([^"]+)"} ([0-9.]+)', await response.text(), re.MULTILINE
             )
     assert dict(metrics) == {"signature-missing": "1.0"}
+
+
+async def test_loser_of_a_race_fetches_once_before_it_tries_again(
+    endpoint: BusEndpoint, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The winner fetches twice between two changes. With as many, the loser could stay behind it until the timeout."""
+    await endpoint.bootstrap()
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as loser, endpoint.connect_as("ada") as winner:
+        api, requests = context_of(loser).api, list[str]()
+        get_records, append = api.get_records, api.append
+
+        async def counted_fetch(log: str, after: int, min_sequence: int = 0) -> object:
+            requests.append("fetch")
+            return await get_records(log, after, min_sequence)
+
+        async def late_append(log: str, record: bytes, sealed: dict[str, bytes]) -> object:
+            if "append" not in requests:
+                await winner.admin.invite_user()
+            requests.append("append")
+            return await append(log, record, sealed)
+
+        monkeypatch.setattr(api, "get_records", counted_fetch)
+        monkeypatch.setattr(api, "append", late_append)
+        await loser.admin.add_user("zoe", identity("zoe").card())
+        assert requests[requests.index("append") :] == ["append", "fetch", "append", "fetch"]

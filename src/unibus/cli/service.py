@@ -233,8 +233,6 @@ def uninstall(cli: CliContext, names: tuple[str, ...], checkout: Path | None) ->
     with _open_manager(cli) as manager:
         if checkout:
             manager.check_checkout(checkout)
-        if host.show(units.NODE_UNIT).file_state:  # it may have been installed by hand
-            manager.services.setdefault("node", Service("node", "node"))
         if unknown := [name for name in names if name not in manager.services]:
             raise NotFoundError(f"there is no service named {unknown[0]}: see unibus service status")
         removed = list(dict.fromkeys(names or [*manager.services][::-1]))

@@ -187,6 +187,8 @@ def test_manual_install_steps(host: ServiceHost) -> None:
     invocation = host.show("InvocationID")
     host.shell(rebuild)
     assert host.show("InvocationID") != invocation
+    assert re.search(r"(?m)^node +running ", host.unibus("service", "status").stdout)
+    assert f"started {UNIT}" in host.shell(".venv/bin/unibus service upgrade")
     assert f"started {UNIT}" in host.install()
     assert host.show("PrivateUsers") == "yes"
     assert "ada" in host.unibus("user", "list").stdout

@@ -36,6 +36,9 @@ class ServiceManager:
         self._unit_dir = self.config_dir.parent / "systemd/user"
         self._saved: dict[str, Any] = {}  # with the members and kinds that only a newer release knows
         self.services = _FORMAT.load(root / "services.json", self._parse) or {}
+        if "node" not in self.services and (current := release.find(root)) and host.show(NODE_UNIT).file_state:
+            # It was installed by hand, and would otherwise keep running a release that an upgrade removes.
+            self.services["node"] = Service("node", "node", release=current.name, digest="unknown")
 
     @property
     def data_dir(self) -> Path:

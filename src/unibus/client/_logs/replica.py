@@ -261,6 +261,8 @@ class LogReplica:
         self.rooms[room], self._generations[log] = state, checkpoint.generation
         if superseded:
             self.on_room_replaced(room)
+        if self._cache is not None and self.user not in state.roles:
+            await asyncio.to_thread(self._cache.discard, log)
 
     async def apply_announced(self, log: str, raw_records: Sequence[bytes]) -> bool:
         """Apply announced records. Return False if the log must still be fetched.

@@ -75,6 +75,11 @@ class LogCache:
             self._directory.mkdir(mode=0o700, exist_ok=True)
             replace(self._path(log), self._mac(log, payload) + payload, durable=False)
 
+    def discard(self, log: str) -> None:
+        """Delete the saved state of a log, if there is one."""
+        with suppress(OSError):
+            self._path(log).unlink()
+
     def _path(self, log: str) -> Path:
         return self._directory / log.replace("/", "-")
 

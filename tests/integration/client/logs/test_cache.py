@@ -100,6 +100,14 @@ async def test_cache_behind_the_state_file(server: FakeControlPlane, state: Path
     assert [await run(server, state), await run(server, state)] == [1, 0]
 
 
+async def test_former_room_is_discarded(server: FakeControlPlane, state: Path, cache: Path, room_id: str) -> None:
+    await run(server, state)
+    server.world.remove(room_id, "bob")
+    async with connect(server.url, BOB, state=state) as client:
+        assert await client.rooms() == []
+    assert [path.name for path in read_files(cache)] == ["directory"]
+
+
 async def test_observers_get_every_record(server: FakeControlPlane, state: Path, room_id: str) -> None:
     await run(server, state)
     seen: list[bytes] = []

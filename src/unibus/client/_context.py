@@ -20,7 +20,7 @@ from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.identity import IdentityKeys
 from unibus.errors import ForbiddenError
 from unibus.model.directory import Directory
-from unibus.model.records import DIRECTORY, room_log
+from unibus.model.records import DIRECTORY
 
 
 class ClientContext:
@@ -78,18 +78,16 @@ class ClientContext:
         return await self.replica.sync_directory(since=self.replica.recent)
 
     def connect_early(self, name: str) -> None:
-        """Log in to NATS while a known room is being opened, to send one message that is older than this client."""
+        """Log in to NATS while a known room is being opened, and do not fetch the logs again afterwards.
+
+        A removal between the fetch and the login goes unnoticed. So this client may only send one message that is older
+        than the client itself, and hence than that removal.
+        """
         store = self.trust_store
         self._early_rooms = {room for room in store.joined_rooms() if name in {room, store.get_room_name(room)}}
         for room in self._early_rooms:
             self.connections.add_room(room)
             self.connections.start()
-
-    def take_early_sync(self, room: str) -> bool:
-        """Return, once, whether the message of `connect_early` can be sealed without syncing the logs again."""
-        is_early, self._early_rooms = room in self._early_rooms, set()
-        replica = self.replica
-        return is_early and all(replica.synced_since(log, replica.recent) for log in (DIRECTORY, room_log(room)))
 
     def room_log(self, room_id: str) -> RoomLog:
         """Return the log of a room that has been synced at least once."""

@@ -460,7 +460,7 @@ class Room:
         if self._context.connections.acquire_nowait(self.id) is not None:
             with suppress(NotFoundError):
                 return find_user(self._context.directory, handle, among=self._log.state.roles).user
-        await self._log.catch_up()
+        await self._context.replica.catch_up(self.id, self._context.replica.recent)
         return find_user(self._context.directory, handle, among=self._log.state.roles).user
 
     async def requests(

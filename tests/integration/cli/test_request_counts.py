@@ -38,7 +38,8 @@ def test_commands_repeat_no_request(tmp_path: Path) -> None:
         "send ops": 7,  # after connecting to NATS, both logs are fetched again
         "tail ops --no-follow": 7,
         "delete ops 1.0 --yes": 9,
-        "queue submit ops --queue q --timeout 0 job": 9,
+        "queue submit ops --queue q --timeout 0 job": 7,
+        "request ops bob hello": 7,
         "blob put ops bob.card": 10,  # after the upload, too
         "room remove ops bob": 7,
         "user revoke bob": 9,
@@ -54,7 +55,7 @@ def test_commands_repeat_no_request(tmp_path: Path) -> None:
         for command, limit in limits.items():
             before = count_requests(daemon)
             result = ada.run(*command.split(), stdin=b"line\n")
-            assert result.status == (124 if "--timeout" in command else 0), result
+            assert result.status == {"queue": 124, "request": 1}.get(command.split()[0], 0), result
             if not 2 <= (count := count_requests(daemon) - before) <= limit:
                 excess[command] = count
     finally:

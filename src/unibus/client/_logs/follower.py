@@ -56,7 +56,8 @@ class LogFollower:
         self._rooms = rooms
         self.tasks: dict[str, asyncio.Task[None]] = {}
         self.accepts_records = False
-        self._has_connected = False
+        self.connected_at = -inf
+        """Time (`time.monotonic`) of the last `catch_up`. A log that was synced later has missed no announcement."""
         self.watchers: set[Callable[[str | None], None]] = set()
         """Called with the id of an announced room that this identity is not in, or None if any log may be outdated."""
         self._pending: dict[str, list[bytes] | None] = {}
@@ -87,9 +88,9 @@ class LogFollower:
 
     def catch_up(self) -> None:
         """Fetch all logs in use, because announcements are lost while disconnected."""
-        if self._has_connected:
+        if self.connected_at > -inf:
             self._replica.record_outage()
-        self._has_connected = True
+        self.connected_at = time.monotonic()
         for name in (DIRECTORY, *(room_log(room_id) for room_id, room in self._rooms.items() if room.in_use)):
             self._schedule(name)
         self._notify_watchers(None)

@@ -84,6 +84,7 @@ class FrameSealer:
         self._seal: SealFunction | None = None
         self._stale_generation = 0
         self._synced_generation = 0
+        self._has_connected = False
 
     def mark_stale(self) -> None:
         """Require a refresh of the logs, started after this call, before anything more is sealed."""
@@ -99,7 +100,10 @@ class FrameSealer:
         """
         context, room = self._context, self._room
         fork_error = context.replica.fork_error
-        force_sync = (force_sync and not context.take_early_sync(room.id)) or context.replica.is_suspect(room.id)
+        if force_sync and not self._has_connected:  # later ones may follow a timeout or rejection, and are not shared
+            self._has_connected, force_sync = True, False
+            await context.replica.catch_up(room.id, max(context.follower.connected_at, context.replica.recent))
+        force_sync = force_sync or context.replica.is_suspect(room.id)
         # The local logs may be outdated, so sync before rejecting the send.
         refresh = (
             force_sync or bool(fork_error(room.state)) or not room.state.may_write(context.user, context.directory)

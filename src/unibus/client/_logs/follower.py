@@ -56,8 +56,8 @@ class LogFollower:
         self._rooms = rooms
         self.tasks: dict[str, asyncio.Task[None]] = {}
         self.accepts_records = False
-        self.connected_at = -inf
-        """Time (`time.monotonic`) of the last `catch_up`. A log that was synced later has missed no announcement."""
+        self.missed_until = -inf
+        """The last time (`time.monotonic`) at which an announcement may have been lost or ignored."""
         self.watchers: set[Callable[[str | None], None]] = set()
         """Called with the id of an announced room that this identity is not in, or None if any log may be outdated."""
         self._pending: dict[str, list[bytes] | None] = {}
@@ -80,6 +80,7 @@ class LogFollower:
             if ROOM_ID.fullmatch(room_id):
                 self._notify_watchers(room_id)
             if state is None or room_id not in self._rooms:
+                self.missed_until = time.monotonic()  # the log's first sync may be in flight
                 return  # it may be an invitation, whose log is not worth fetching
         if isinstance(sealed, str):
             self._keyring.offer(room_id, sealed)
@@ -88,9 +89,9 @@ class LogFollower:
 
     def catch_up(self) -> None:
         """Fetch all logs in use, because announcements are lost while disconnected."""
-        if self.connected_at > -inf:
+        if self.missed_until > -inf:
             self._replica.record_outage()
-        self.connected_at = time.monotonic()
+        self.missed_until = time.monotonic()
         for name in (DIRECTORY, *(room_log(room_id) for room_id, room in self._rooms.items() if room.in_use)):
             self._schedule(name)
         self._notify_watchers(None)

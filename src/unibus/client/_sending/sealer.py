@@ -102,7 +102,7 @@ class FrameSealer:
         fork_error = context.replica.fork_error
         if force_sync and not self._has_connected:  # later ones may follow a timeout or rejection, and are not shared
             self._has_connected, force_sync = True, False
-            await context.replica.catch_up(room.id, max(context.follower.connected_at, context.replica.recent))
+            await context.replica.catch_up(room.id, max(context.follower.missed_until, context.replica.recent))
         force_sync = force_sync or context.replica.is_suspect(room.id)
         # The local logs may be outdated, so sync before rejecting the send.
         refresh = (

@@ -1,10 +1,11 @@
 """A command reuses the logs that it has just fetched, but never misses an earlier removal."""
 
+import asyncio
 from math import inf
 
 import pytest
 
-from tests.support.clients import BusEndpoint
+from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.internals import context_of
 from unibus.client.messages import frame_of
 from unibus.server.daemon.node import Node
@@ -43,3 +44,30 @@ async def test_removal_before_the_login(
             context_of(bob).connect_early("shared")
         await room.send("hello")
         assert [frame_of(message).envelope.epoch for message in await shared.history()] == [2, epoch]
+
+
+async def test_removal_during_the_first_fetch(node: tuple[Node, BusEndpoint], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its announcement is ignored, because the room is not open yet."""
+    _, endpoint = node
+    await endpoint.bootstrap("bob", "cyd")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
+        shared = await ada.create_room("shared")
+        await shared.add("bob")
+        await shared.add("cyd")
+        context, announced = context_of(bob), asyncio.Event()
+        context.replica.max_age = inf
+        context.connections.add_room(shared.id)
+        await (await bob.create_room("own")).send("logs in")
+        get_records = context.api.get_records
+
+        async def fetch_slowly(log: str, after: int, min_sequence: int = 0) -> object:
+            page = await get_records(log, after, min_sequence)
+            if shared.id in log and not announced.is_set():
+                context.follower.watchers.add(lambda room: announced.set() if room == shared.id else None)
+                await shared.remove("cyd")
+                await announced.wait()
+            return page
+
+        monkeypatch.setattr(context.api, "get_records", fetch_slowly)
+        await (await bob.room(shared.id)).send("hello")
+        assert [frame_of(message).envelope.epoch for message in await shared.history()] == [2]

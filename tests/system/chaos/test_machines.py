@@ -36,6 +36,7 @@ async def test_clock_skew(chaos: ChaosHarness, tmp_path: Path) -> None:
             "FAKETIME_TIMESTAMP_FILE": str(clocks[node.name]),
             "FAKETIME_CACHE_DURATION": "1",
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            "FAKETIME_FORCE_MONOTONIC_FIX": "0",  # otherwise threads can stall while they wait for the GIL
         }
 
     async def skew() -> None:

@@ -183,6 +183,8 @@ class Connection(web.RequestHandler):
         """Free the connection's slot and its buffers, which reference cycles would keep."""
         self._listener.connections.remove(self)
         self._listener.memory.release(self)
+        if self._waiter is not None and self._task_handler is not None:
+            self._task_handler.cancel()  # it may have been woken for a request that came with close_notify
         self._messages.clear()
         self._body, self._tls, self.transport = EMPTY_PAYLOAD, None, None
         if self._timer is not None:

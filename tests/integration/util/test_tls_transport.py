@@ -1,6 +1,7 @@
 """Input that the listener's TLS transport must keep from OpenSSL."""
 
 import asyncio
+import gc
 import hmac
 import ssl
 from collections.abc import AsyncIterator
@@ -59,11 +60,25 @@ async def handshake_tls12(streams: Streams, authority: LocalCA, key_log: Path) -
     return b"".join(hmac.digest(secret, a + seed, "sha256") for a in (first, hmac.digest(secret, first, "sha256")))
 
 
+def encrypt_record(block: bytes, sequence: int, header: bytes, data: bytes) -> bytes:
+    number = sequence.to_bytes(8)
+    body = number + AESGCM(block[:16]).encrypt(block[32:36] + number, data, number + header + len(data).to_bytes(2))
+    return header + len(body).to_bytes(2) + body
+
+
 async def test_renegotiation_closes_the_connection(streams: Streams, authority: LocalCA, tmp_path: Path) -> None:
     (reader, writer), block = streams, await handshake_tls12(streams, authority, tmp_path / "keys")
-    hellos, number = b"\x01\x00\x00\x00" * 4096, (1).to_bytes(8)
-    associated = number + HANDSHAKE_HEADER + len(hellos).to_bytes(2)
-    body = number + AESGCM(block[:16]).encrypt(block[32:36] + number, hellos, associated)
-    writer.write(HANDSHAKE_HEADER + len(body).to_bytes(2) + body)
+    writer.write(encrypt_record(block, 1, HANDSHAKE_HEADER, b"\x01\x00\x00\x00" * 4096))
     with pytest.raises(asyncio.IncompleteReadError):
         await reader.readexactly(ALERT_BYTES + 1)
+
+
+async def test_request_with_close_notify_logs_no_error(
+    streams: Streams, authority: LocalCA, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (reader, writer), block = streams, await handshake_tls12(streams, authority, tmp_path / "keys")
+    request = encrypt_record(block, 1, b"\x17\x03\x03", b"GET / HTTP/1.1\r\nHost: bus\r\n\r\n")
+    writer.write(request + encrypt_record(block, 2, b"\x15\x03\x03", b"\x01\x00"))
+    await reader.read()
+    gc.collect()  # a task's exception is logged when the task is collected
+    assert caplog.text == ""

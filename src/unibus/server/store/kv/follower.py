@@ -117,13 +117,17 @@ class BucketFollower:
         return checkpoint.sequence
 
     async def load_roster(self, until: int) -> None:
-        """Read the nodes that registered up to the sequence `until` from the leader. A replica might omit one."""
-        messages: list[StreamMessage] = []
+        """Read the nodes that registered up to the sequence `until` from the leader. A replica might omit one.
+
+        A node's newer heartbeat may have replaced that entry, so this reads on until the end, or until one repeats.
+        """
+        messages: dict[str, StreamMessage] = {}
         sequence = 0
-        while sequence < until and (message := await self._bucket.next_from_leader(sequence, "node.*")) is not None:
-            messages.append(message)
-            sequence = message.sequence
-        self._roster.load(messages)
+        while (message := await self._bucket.next_from_leader(sequence, "node.*")) is not None:
+            if message.key in messages and messages[message.key].sequence > until:
+                break
+            messages[message.key], sequence = message, message.sequence
+        self._roster.load(messages.values())
 
     def on_message(self, message: StreamMessage) -> None:
         """Queue a republished message.

@@ -11,6 +11,7 @@ from unibus._errors import StorageUnavailableError
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.engine import KvStore
 from unibus.server.store.kv.entry import TAG_BYTES, pack
+from unibus.server.store.kv.follower import BucketFollower
 
 
 async def wait_for_nodes(store: KvStore, *names: str) -> None:
@@ -32,6 +33,21 @@ async def test_removed_node_disappears_everywhere(tmp_path: Path) -> None:
             await wait_for_nodes(second, "one", "two")
             async with open_kv_store(server, tmp_path / "d", "b", name="four") as fourth:
                 await wait_for_nodes(fourth, "one", "two", "four")
+
+
+async def test_node_is_listed_although_its_heartbeat_is_replaced_during_the_load(
+    server: JetStreamServer, bucket: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    load, loaded = BucketFollower.load_roster, list[set[str]]()
+
+    async def load_late(follower: BucketFollower, until: int) -> None:
+        await put_raw(server, bucket, "node.other", b"replaces the heartbeat from before `until`")
+        await load(follower, until)
+        loaded.append(set(follower._roster.heartbeats()))
+
+    monkeypatch.setattr(BucketFollower, "load_roster", load_late)
+    async with open_kv_store(server, tmp_path / "replica", bucket, name="one"):
+        assert loaded == [{"one", "other"}]
 
 
 @pytest.mark.system

@@ -9,7 +9,13 @@ from unibus.client._internals import context_of, directory_of, state_of, suspect
 if TYPE_CHECKING:
     from unibus.client._bots.chains import BotChains
     from unibus.client._config.identity_file import load_identity, new_identity
-    from unibus.client._config.profiles import known_node_urls, profile_to_json, resolve_profile, tls_context_for
+    from unibus.client._config.profiles import (
+        draft_profile,
+        known_node_urls,
+        profile_to_json,
+        resolve_profile,
+        tls_context_for,
+    )
     from unibus.client._http.health import fetch_health
     from unibus.client._http.nodes import is_local, parse_urls
     from unibus.client.messages import START, StartPosition, frame_of, parse_position
@@ -37,7 +43,9 @@ else:
             "unibus.client.room": "idempotent_sender",
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.client._config.identity_file": "load_identity new_identity",
-            "unibus.client._config.profiles": "known_node_urls profile_to_json resolve_profile tls_context_for",
+            "unibus.client._config.profiles": (
+                "draft_profile known_node_urls profile_to_json resolve_profile tls_context_for"
+            ),
             "unibus.crypto.identity": "IdentityKeys",
             "unibus.crypto.invites": "DecodedToken read_token",
             "unibus.crypto.nkeys": "DeviceId",

@@ -1,6 +1,7 @@
 """`unibus init`: create a bus and become its first admin."""
 
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -8,10 +9,10 @@ import click
 import unibus
 from unibus import _facade
 from unibus._errors import describe_os_error
-from unibus.cli.context import CliContext, pass_cli, run, timeout_for
+from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run, timeout_for
 from unibus.cli.output import examples
 from unibus.cli.users.profile import print_enrollment
-from unibus.errors import KeyStoreError
+from unibus.errors import ConstraintError, ForbiddenError, KeyStoreError
 
 
 def read_bootstrap_token(path: Path) -> str:
@@ -25,8 +26,8 @@ def read_bootstrap_token(path: Path) -> str:
     except (OSError, UnicodeDecodeError) as error:
         reason = describe_os_error(error) if isinstance(error, OSError) else "not a text file"
         raise KeyStoreError(
-            f"cannot read the bootstrap token {path}: {reason}. point --token-file at the token in the daemon's data "
-            "directory. if the bus already has users, ask an admin for an invite"
+            f"cannot read the bootstrap token {path}: {reason}; "
+            "run this where the daemon was started, or point --token-file at the token in its data directory"
         ) from error
     if not token:
         raise KeyStoreError(
@@ -34,6 +35,17 @@ def read_bootstrap_token(path: Path) -> str:
             "point --token-file at bootstrap-token in the daemon's data directory"
         )
     return token
+
+
+def _check_needs_admin(cli: CliContext) -> None:
+    """Raise the usual reasons for a missing token: the daemon has not started, or has deleted it after use."""
+    profile = _facade.draft_profile(cli.profile_name, **cli.overrides)
+    with suppress(ForbiddenError):  # a proxy hides the report
+        if run(_facade.fetch_health(profile.url, REQUEST_TIMEOUT, _facade.tls_context_for(profile))).initialized:
+            raise ConstraintError(
+                f"the bus at {profile.url} already has its first admin: "
+                "run unibus whoami to see if that is you, or else ask an admin for an invite"
+            )
 
 
 @click.command(
@@ -55,7 +67,11 @@ def command(cli: CliContext, handle: str, token_file: Path) -> None:
     Creates an identity if you have none, and saves a profile. Add --profile NAME for a second bus.
     """
     _facade.check_handle(handle)
-    token = read_bootstrap_token(token_file)
+    try:
+        token = read_bootstrap_token(token_file)
+    except KeyStoreError:
+        _check_needs_admin(cli)
+        raise
     timeout = timeout_for(cli.overrides["url"] or "")
     result = run(unibus.profiles.init_profile(token, handle, name=cli.profile_name, timeout=timeout, **cli.overrides))
     headline = f"you are {handle}, the first admin of bus {result.profile.bus}"

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli import UNIBUS, CliDaemon, CliUser
+from unibus.deploy.ports import free_ports
 
 
 @pytest.fixture
@@ -48,7 +49,18 @@ def test_token_is_single_use(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
     assert eve.run_error("init", "eve", "--token-file", "-", stdin=token.encode()) == (
         "the bootstrap token is wrong or was already used"
     )
+    assert ada.run_error("init", "ada") == (
+        f"the bus at {fresh_daemon.url} already has its first admin: "
+        "run unibus whoami to see if that is you, or else ask an admin for an invite"
+    )
+    assert "ada" in ada.run_ok("whoami").split()
     assert [user["handle"] for user in ada.run_json("user", "list")] == ["ada"]
+
+
+def test_init_before_the_daemon_starts(tmp_path: Path) -> None:
+    ada = CliUser(tmp_path, f"http://127.0.0.1:{free_ports(1)[0]}")
+    assert ada.run_error("init", "ada").endswith("is the daemon (unibus-membershipd) running there?")
+    assert not ada.identity.exists()
 
 
 def test_identity_cannot_create_second_bus(fresh_daemon: CliDaemon, ada: CliUser) -> None:
@@ -74,8 +86,8 @@ def test_rejects_invalid_token(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
     )
     assert eve.run_error("init", "eve", "--token-file", "-").startswith("the bootstrap token in - is empty: ")
     assert eve.run_error("init", "eve") == (
-        "cannot read the bootstrap token local_files/bootstrap-token: no such file or directory. point --token-file "
-        "at the token in the daemon's data directory. if the bus already has users, ask an admin for an invite"
+        "cannot read the bootstrap token local_files/bootstrap-token: no such file or directory; "
+        "run this where the daemon was started, or point --token-file at the token in its data directory"
     )
     eve.write("token", b"\xff\xfe")
     assert eve.run_error("init", "eve", "--token-file", "token").startswith("cannot read the bootstrap token token: ")

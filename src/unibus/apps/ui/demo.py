@@ -52,8 +52,7 @@ async def _fill_deploys(alice: Room, bob: Room, carol: Room, bot: Room) -> None:
         "Rolling out **api 2.14** to production. Staging has been green since this morning.", content_type=MARKDOWN
     )
     alert = await bot.send(
-        "p99 latency is **840 ms** on `api-3`, above the limit of 300 ms.",
-        content_type=MARKDOWN,
+        "p99 latency is 840 ms on api-3, above the limit of 300 ms.",
         headers={"title": "Slow responses", "priority": "4", "tags": "production,api"},
     )
     await carol.send(

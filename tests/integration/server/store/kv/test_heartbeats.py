@@ -43,7 +43,7 @@ async def test_node_is_listed_although_its_heartbeat_is_replaced_during_the_load
     async def load_late(follower: BucketFollower, until: int) -> None:
         await put_raw(server, bucket, "node.other", b"replaces the heartbeat from before `until`")
         await load(follower, until)
-        loaded.append(set(follower._roster.heartbeats()))
+        loaded.append(set(follower._roster.heartbeats()))  # noqa: SLF001 - the store lists it later anyway
 
     monkeypatch.setattr(BucketFollower, "load_roster", load_late)
     async with open_kv_store(server, tmp_path / "replica", bucket, name="one"):

@@ -22,8 +22,10 @@ import nats.errors
 import structlog
 from nats.aio.client import Client
 
+from tests.support.user_manager import wait_until
 from unibus.crypto.encoding import dump_json
 from unibus.deploy.ports import free_ports
+from unibus.deploy.services.host import is_listening
 from unibus.server.broker.process import binary, launch
 from unibus.server.store.kv.engine import LEASE_SECONDS, KvStore, boottime
 
@@ -114,6 +116,7 @@ def run_servers(base: Path, count: int, **jetstream: object) -> Iterator[list[Je
     try:
         for server in servers:
             server.start()
+        wait_until(lambda: all(is_listening(server.port) for server in servers), "nats-server", TIMEOUT)
         yield servers
     finally:
         for server in servers:

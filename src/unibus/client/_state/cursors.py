@@ -49,7 +49,8 @@ class DurableCursor:
             await self._lock.acquire(LOCK_TIMEOUT)
         except TimeoutError as error:
             raise CursorInUseError(
-                f"durable cursor {self._name!r} is in use by another reader of this room: stop it or use another name"
+                f"durable cursor {self._name!r} is in use by another reader of this room, such as a second copy of "
+                "this program: stop it or use another name"
             ) from error
         except OSError as error:
             raise KeyStoreError(f"cannot lock {self._path}: {describe_os_error(error)}") from error

@@ -142,7 +142,8 @@ async def test_revocation_on_a_full_sqlite_node(tmp_path: Path, size: int) -> No
             await wait_for_health(daemon, is_healthy)  # the upload is discarded
 
 
-@pytest.mark.parametrize("size", [64, pytest.param(100, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("size", [64, 100])
+@pytest.mark.slow
 async def test_revocation_on_a_full_cluster(tmp_path: Path, size: int) -> None:
     """The member writes through n1, whose disk is large."""
     async with open_cluster(tmp_path / "cluster") as nodes:

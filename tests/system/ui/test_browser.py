@@ -327,6 +327,7 @@ async def test_history_notifications_and_retry(node: RestartableNode, open_page:
         await expect(bodies(page)).to_have_text(["earlier", "ping", "pong"])
 
 
+@pytest.mark.slow
 async def test_cluster_view_shows_a_killed_node(open_page: OpenPage, tmp_path: Path) -> None:
     async with open_cluster(tmp_path / "cluster") as cluster:
         await cluster.start()

@@ -77,6 +77,7 @@ async def test_only_what_was_seen_is_read(node: RestartableNode, open_page: Open
         await expect(message(page, "away0")).to_be_in_viewport()
 
 
+@pytest.mark.slow
 async def test_quotes_and_results_jump_to_old_messages(
     node: RestartableNode, open_page: OpenPage, tmp_path: Path
 ) -> None:

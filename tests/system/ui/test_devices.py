@@ -143,6 +143,7 @@ async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Pat
     await check_variants(laptop, "audit-devices", "ada/spare")
 
 
+@pytest.mark.slow
 async def test_recovery_code_and_lock(bus: EmptyBus, open_page: OpenPage, tmp_path: Path) -> None:
     profile = (await init_profile(bus.token, "ada", name="ada", url=bus.url, ca=bus.ca)).profile
     async with connect(profile=profile) as admin:

@@ -28,6 +28,7 @@ async def paste_screenshot(page: Page) -> None:
     await expect(page.get_by_label("Files to send").locator("img")).to_have_js_property("naturalWidth", 1600)
 
 
+@pytest.mark.slow
 async def test_paste_caption_cancel_and_view(chat: Chat) -> None:
     page, room = chat
     await paste_screenshot(page)

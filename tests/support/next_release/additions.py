@@ -53,7 +53,7 @@ def install_daemon(trace: Path) -> None:
     _extend_http_responses()
     _extend_nats_messages(trace)
     _extend_streams()
-    _extend_audit_entries()
+    _extend_audit_entries_and_index()
     _extend_output(ProgressEvent, "encode")
     _extend_output(DamageReport, "model_dump_json")
 
@@ -196,11 +196,12 @@ def _extend_streams() -> None:
         return reply
 
 
-def _extend_audit_entries() -> None:
+def _extend_audit_entries_and_index() -> None:
     def append(log: str, position: int | None, value: bytes, *rest: Any, **named: Any) -> Any:
         if position is None and (entry := parse_object(value)):  # other logs are appended to at a known position
             outcome = AUDIT_OUTCOME if entry["action"] == "room.rotate" else entry["outcome"]
             value = json.dumps(grease(entry | {"outcome": outcome})).encode()
-        return append_today(log, position, value, *rest, **named)
+        change = append_today(log, position, value, *rest, **named)
+        return change._replace(index_updates={**change.index_updates, f"{PREFIX}profile/ada": b"1"})
 
     append_today = replace_everywhere(Append, append)

@@ -44,7 +44,8 @@ async def copy_records(
     lengths = {log: length for log, length, _ in source.heads()}
     index_entries: dict[str, dict[str, bytes]] = defaultdict(dict)
     for name, value in source.index_entries():
-        index_entries[room_log(name.rpartition("/")[2])][name] = value
+        log = room_log(name.rpartition("/")[2])
+        index_entries[log if log in lengths else DIRECTORY][name] = value  # a newer unibus may index more than rooms
 
     async def copy(log: str) -> None:
         if (name := rename(log)) is None:

@@ -113,11 +113,7 @@ def verify_records(
                 _verify_unsigned_log(snapshot, log, verified, progress)
     if (missing := next(expected_heads, None)) is not None:
         raise BackupInvalidError(f"the log {missing.log!r} is listed in the manifest but missing")
-    index_entries = {
-        name: value
-        for name, value in snapshot.index_entries()
-        if is_known_index_key(name) or name.rpartition("/")[2] not in verified.epochs
-    }
+    index_entries = {name: value for name, value in snapshot.index_entries() if is_known_index_key(name)}
     if not verified.damaged_logs and index_entries != verified.index_entries:
         on_damage(Damage(kind="database", detail="the membership index does not match the records"))
     return verified

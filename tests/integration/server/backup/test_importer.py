@@ -281,10 +281,6 @@ TAMPERED: dict[str, tuple[str, Callable[[Export], object]]] = {
             "INSERT INTO index_entries VALUES (?, ?)", f"member/{user('eve')}/x".encode(), b"owner"
         ),
     ),
-    "an index entry of no room": (
-        "membership index",
-        lambda export: export.alter("INSERT INTO index_entries VALUES (?, ?)", b"pin/x", b""),
-    ),
 }
 
 
@@ -299,11 +295,12 @@ async def test_tampered_data_is_rejected_before_writing(target: Target, export: 
 async def test_unknown_logs_and_index_entries_are_imported(
     target: Target, node: ServiceHarness, room: RoomBuilder, tmp_path: Path
 ) -> None:
-    await node.store.append(Append("later/x", 1, b"\xff", {"a": b"b"}, {f"pin/{room.id}": b"1"}))
+    await node.store.append(Append("later/x", 1, b"\xff", {"a": b"b"}, {f"pin/{room.id}": b"1", "profile/ada": b"2"}))
     await target.migrate(await Export.from_node(node, tmp_path / "sent.sqlite3"))
     assert await target.node.store.last("later/x") == Entry(1, b"\xff")
     assert await target.node.store.attachments("later/x", "a", 0, 9) == [Entry(1, b"b")]
     assert await target.node.store.index_entries("pin/", "", 9) == [(f"pin/{room.id}", b"1")]
+    assert await target.node.store.index_entries("profile/", "", 9) == [("profile/ada", b"2")]
 
 
 @pytest.mark.parametrize("later_records", [[], [b"no record of level 1"]])

@@ -6,14 +6,12 @@ import io
 import json
 import os
 import re
-import socket
 import ssl
 import subprocess
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import ExitStack, asynccontextmanager, closing
-from dataclasses import replace
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -23,14 +21,13 @@ from bench.support.datasets import build_bus, build_room, write_store
 from cryptography import x509
 
 from tests.support.builders import identity
-from tests.support.cli import UNIBUS, CliDaemon, CliUser, CommandResult, interrupt
+from tests.support.cli import UNIBUS, CliUser, interrupt
 from tests.support.cli_devices import link
 from tests.support.clients import BusEndpoint
 from tests.support.gateway import run_gateway
 from tests.support.internals import context_of, state_of
-from tests.support.node_options import node_options
 from tests.support.paths import ROOT
-from tests.support.pki import LocalCA
+from tests.support.site import ANY, HIDDEN, Site
 from tests.support.user_manager import wait_until
 from unibus import connect
 from unibus._errors import DataDamagedError, StartupError
@@ -38,7 +35,6 @@ from unibus.client._blobs import upload
 from unibus.client._blobs.source import PART_SIZE
 from unibus.client._config.identity_file import load_identity
 from unibus.deploy.health import parse_health
-from unibus.deploy.ports import free_ports
 from unibus.deploy.services import caddy, host
 from unibus.deploy.services.units import Service
 from unibus.errors import ConstraintError
@@ -46,14 +42,9 @@ from unibus.model.bodies import MAX_ROOM_MEMBERS
 from unibus.server.backup import export
 from unibus.server.backup.verify import verify
 from unibus.server.daemon.conversion import convert
-from unibus.server.daemon.node import Node, open_node
 from unibus.server.store.blobs.files import FileBlobStore
 
 CLI_REFERENCE = ROOT / "docs" / "reference" / "cli.md"
-EXAMPLES = ROOT / "deploy" / "proxy"
-# Linux routes this destination to the socket's own source address. So only a program that binds `HIDDEN` reaches a
-# server on `HIDDEN` under this name.
-ANY, HIDDEN = "0.0.0.0", "127.0.0.9"  # noqa: S104 - dialled, not bound
 READ_TIMEOUT = 2
 """Seconds. It stands in for nginx's 60 in tests of slow operations."""
 LOCAL_COMMANDS = re.compile(
@@ -61,108 +52,6 @@ LOCAL_COMMANDS = re.compile(
     r"|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore|service|ui (pair|phones|unpair)"
 )
 """The commands that do not call a node's URL."""
-
-
-class RecordingUser(CliUser):
-    """Adds each command line to `history`."""
-
-    def __init__(self, home: Path, url: str, history: list[str]) -> None:
-        super().__init__(home, url)
-        self._history = history
-
-    def start(self, *arguments: str | bytes, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
-        self._record(arguments)
-        return super().start(*arguments, stdout=stdout)
-
-    def run(self, *arguments: str | bytes, stdin: bytes = b"") -> CommandResult:
-        self._record(arguments)
-        return super().run(*arguments, stdin=stdin)
-
-    def _record(self, arguments: tuple[str | bytes, ...]) -> None:
-        self._history.append(" ".join(map(os.fsdecode, arguments)).removeprefix("--json "))
-
-
-class Site:
-    """Runs a daemon and the programs in front of it. Clients connect to `port`."""
-
-    def __init__(self, home: Path, stack: ExitStack) -> None:
-        self.home, self._stack = home, stack
-        self.port, self.http_port, self.nats_port, self.spare_port = free_ports(4)
-        self.authority = LocalCA(home / "pki")
-        self.chain, self.key = self.authority.server()
-        self.url = f"https://127.0.0.1:{self.port}/bus"
-        self.history: list[str] = []
-
-    def daemon(self, *flags: str, host: str = "127.0.0.1") -> None:
-        binds = ("--http-bind", f"{host}:{self.http_port}", "--nats-bind", f"{HIDDEN}:{self.nats_port}")
-        self._stack.callback(CliDaemon(self.home, *binds, *flags).stop)
-
-    @asynccontextmanager
-    async def node(self, **options: Any) -> AsyncIterator[Node]:
-        """Run the daemon in this process, where a test can slow it down."""
-        defaults = replace(node_options(self.home / "data"), http_port=self.http_port, public_url=self.url)
-        async with open_node(replace(defaults, **options)) as node:
-            yield node
-
-    def user(self, name: str, url: str, **environment: str) -> CliUser:
-        user = RecordingUser(self.home / name, url, self.history)
-        user.environment |= environment | ({"UNIBUS_CA": str(self.authority.ca)} if url.startswith("https") else {})
-        return user
-
-    def admin(self, url: str, **environment: str) -> CliUser:
-        ada = self.user("ada", url, **environment)
-        ada.run_ok("init", "ada", "--token-file", str(self.home / "local_files" / "bootstrap-token"))
-        ada.run_ok("room", "create", "ops")
-        return ada
-
-    def serve(self, port: int, *command: str, config: str = "") -> None:
-        (self.home / "config").write_text(config)
-        environment = {"HOME": str(self.home), "PATH": f"{os.environ['PATH']}:/usr/sbin"}
-        process = self._stack.enter_context(subprocess.Popen(command, cwd=self.home, env=environment))
-        self._stack.callback(process.terminate)
-        while True:
-            assert process.poll() is None, f"{command[0]} exited"
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", port)) == 0:
-                    return
-            time.sleep(0.05)
-
-    def socat(self, port: int, target: str) -> None:
-        self.serve(port, "socat", f"TCP-LISTEN:{port},bind=127.0.0.1,reuseaddr,fork", f"TCP:{target}")
-
-    def get(self, path: str, **headers: str) -> tuple[int, bytes]:
-        """Send an unsigned request to the proxy."""
-        tls = ssl.create_default_context(cafile=self.authority.ca)
-        with closing(http.client.HTTPSConnection("127.0.0.1", self.port, context=tls)) as stranger:
-            stranger.request("GET", path, headers=headers)
-            response = stranger.getresponse()
-            return response.status, response.read()
-
-    def nginx(self, *, without: str | None = None, read_timeout: int = 60, extra: str = "") -> None:
-        """Run the example and `extra`, leaving out the lines that contain `without`."""
-        lines = (EXAMPLES / "nginx.conf").read_text().splitlines(keepends=True)
-        example = f"proxy_read_timeout {read_timeout}s;\n{extra}\n" + (
-            "".join(line for line in lines if without is None or without not in line)
-            .replace(":8470", f":{self.http_port}")
-            .replace("listen 443", f"listen 127.0.0.1:{self.port}")
-            .replace("/etc/ssl/example.org.crt", str(self.chain))
-            .replace("/etc/ssl/example.org.key", str(self.key))
-        )
-        paths = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-        config = f"daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {paths}\n{example} }}"
-        self.serve(self.port, "nginx", "-p", str(self.home), "-e", "stderr", "-c", "config", config=config)
-
-    def caddy(self) -> None:
-        example = (
-            (EXAMPLES / "Caddyfile")
-            .read_text()
-            .replace(":8470", f":{self.http_port}")
-            .replace("http://example.org {", f"http://127.0.0.1:{self.spare_port} {{\nbind 127.0.0.1")
-            .replace("example.org {", f"https://127.0.0.1:{self.port} {{\nbind 127.0.0.1\ntls {self.chain} {self.key}")
-        )
-        # No HTTP/3, because free_ports may hold the UDP port as its lock.
-        config = example.replace("servers {", "admin off\nauto_https off\nservers {\nprotocols h1 h2")
-        self.serve(self.port, "caddy", "run", "--adapter", "caddyfile", "--config", "config", config=config)
 
 
 @pytest.fixture

@@ -2,6 +2,9 @@
 
 A stranger is a connection without an authenticated request in progress. Connections are limited in number, from before
 their TLS handshake. What strangers make the process buffer beyond that is estimated, and limited in total.
+
+A proxy shares each connection between its clients. A connection is therefore reused only after a request that every
+proxy delimits as aiohttp does.
 """
 
 import asyncio
@@ -11,12 +14,14 @@ import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
+from http import HTTPStatus
 from typing import cast
 
-from aiohttp import EMPTY_PAYLOAD, StreamReader, web
+from aiohttp import EMPTY_PAYLOAD, HttpVersion11, StreamReader, __version__, hdrs, web
 from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.typedefs import Handler
 
+from unibus._errors import StartupError
 from unibus._util.connection_limit import Admission, ConnectionLimiter, MemoryBudget
 from unibus._util.rate_limit import address_key
 from unibus._util.tls_transport import TlsTransport
@@ -28,6 +33,8 @@ READ_BUFFER_BYTES = 64 * 1024
 _PARSED_FACTOR = 8  # memory per byte of headers or framing: aiohttp keeps them as bytes, as text and in its errors
 _REQUEST_BYTES = 16 * 1024  # the objects of a pipelined request with many headers
 _MAX_BODY_BYTES = 2 * 2**20  # no handler keeps more of a stranger's body
+_REQUIRED_NAMES = ("_loop", "_messages", "_task_handler", "_upgraded", "_waiter", "finish_response", "handle_error")
+"""What `Connection` uses or overrides beyond aiohttp's documented interface."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,8 +59,12 @@ class Listener:
         strangers_only: Count only strangers against the connection limit, and always evict one for a new connection.
             This suits an application that limits its users itself: no flood can lock them out, even through their own
             proxy. Otherwise connections in use are kept, and the application must reject those that are `over_limit`.
+        keep_alive: Whether a connection may serve more than one request.
         clock: Monotonic time in seconds.
         connection_key: Maps an address to the group whose connection limit it shares.
+
+    Raises:
+        StartupError: The installed aiohttp lacks something that the limits need.
     """
 
     def __init__(
@@ -63,15 +74,29 @@ class Listener:
         tls: ssl.SSLContext | None,
         *,
         strangers_only: bool,
+        keep_alive: bool = True,
         clock: Callable[[], float] = time.monotonic,
         connection_key: Callable[[str | None], str | None] = address_key,
     ) -> None:
+        if missing := [name for name in _REQUIRED_NAMES if not hasattr(web.RequestHandler, name)]:
+            raise StartupError(
+                f"cannot use aiohttp {__version__}, because it has no {', '.join(missing)}: "
+                "reinstall unibus and its dependencies"
+            )
         app.middlewares.insert(0, _connection_middleware)
+        app.on_response_prepare.append(self._close_unless_reusable)
+        self._keep_alive = keep_alive
         self.app, self.limits, self.tls = app, limits, tls
         self.strangers_only = strangers_only
         self.connection_key = connection_key
         self.connections = ConnectionLimiter(limits.connections, clock)
         self.memory = MemoryBudget()
+
+    async def _close_unless_reusable(self, request: web.Request, response: web.StreamResponse) -> None:
+        if not (self._keep_alive and _has_plain_framing(request)):
+            response.force_close()
+            if response.status != HTTPStatus.SWITCHING_PROTOCOLS:
+                response.headers[hdrs.CONNECTION] = "close"  # aiohttp has already chosen the headers
 
     def create_connection(self, server: web.Server) -> "Connection":
         """Return the protocol of a new TCP connection."""
@@ -103,6 +128,20 @@ class Listener:
                 yield acceptor.sockets[0].getsockname()[1]
         finally:
             await runner.cleanup()
+
+
+def _has_plain_framing(request: web.BaseRequest) -> bool:
+    """Return whether the request and its response end at the same bytes for any proxy (RFC 9112, section 11.2).
+
+    This lists what is safe, because parsers differ in ways that are not all known. HEAD is not safe: aiohttp sends the
+    body of a streamed response to it, which a proxy takes for the next response.
+    """
+    methods = {"POST", "PUT", "PATCH"} if request.body_exists else {"POST", "PUT", "PATCH", "GET", "DELETE"}
+    return (
+        request.version == HttpVersion11
+        and request.method in methods
+        and not any(name in request.headers for name in (hdrs.TRANSFER_ENCODING, hdrs.UPGRADE, hdrs.EXPECT))
+    )
 
 
 def mark_authenticated(request: web.BaseRequest) -> None:

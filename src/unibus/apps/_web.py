@@ -31,7 +31,12 @@ _log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def serve(
-    app: web.Application, host: str = "127.0.0.1", port: int = 0, *, tls: ssl.SSLContext | None = None
+    app: web.Application,
+    host: str = "127.0.0.1",
+    port: int = 0,
+    *,
+    tls: ssl.SSLContext | None = None,
+    keep_alive: bool = True,
 ) -> AsyncIterator[URL]:
     """Serve `app` for the duration of the block and yield its URL. Port 0 picks a free port.
 
@@ -43,7 +48,7 @@ async def serve(
     """
     app[_STREAM_TASKS] = WeakSet()
     app.on_shutdown.append(_cancel_streams)
-    listening = Listener(app, LIMITS, tls, strangers_only=True).listen(
+    listening = Listener(app, LIMITS, tls, strangers_only=True, keep_alive=keep_alive).listen(
         host, port, SHUTDOWN_TIMEOUT, handler_cancellation=True
     )
     async with AsyncExitStack() as stack:

@@ -84,6 +84,8 @@ async def test_stranger_gets_only_the_page(ui: Interface, phone: ClientSession, 
     stranger = await ui.browser()
     for path in ("/static/..%2fserver.py", "/static/", "/%61pi/users", "//api/users", "/static/../api/users"):
         assert await status(stranger, "GET", URL.build(path=path, encoded=True)) in {401, 403, 404}, path
+    for name in ("a" * 300, "a/" * 3000, "%00", "%ff", "vendor", "logo.svg/a"):
+        assert await status(stranger, "GET", URL.build(path=f"/static/{name}", encoded=True)) == 404, name
     async with stranger.get("/") as response:
         assert "frame-ancestors 'none'" in response.headers["Content-Security-Policy"]
         assert "data-paired" in await response.text()
@@ -104,9 +106,21 @@ async def test_code_works_once_and_cannot_be_guessed(ui: Interface, monkeypatch:
     assert await redeem(ui, late, "192.0.2.2") == 401
 
 
+async def test_cookie_is_sent_again_only_once_a_month(phone: ClientSession, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def cookies_at(day: int) -> list[str]:
+        clock = type("Clock", (), {"time": lambda: time.time() + day * 86400})
+        monkeypatch.setattr("unibus.apps.ui.public.time", clock)
+        async with phone.get("/api/session", raise_for_status=True) as response:
+            return [f"{name}={cookie.value}" for name, cookie in response.cookies.items()]
+
+    renewed = [phone.headers["Cookie"]]
+    assert [await cookies_at(day) for day in (0, 29, 31, 32, 62)] == [[], [], renewed, [], renewed]
+
+
 async def test_other_website_cannot_use_the_cookie(ui: Interface, phone: ClientSession) -> None:
     """SameSite does not stop a sibling subdomain or another port, and their images and links have no Origin."""
-    async with phone.get("/api/session") as response:
+    code = (await call(ui.local, "phones/pair", name="tablet"))["code"]
+    async with (await ui.browser()).post("/api/pair", headers={"X-Pairing-Code": code}) as response:
         cookie = response.cookies[COOKIE]
     assert (cookie["secure"], cookie["httponly"], cookie["samesite"], cookie["domain"]) == (True, True, "Strict", "")
     others = ("https://blog.example.org", f"{ORIGIN}:8470", f"{ORIGIN}.evil.invalid", "http://chat.example.org", "null")

@@ -32,7 +32,8 @@ COOKIE = "__Host-unibus"  # with this prefix, a sibling subdomain cannot set it
 PAGE_HEADER = "X-Requested-With"  # no other origin can send it, even one that gets the cookie sent along
 ATTEMPT_RATE, ATTEMPT_BURST = 0.1, 10  # codes per second and address, or subscriptions per second and browser
 # In seconds.
-COOKIE_LIFETIME = 400 * 86400  # the most that browsers allow; each visit renews it
+COOKIE_LIFETIME = 400 * 86400  # the most that browsers allow
+COOKIE_RENEWAL = 30 * 86400  # other responses omit the cookie, so that one that goes astray does not give it away
 LAST_USE_PRECISION = 60
 POLL_INTERVAL = 0.2
 _ALLOWED = {
@@ -166,7 +167,11 @@ class PublicAccess:
             "push_key": self._sender.public_key,
             "endpoint": browser.subscription and browser.subscription.endpoint,
         }
-        return _with_cookie(token, session)
+        if time.time() - (browser.renewed_at or browser.code_expires_at) > COOKIE_RENEWAL:
+            with suppress(KeyStoreError):  # a later visit renews it
+                self._pairings.update(browser.id, renewed_at=time.time())
+                return _with_cookie(token, session)
+        return web.json_response(session)
 
     async def _subscribe(self, request: web.Request) -> web.Response:
         browser: Browser = request[BROWSER]

@@ -35,6 +35,7 @@ from unibus.errors import VerificationError
 
 HOST = "127.0.0.1"  # not localhost, which may resolve to another user's listener on ::1
 STATIC = Path(__file__).parent / "static"
+_STATIC_FILES = {path.relative_to(STATIC).as_posix(): path for path in STATIC.rglob("*") if path.is_file()}
 
 
 def _data_url(svg: Path) -> str:
@@ -134,9 +135,10 @@ async def _serve_public(session: Session, options: PublicOptions) -> AsyncIterat
     app.add_routes(access.routes())
     async with sender.running(), AsyncExitStack() as stack:
         try:
-            await stack.enter_async_context(serve(app, HOST, options.port))
+            # With one request on each connection, no proxy can mix up two clients, however it parses them.
+            await stack.enter_async_context(serve(app, HOST, options.port, keep_alive=False))
         except StartupError as error:
-            raise StartupError(f"{error.message.partition(';')[0]}; choose another --public-port") from error
+            raise StartupError(error.message.replace("address or --port", "--public-port")) from error
         stack.push_async_callback(cancel_tasks, asyncio.create_task(access.run(), name="paired browsers"))
         yield
 
@@ -155,7 +157,7 @@ def _create_app(session: Session, guard: Middleware, index: str, headers: dict[s
     app[SESSION] = session
     app.router.add_get("/", get_index, name="index")
     app.router.add_get("/images.css", _get_images, name="images")
-    app.router.add_static("/static", STATIC, name="static")
+    app.router.add_get("/static/{name:.+}", _get_static_file, name="static")
     app.on_response_prepare.append(add_headers)
     return app
 
@@ -197,6 +199,12 @@ async def _report_verification_errors(request: web.Request, handler: Handler) ->
     except VerificationError as error:
         request.app[SESSION].warnings.report(error)
         raise
+
+
+async def _get_static_file(request: web.Request) -> web.FileResponse:
+    if (path := _STATIC_FILES.get(request.match_info["name"])) is None:  # a stranger's path never reaches the disk
+        raise web.HTTPNotFound
+    return web.FileResponse(path)
 
 
 async def _get_images(_request: web.Request) -> web.Response:

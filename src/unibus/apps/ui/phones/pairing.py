@@ -30,6 +30,7 @@ class Browser(BaseModel, extra="allow"):
         id: New for each pairing, unlike the name.
         code: The hash of the pairing code, until it is used.
         token: The hash of the session token, from then on.
+        renewed_at: When the cookie was last sent again, to extend its lifetime.
         problem: Why the last push failed.
     """
 
@@ -39,6 +40,7 @@ class Browser(BaseModel, extra="allow"):
     code_expires_at: float
     token: str | None = None
     used_at: float | None = None
+    renewed_at: float | None = None
     subscription: Subscription | None = None
     problem: str | None = None
 

@@ -1,11 +1,17 @@
 """The listener: common headers, log throttling, draining and eviction."""
 
+import ast
 import asyncio
+import inspect
+import re
 
 import pytest
 from aiohttp import web
 
 from tests.integration.server.http.raw_server import raw_request, read_response, serve
+from unibus._errors import StartupError
+from unibus._util import http_listener
+from unibus.server.http import listener
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.listener import INVALID_REQUEST_LOG_LIMIT
 
@@ -97,3 +103,18 @@ async def test_pipelined_request_prevents_eviction() -> None:
         responses = [await read_response(reader) for _ in range(2)]
         writer.close()
     assert [response and response.status for response in responses] == [200, 200]
+
+
+def inherited_private_names() -> list[str]:
+    """Return the private attributes of aiohttp's handler that the listeners use."""
+    nodes = [node for module in (http_listener, listener) for node in ast.walk(ast.parse(inspect.getsource(module)))]
+    names = {node.attr for node in nodes if isinstance(node, ast.Attribute) and re.match("_[a-z]", node.attr)}
+    return sorted(name for name in names if hasattr(web.RequestHandler, name))
+
+
+@pytest.mark.parametrize("name", [*inherited_private_names(), "finish_response", "handle_error"])
+async def test_aiohttp_without_a_needed_name_is_refused(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(next(base for base in web.RequestHandler.__mro__ if name in vars(base)), name)
+    with pytest.raises(StartupError, match=f"cannot use aiohttp .*, because it has no {name}: reinstall"):
+        async with serve([]):
+            pass

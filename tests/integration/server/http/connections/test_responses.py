@@ -52,13 +52,13 @@ async def response_lines(port: int, data: bytes) -> list[bytes]:
     ("method", "headers", "version", "response_count"),
     [
         ("GET", [], "1.1", 2),
-        ("HEAD", [], "1.1", 2),
+        ("HEAD", [], "1.1", 1),
         ("GET", [("Connection", "close")], "1.1", 1),
         ("GET", [], "1.0", 1),
-        ("GET", [("Connection", "keep-alive")], "1.0", 2),
-        ("GET", [("Connection", "upgrade"), ("Upgrade", "websocket")], "1.1", 2),
+        ("GET", [("Connection", "keep-alive")], "1.0", 1),
+        ("GET", [("Connection", "upgrade"), ("Upgrade", "websocket")], "1.1", 1),
     ],
-    ids=["simple", "head", "last", "old", "old and kept", "upgrade"],
+    ids=["simple", "head", "last", "old", "old with keep-alive", "upgrade"],
 )
 async def test_keep_alive_and_common_headers(
     method: str, headers: list[tuple[str, str]], version: str, response_count: int

@@ -191,6 +191,7 @@ class WorkOptions(TypedDict, total=False):
     handler_timeout: float | None
     since: StartPosition | None
     allow: Sequence[str] | None
+    max_age: float | None
     include_replies: bool
     include_removed: bool
     on_ready: Callable[[], object]

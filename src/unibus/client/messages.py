@@ -409,6 +409,7 @@ def iter_frame_messages(
 
     `deletions` is checked as each message is yielded, since a slow reader may be far behind.
     Messages with a `kind` are left out, except for the events of queue groups if `queue_events` is set.
+    Those count until they are erased, since only then has the server confirmed the frame number in their deletion.
 
     Raises:
         FrameInvalidError: A message has malformed headers.
@@ -421,7 +422,7 @@ def iter_frame_messages(
             for offset, (block, payload) in enumerate(map(split_headers, data))
             if offset >= first_offset and (block is None or block.kind in kinds)
         ]
-        return (item for item in messages if not deletions.hides_at(sender, frame.id, item.position.offset))
+        return (it for it in messages if queue_of(it) or not deletions.hides_at(sender, frame.id, it.position.offset))
     return (
         Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset), None, frame, source)
         for offset in range(first_offset, len(data))

@@ -1,5 +1,7 @@
 """The queue's state machine."""
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -115,7 +117,8 @@ def test_largest_checkpoint_fits_in_a_frame() -> None:
     assert len(claimed(MAX_ACTIVE + 1).active) == MAX_ACTIVE
     error = shorten_error('"\N{COLLISION SYMBOL}\0' * 500)
     job = ClaimedJob(f"{'f' * 40}-4095", (MAX_NUMBER, 4095), 10**6, 10**9, "w" * 40, 1 / 3, "U" * 56, error)
-    snapshot = Snapshot(active=(job,) * MAX_ACTIVE, failed=(job,) * MAX_FAILED, devices=("U" * 56,) * 200)
+    active, erased = (replace(job, confirmed=True),) * MAX_ACTIVE, (MAX_NUMBER, "h" * 32)
+    snapshot = Snapshot(active=active, failed=(job,) * MAX_FAILED, devices=("U" * 56,) * 200, erased=erased)
     assert len(encode_event("q" * 32, snapshot)) < MAX_MESSAGE_BYTES
 
 

@@ -16,7 +16,7 @@ WHOLE_FRAME = RoomDelete(frame=FRAME, sender=ADA, session=salt("session"), count
 @pytest.mark.parametrize(("offset", "hidden"), [(None, [True, True, True]), (1, [False, True, False])])
 def test_hidden_messages(offset: int | None, hidden: list[bool]) -> None:
     deletions, body = Deletions(), WHOLE_FRAME.model_copy(update={"offset": offset})
-    deletions.add(body)
+    deletions.add(body, DeviceId(ADA))
     assert body.message_id == (FRAME if offset is None else f"{FRAME}-1")
     assert [deletions.hides(ADA, f"{FRAME}-{n}") for n in range(3)] == hidden
     assert deletions.count_remaining(ADA, FRAME, 3) == hidden.count(False)
@@ -29,6 +29,6 @@ def test_hidden_messages(offset: int | None, hidden: list[bool]) -> None:
 def test_erased_frames_in_a_gap(sender: str, gap: int, erased: int) -> None:
     deletions = Deletions()
     for counter, offset in ((0, None), (3, None), (4, 0), (5, None)):
-        deletions.add(WHOLE_FRAME.model_copy(update={"counter": counter, "offset": offset}))
+        deletions.add(WHOLE_FRAME.model_copy(update={"counter": counter, "offset": offset}), DeviceId(ADA))
     envelope = Envelope(epoch=1, device=DeviceId(sender), session=unb64u(WHOLE_FRAME.session), counter=5)
     assert deletions.count_erased(sender, envelope, gap) == erased

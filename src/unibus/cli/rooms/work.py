@@ -17,6 +17,7 @@ from unibus.cli.output import examples, print_note
 from unibus.cli.rooms.job_process import run_job
 from unibus.cli.rooms.queue import queue_options
 from unibus.cli.rooms.tail import parse_since
+from unibus.cli.users.invite import parse_duration
 from unibus.errors import InvalidInputError
 
 
@@ -69,6 +70,7 @@ from unibus.errors import InvalidInputError
     metavar="HANDLE",
     help="Run the jobs of this user, or of role:owner, and fail all others. Repeatable. All workers need the same.",
 )
+@click.option("--max-age", metavar="DURATION", help="Fail jobs older than this, such as 1h, plus 5m for clock skew.")
 @pass_cli
 def command(
     cli: CliContext,
@@ -85,6 +87,7 @@ def command(
     shutdown_timeout: float,
     since: str | None,
     allow: tuple[str, ...],
+    max_age: str | None,
 ) -> None:
     """Run COMMAND for each message of ROOM that is not a reply, sharing them with the queue's other workers.
 
@@ -101,6 +104,7 @@ def command(
     stop, start = asyncio.Event(), None if since is None else parse_since(since, datetime.now(UTC))
     if start == "now":  # not whenever the bus becomes reachable
         start = datetime.now(UTC)
+    max_seconds = None if max_age is None else parse_duration(max_age)
     is_ready = False
 
     def on_ready() -> None:
@@ -122,6 +126,7 @@ def command(
                 handler_timeout=timeout,
                 since=start,
                 allow=allow or None,
+                max_age=max_seconds,
                 stop=stop,
                 on_ready=on_ready,
             )

@@ -105,6 +105,7 @@ class ClaimedJob:
         wait: The length of the lease or of the retry delay.
         sender: The message's sender, once an attempt has failed.
         error: Why the last attempt failed.
+        confirmed: Whether it is active after a retry by a worker's user that followed the state's `erased` frame.
     """
 
     id: _Id
@@ -115,6 +116,7 @@ class ClaimedJob:
     wait: _Seconds = 0.0
     sender: str = ""
     error: str = ""
+    confirmed: bool = False
 
 
 class Snapshot(_Tolerant):
@@ -130,6 +132,7 @@ class Snapshot(_Tolerant):
     failed: tuple[ClaimedJob, ...] = ()
     has_evicted: bool = False
     devices: tuple[str, ...] = ()
+    erased: tuple[_Number, str] = (0, "")
 
 
 class RequestClaim(_Tolerant):

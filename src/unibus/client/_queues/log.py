@@ -128,6 +128,9 @@ class QueueLog:
 
     def apply(self, state: QueueState, message: Message) -> QueueEvent | None:
         """Advance `state` past a message, and return `event_in` of it."""
+        unread = state.through[0] + (state.through[1] >= 0)
+        if erased := self.find_erased(range(unread, message.position.sequence)):
+            state.record_erased(erased)
         state.frames_since_checkpoint += message.position.sequence != state.through[0]
         state.through = (message.position.sequence, message.position.offset)
         if self.is_job(message):
@@ -146,9 +149,27 @@ class QueueLog:
             state.retry(event.jobs, time.monotonic(), only_from=self.restriction_of(message.sender_id))
             if message.handle in self.workers:  # anyone else could name a finished job
                 state.retry_evicted(event.evicted, time.monotonic())
+                state.confirm([*event.jobs, *dict(event.evicted)])  # an owner could delete events, and then retry
         elif isinstance(event, Purge) and max(event.waiting, event.failed) < state.through:
             self._apply_purge(state, message, event)
         return event
+
+    def find_erased(self, frames: range) -> tuple[int, str] | None:
+        """Return the last of these frames that a worker's user sent and someone else deleted, and that one's handle.
+
+        Nothing shows whether it held events or ordinary messages. A revoked device counts as someone else.
+        """
+        directory, deletions = self.context.directory, self.session.log.state.deletions
+        if not frames or not deletions.count:
+            return None
+        users = {entry.user for handle in self.workers if (entry := directory.owner_of(handle))}
+        erased = (
+            (number, directory.handle_of(directory.user_of(signer)))
+            for user in users
+            for number, signer in deletions.find_erased(user, frames)
+            if directory.active_user_of(signer) not in users
+        )
+        return max(erased, default=None)
 
     def _track_device(self, state: QueueState, message: Message) -> bool:
         """Return whether an event's device is revoked. Only a worker's can void `state`, or any member could."""
@@ -247,6 +268,12 @@ class QueueLog:
                     queues.setdefault(name, set()).add(message.handle)
         return {name: sorted(queues[name]) for name in sorted(queues)}
 
+    @property
+    def retention_mark(self) -> object:
+        """A value that changes when retention may have removed unread frames: after a new limit or a reconnect."""
+        count = len(self.session.log.state.retentions)
+        return count and (count, self.context.connections.acquire_nowait(None))
+
     async def report_expired(self, state: QueueState, after: tuple[int, int]) -> None:
         """Warn if retention has reached the jobs that wait after a place. It leaves no trace of how many there were."""
         room = self.session.log.state
@@ -273,8 +300,10 @@ class QueueLog:
         async with aclosing(self.read_jobs(START)) as jobs:
             first = await anext(jobs, None)
         if first is not None and time.time() - first.sent_at.timestamp() > MAX_FIRST_JOB_AGE:
+            erased = self.find_erased(range(first.position.sequence, MAX_NUMBER))
+            doubt = f" or has lost its events ({erased[1]} deleted frame {erased[0]})" if erased else ""
             raise InvalidInputError(
-                f"queue {self.name!r} is new, and {self.session.log.name} has messages from "
+                f"queue {self.name!r} is new{doubt}, and {self.session.log.name} has messages from "
                 f"{first.sent_at.astimezone():%Y-%m-%d %H:%M}: check the queue's name and workers, "
                 "then pass --since start to run them, or --since now to skip them (in Python, since=)"
             )

@@ -5,12 +5,13 @@ import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import partial
 from typing import Literal, Protocol, Unpack
 
 from unibus.client._bots.chains import handling
 from unibus.client._bots.handlers import call_with_timeout
-from unibus.client._bots.policy import AllowList, explain_refusal
+from unibus.client._bots.policy import AllowList, explain_command_age, explain_refusal
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry, Snapshot
 from unibus.client._queues.log import QueueLog, log
@@ -98,6 +99,7 @@ class Queue:
         handler_timeout: float | None = None,
         since: StartPosition | None = None,
         allow: Sequence[str] | None = None,
+        max_age: float | None = None,
         include_replies: bool = False,
         include_removed: bool = False,
         stop: asyncio.Event | None = None,
@@ -119,6 +121,8 @@ class Queue:
                 The default is "start", unless the room's first job is more than an hour old: then you must choose.
             allow: Whose jobs to run, as for `Bot`. Other members' jobs are marked as failed, so all workers of a queue
                 need the same list.
+            max_age: Seconds after which a job is marked as failed instead of started, by its signed time. Another 300 s
+                are allowed for clock skew. By default there is no limit.
             include_replies: Also run messages that are replies. The workers' own replies are never jobs.
             include_removed: Also run jobs whose sender can no longer write in the room, or used a device that has
                 been revoked since. By default they are marked as failed.
@@ -131,7 +135,7 @@ class Queue:
         """
         limits, allowed = Limits(concurrency, attempts, backoff, lease), AllowList(allow)
         start = parse_start("start" if since is None else since)
-        _check_limits(limits, handler_timeout)
+        _check_limits(limits, handler_timeout=handler_timeout, max_age=max_age)
         allowed.check_handles(self._context.directory)
         self._check_is_worker()
         if len(self._log.workers) > 1 and self._room_log.state.history == "since-join":
@@ -144,9 +148,10 @@ class Queue:
             if message.deleted or (message.reply_to is not None and not include_replies):
                 return ""
             room, directory = self._room_log.state, self._context.directory
-            return explain_refusal(
+            reason = explain_refusal(
                 message, room, directory, allowed, include_removed=include_removed, writers_only=True
-            ) or self._screen(message)
+            ) or explain_command_age(message.sent_at, datetime.now(UTC), max_age, "the maximum age")
+            return reason or self._screen(message)
 
         async def run_job(message: Message) -> None:
             with handling(message):
@@ -348,11 +353,12 @@ def check_queue_name(name: str) -> str:
     return name
 
 
-def _check_limits(limits: Limits, timeout: float | None) -> None:
+def _check_limits(limits: Limits, **durations: float | None) -> None:
     """Raise `InvalidInputError` if an argument of `Queue.work` is out of range."""
     ranges = (1, MAX_ACTIVE), (1, 1_000_000), (0, MAX_WAIT), (MIN_LEASE, MAX_WAIT)
     for name, value, (low, high) in zip(limits._fields, limits, ranges, strict=True):
         if not low <= value <= high:
             raise InvalidInputError(f"{name} must be between {low:g} and {high:,.0f}, got {value}")
-    if timeout is not None and not timeout > 0:
-        raise InvalidInputError(f"handler_timeout must be positive, got {timeout}")
+    for name, seconds in durations.items():
+        if seconds is not None and not seconds > 0:
+            raise InvalidInputError(f"{name} must be positive, got {seconds}")

@@ -35,6 +35,7 @@ class QueueState:
         failed: The jobs that have no attempt left, oldest first.
         has_evicted: Whether any job has ever been evicted from `failed`.
         devices: The nkeys of the devices whose events the state trusts. It is void once one of them is revoked.
+        erased: The last frame of a worker's user that was deleted before it was applied, and the handle that did so.
         evicted: With `keep_evicted`, those evicted since the snapshot. They never affect the rest of the state.
         requested_purges: Those of owners that no worker has repeated yet. They do not affect the state either.
     """
@@ -47,6 +48,7 @@ class QueueState:
         self.has_evicted, self._keep_evicted = snapshot.has_evicted, keep_evicted
         self.evicted: dict[str, ClaimedJob] = {}
         self.devices = set(snapshot.devices)
+        self.erased = snapshot.erased
         self.frames_since_checkpoint = 0
         self.requested_purges: list[Purge] = []
         self._due_at: dict[str, float] = {}
@@ -65,6 +67,7 @@ class QueueState:
             failed=tuple(map(replace, self.failed.values())),
             has_evicted=self.has_evicted,
             devices=tuple(sorted(self.devices)),
+            erased=self.erased,
         )
 
     @property
@@ -152,6 +155,27 @@ class QueueState:
                 self._assign(ClaimedJob(job_id, place), "", 0.0, now)
                 self._keep(job_id)
 
+    def record_erased(self, erased: tuple[int, str]) -> None:
+        """Note a missing frame. It may have finished any earlier job, even one that was retried."""
+        self.erased = erased
+        for job in self.active.values():
+            job.confirmed = False
+
+    def confirm(self, job_ids: Iterable[str]) -> None:
+        """Let active jobs run although they precede the `erased` frame."""
+        for job_id in self.active.keys() & job_ids:
+            self.active[job_id].confirmed = True
+
+    def explain_erased(self, job_id: str, sequence: int) -> str | None:
+        """Return why the job in frame `sequence` must not run, or None."""
+        number, handle = self.erased
+        if sequence >= number or (job_id in self.active and self.active[job_id].confirmed):
+            return None
+        return (
+            f"{handle} deleted frame {number}, in which a worker may have finished this job; "
+            "if it should run, use `unibus queue retry` as a worker's user"
+        )
+
     def _keep(self, job_id: str) -> None:
         self.requested_purges = [it.model_copy(update={"keep": (*it.keep, job_id)}) for it in self.requested_purges]
 
@@ -198,7 +222,7 @@ class QueueState:
         self._assign(job, "", failure.delay or 0.0, now)
         if failure.delay is None:
             self._remove(job.id)
-            self.failed[job.id] = job
+            self.failed[job.id], job.confirmed = job, False  # a checkpoint has no space for more
             if len(self.failed) > MAX_FAILED:  # one sender's failures must not push out everyone else's
                 [(sender, _)] = Counter(item.sender for item in self.failed.values()).most_common(1)
                 oldest = self.failed.pop(next(item.id for item in self.failed.values() if item.sender == sender))

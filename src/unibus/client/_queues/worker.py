@@ -69,7 +69,7 @@ class Worker:
         self._state = state
         self._reopen = reopen
         self._handler = handler
-        self._check = check
+        self._check_message = check
         self._limits = limits
         self._stop = stop
         self._backlog = Backlog(state.waiting_after)
@@ -86,6 +86,8 @@ class Worker:
         self._renew_at = inf
         self._last_sent = START
         self._leaving = False
+        self._saved_through = 0  # the last frame in this worker's last checkpoint
+        self._retention_mark = queue.retention_mark
         # Workers differ in this, so that they do not all write a checkpoint at once.
         self._checkpoint_frames = CHECKPOINT_FRAMES * random.uniform(1, 1.5)  # noqa: S311 - jitter
 
@@ -115,9 +117,13 @@ class Worker:
             self._reconcile()
 
     async def _apply_events(self) -> None:
-        state, backlog = self._state, self._backlog
+        state = self._state
         async with aclosing(self._queue.follow(state)) as frames:
             async for messages in frames:
+                if (mark := self._queue.retention_mark) != self._retention_mark:
+                    # Retention removes a job before its events, but not from memory.
+                    self._retention_mark, self._backlog = mark, Backlog(state.waiting_after)
+                backlog = self._backlog
                 for message in messages:
                     if backlog.through >= state.last_job and not backlog.is_full and self._queue.is_job(message):
                         backlog.add(message)
@@ -200,6 +206,10 @@ class Worker:
         else:
             self._failures[job.id] = failure
 
+    def _check(self, message: Message) -> str | None:
+        reason = self._check_message(message)
+        return self._state.explain_erased(message.id, message.position.sequence) if reason is None else reason
+
     async def _attempt(self, job: ClaimedJob, message: Message, label: str) -> Failure | None:
         attempts, limit = job.attempts, self._limits.attempts
         if attempts > limit:
@@ -275,6 +285,12 @@ class Worker:
         results = {"done": tuple(self._done.values()), "failed": tuple(self._failures.values())}
         return Update.model_validate({"worker": self._id, "lease": self._limits.lease, **results, **fields})
 
+    def _needs_checkpoint(self) -> bool:
+        state = self._state
+        if self._queue.find_erased(range(self._saved_through + 1, state.through[0] + 1)):
+            return True  # the next worker to start could not tell what that frame held
+        return state.frames_since_checkpoint >= self._checkpoint_frames + len(state.failed)  # large ones less often
+
     def _next_event(self, now: float) -> QueueEvent | None:
         state, renew = self._state, tuple[str, ...]()
         if now >= self._renew_at:
@@ -283,8 +299,8 @@ class Worker:
             return None
         elif state.requested_purges:
             return state.requested_purges[0]
-        elif state.frames_since_checkpoint >= self._checkpoint_frames + len(state.failed):  # large ones less often
-            state.frames_since_checkpoint = 0
+        elif self._needs_checkpoint():
+            state.frames_since_checkpoint, self._saved_through = 0, state.through[0]
             is_deleted = self._queue.session.log.state.deletions.hides
             self._done |= {key: (key, job.place) for key, job in state.failed.items() if is_deleted(job.sender, key)}
             return state.snapshot()

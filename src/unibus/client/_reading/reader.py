@@ -37,6 +37,7 @@ from unibus.client.messages import (
     RejectedFrame,
     from_unix_ms,
     iter_frame_messages,
+    queue_of,
 )
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.frames import Envelope, read_envelope
@@ -341,7 +342,8 @@ class RoomReader:
             return self._reject(frame, sender, error)
         self._validator.advance(frame.sequence, rejected=False)
         await self._context.flusher.save_if_due()
-        return () if expired else messages
+        # An owner could hide a queue's events with a low age limit, and bring back its jobs by raising it again.
+        return filter(queue_of, messages) if expired else messages
 
     def _reject(self, frame: DeliveredFrame, sender: str | None, error: UnibusError) -> Iterable[Message]:
         self._validator.advance(frame.sequence, rejected=True)

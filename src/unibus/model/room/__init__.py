@@ -121,7 +121,7 @@ class VerifiedRoom(RoomState):
                 self.retention = body
                 self.retentions.append(body)
             case RoomDelete() as body:
-                self.deletions.add(body)
+                self.deletions.add(body, record.device)
             case RoomTopic() as body:
                 self.encrypted_topic = body
             case RoomArchive():

@@ -4,10 +4,13 @@ Everything is keyed by the sender that the record names. A member may name only 
 else's frame id or session hides nothing and explains no gap.
 """
 
+from bisect import bisect_left, insort
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.frames import Envelope
+from unibus.crypto.nkeys import DeviceId
 from unibus.model.bodies import RoomDelete
 
 
@@ -22,13 +25,15 @@ class Deletions:
     _frames: dict[str, set[str]] = field(default_factory=dict)  # by sender: the ids of whole frames
     _places: dict[str, set[bytes]] = field(default_factory=dict)  # by sender: the session and counter of each
     _offsets: dict[tuple[str, str], set[int]] = field(default_factory=dict)  # by sender and frame id
+    _numbers: dict[str, dict[DeviceId, list[int]]] = field(default_factory=dict)  # by sender and signer, sorted
 
-    def add(self, body: RoomDelete) -> None:
+    def add(self, body: RoomDelete, signer: DeviceId) -> None:
         """Apply a valid record."""
         self.count += 1
         if body.offset is None:
             self._frames.setdefault(body.sender, set()).add(body.frame)
             self._places.setdefault(body.sender, set()).add(_place(unb64u(body.session), body.counter))
+            insort(self._numbers.setdefault(body.sender, {}).setdefault(signer, []), body.number)
         else:
             self._offsets.setdefault((body.sender, body.frame), set()).add(body.offset)
 
@@ -44,6 +49,12 @@ class Deletions:
     def count_remaining(self, sender: str, frame: str, count: int) -> int:
         """Return how many of a frame's `count` messages are not deleted."""
         return sum(not self.hides_at(sender, frame, offset) for offset in range(count))
+
+    def find_erased(self, sender: str, frames: range) -> Iterator[tuple[int, DeviceId]]:
+        """Yield the last of these frame numbers that each device has deleted as a whole frame of `sender`."""
+        for signer, numbers in self._numbers.get(sender, {}).items():
+            if (index := bisect_left(numbers, frames.stop)) and numbers[index - 1] in frames:
+                yield numbers[index - 1], signer
 
     def count_erased(self, sender: str, envelope: Envelope, frames: int) -> int:
         """Return how many of the `frames` frames before one in its session are deleted as a whole."""

@@ -82,6 +82,12 @@ def test_work_show_and_retry(ada: CliUser, room: str) -> None:
     assert ada.run_ok(*upload, stdin=bytes(1_000_001)).startswith("stored flood")
 
 
+def test_maximum_age(ada: CliUser, room: str) -> None:
+    assert "invalid duration '60'" in ada.run_error("work", room, "--queue", "q", "--max-age", "60", "--", "true")
+    with worker(ada, room, "--max-age", "1h"):
+        assert ada.run("queue", "submit", room, "--queue", "q", "hello").out.startswith("hello from ada")
+
+
 def test_attachment_is_a_temporary_file(
     ada: CliUser, room: str, temporary: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

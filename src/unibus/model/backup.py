@@ -62,6 +62,8 @@ class MessagesPart(StrictModel):
     first: Count
     last: Count
     discontinuities: Discontinuities = Field(default_factory=list)
+    nats_server: Annotated[str, Field(pattern=r"^[ -~]{0,64}$")] = ""
+    """The version that wrote the snapshot. unibus 0.1.0 did not record it."""
 
     @property
     def name(self) -> str:

@@ -43,7 +43,8 @@ NO_SIGNATURE = "it has no signature; only an export of `unibus migrate-to-kv` ma
 
 def stream_state(part: MessagesPart) -> StreamState:
     """Return the stream state that a manifest line describes."""
-    return StreamState(part.messages, part.bytes, part.first, part.last, Numbering.from_json(part.discontinuities))
+    numbering = Numbering.from_json(part.discontinuities)
+    return StreamState(part.messages, part.bytes, part.first, part.last, numbering, part.nats_server)
 
 
 def damaged_part(part: BackupPart, detail: str) -> Damage:
@@ -212,7 +213,7 @@ class Manifest:
                 case BackupHeader():
                     fields = line.model_dump(include={"bus"})
                 case MessagesPart():
-                    fields = line.model_dump(exclude={"size", "sha256"})
+                    fields = line.model_dump(exclude={"size", "sha256", "nats_server"})
                 case RecordsPart():
                     continue
                 case _:

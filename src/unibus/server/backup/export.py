@@ -334,6 +334,7 @@ async def _snapshot_parts(
         first=state.first,
         last=state.last,
         discontinuities=state.numbering.to_json(),
+        nats_server=state.nats_server,
     )
     async for blob in blobs:
         key, blob_manifest = blob.key, b64u(blob.metadata)

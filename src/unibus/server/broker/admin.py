@@ -3,7 +3,8 @@
 import contextlib
 from pathlib import Path
 
-from unibus.errors import ConstraintError
+from unibus._errors import NodeOutdatedError
+from unibus.errors import ConstraintError, UpgradeRequiredError
 from unibus.model.api.replicas import ReplicaStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import scaling
@@ -51,7 +52,10 @@ class StreamAdmin:
         conns = self._supervisor.running().conns
         current = await rooms_stream.fetch_state(conns)
         await self._loss_detector.update(conns)
-        restored = await trial_restore(path, state, self._options.binary)
+        try:
+            restored = await trial_restore(path, state, self._options.binary)
+        except UpgradeRequiredError as error:
+            raise NodeOutdatedError(f"on node {self._options.node}, {error.message}, or use another node") from error
         return self._options.redact_paths(self._loss_detector.loss) or describe_unreadable(state, current, restored)
 
     async def capacity(self) -> Capacity:

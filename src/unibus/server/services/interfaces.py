@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -159,6 +159,8 @@ class StreamState:
     first: int
     last: int
     numbering: Numbering = CONTINUOUS
+    nats_server: str = field(default="", compare=False)
+    """For a snapshot, the version of nats-server that wrote it, if known."""
 
 
 class MessagePurger(Protocol):

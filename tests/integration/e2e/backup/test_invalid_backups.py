@@ -13,6 +13,7 @@ from tests.support.builders import identity, user
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of, directory_of, state_of
 from tests.support.node_options import node_options
+from tests.support.snapshots import CONSUMER_ENTRY, END, archive_start, compress
 from unibus._errors import BackupInvalidError, NodeOutdatedError, StartupError
 from unibus.client._admin.backup import fetch_backup
 from unibus.crypto import jws
@@ -21,8 +22,10 @@ from unibus.errors import UpgradeRequiredError
 from unibus.model.backup import MANIFEST, SIGNATURE, TAR_BLOCK_BYTES, TAR_TRAILER, TYP, LogHead, member_header
 from unibus.model.bodies import LogUpgrade
 from unibus.model.records import room_log, write_record
+from unibus.server.backup.archive import Manifest
 from unibus.server.backup.restore import restore
 from unibus.server.backup.verify_file import verify_backup
+from unibus.server.broker.process import binary
 from unibus.server.daemon.node import open_node
 from unibus.server.store.interface import Append
 
@@ -209,6 +212,11 @@ def add_mismatched_blob(forgery: Forgery) -> None:
     forgery.replace_member(forgery.blobs[1].name, forgery.data[original.name])
 
 
+def plant_consumer(forgery: Forgery) -> None:
+    snapshot = compress(archive_start(forgery.messages.last, consumer_count=1) + CONSUMER_ENTRY + END)
+    forgery.replace_member("stream.snapshot", snapshot)
+
+
 OTHER_ID = b64u(bytes(32))
 
 
@@ -298,6 +306,8 @@ OTHER_ID = b64u(bytes(32))
         (lambda forgery: forgery.replace_member("store.sqlite3", b""), "unexpected schema"),
         (lambda forgery: forgery.replace_member("stream.snapshot", b"no snapshot"), "cannot read the message snapshot"),
         (lambda forgery: forgery.replace_member("stream.snapshot", b""), "cannot read the message snapshot"),
+        (plant_consumer, "contains a consumer"),
+        (alter_messages(bytes=1), "expands to more than its declared size"),
         (alter_messages(messages=0), "snapshot does not match the manifest"),
         (alter_messages(first=2), "snapshot does not match the manifest"),
         (alter_messages(last=99), "snapshot does not match the manifest"),
@@ -359,6 +369,16 @@ async def test_newer_backup_is_not_called_invalid(backup: Path, tmp_path: Path, 
     assert not (tmp_path / "target").exists()
     with pytest.raises(UpgradeRequiredError, match=message):
         await verify_backup(path, progress=lambda *_: None)
+
+
+async def test_nats_server_version_is_recorded_but_not_digested(backup: Path, tmp_path: Path) -> None:
+    """A node of 0.1.0 ignores the version, and must be able to resume the same import."""
+    member = f',"nats_server":"{await binary.check_version(binary.find(None))}"'.encode()
+    manifest = tar_members(backup)[MANIFEST]
+    assert member in manifest
+    (tmp_path / "with").write_bytes(manifest)
+    (tmp_path / "without").write_bytes(manifest.replace(member, b""))
+    assert Manifest(tmp_path / "with").digest() == Manifest(tmp_path / "without").digest()
 
 
 async def test_node_does_not_call_an_upgraded_room_damaged(tmp_path: Path) -> None:

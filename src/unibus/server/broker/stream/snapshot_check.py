@@ -1,0 +1,142 @@
+"""Checks that an untrusted JetStream snapshot holds only messages, before nats-server reads it.
+
+nats-server starts the consumers in a snapshot while it restores it. Checking afterwards would be too late: a consumer
+can deliver forged messages to JetStream's API and then delete itself. Stream settings need no check, because those of
+the restore request replace them.
+
+A snapshot is an S2 stream. It contains an archive of messages since nats-server 2.15, and before that a tar of files.
+"""
+
+import re
+import struct
+from collections.abc import Iterator
+from io import BytesIO
+from pathlib import Path
+from typing import BinaryIO
+
+from unibus._errors import BackupInvalidError
+
+ARCHIVE_VERSION = (2, 15)
+"""The first nats-server that reads archives, and the newest whose snapshots are known here."""
+SUBJECT_DELIMITER = re.compile(rb"[ \t\r\n]")
+"""nats-server restores any subject. With one of these, delivering it would inject protocol commands."""
+_MAX_STATE_BYTES, _MAX_CHUNK_BYTES, _MAX_FILE_BYTES = 2**14, 4 * 2**20, 256 * 2**20
+_STORE_FILE = re.compile(rb"meta\.inf|meta\.sum|msgs/index\.db|msgs/\d+\.blk")
+_RECORD_HEADER, _MIN_RECORD_BYTES = struct.Struct("<I16xH"), 30
+
+
+def check_snapshot(path: Path, declared_bytes: int) -> bool:
+    """Check a snapshot with blocking I/O, and return whether it is an archive, whose subjects remain to be checked.
+
+    Raises:
+        BackupInvalidError: It has more than messages, or expands too far beyond their declared size.
+        ValueError: It is malformed, or has an unknown format.
+    """
+    # A tar also has the deleted messages that remain in its files. They are encrypted, and so hardly compress.
+    limit = declared_bytes + 8 * path.stat().st_size + 8 * 2**20
+    with path.open("rb") as file:
+        chunks, buffer = _read_chunks(file, limit), bytearray()
+
+        def read(size: int) -> bytes:
+            while len(buffer) < size and (chunk := next(chunks, None)):
+                buffer.extend(_decompress(*chunk))
+            data, buffer[:size] = bytes(buffer[:size]), b""
+            return data
+
+        header, names = read(512), set[bytes]()
+        if is_archive := header.startswith(b"NATSARC1"):
+            _check_archive(header + read(_MAX_STATE_BYTES))
+        while not is_archive and header != bytes(512):
+            size = int(header[124:136].rstrip(b"\0"), 8)
+            if not 0 <= size <= _MAX_FILE_BYTES:
+                raise ValueError("invalid file size")
+            _check_file(header, read(size), names)
+            header = read(-size % 512 + 512)[-size % 512 :]
+        for _ in chunks:
+            pass
+    return is_archive
+
+
+def _check_archive(start: bytes) -> None:
+    """Consumers can only follow the first entry, which is the stream's state."""
+    file = BytesIO(start[8:])
+    name_size, _time, _sequence, *sizes = (_read_varint(file) for _ in range(5))
+    # Text where a tar header has numbers keeps an older server from reading this as a tar.
+    if name_size + sum(sizes) > _MAX_STATE_BYTES or not re.fullmatch(rb'[ -~]*"[ -~]*', start[100:148]):
+        raise ValueError("invalid stream state")
+    file.read(name_size + sum(sizes))
+    if re.match(rb"([\x80-\xff]*[\0-\x7f]){5}consumers/", file.read()):  # the same five numbers, then the name
+        raise BackupInvalidError("the message snapshot contains a consumer, which could leak messages")
+
+
+def _check_file(header: bytes, data: bytes, names: set[bytes]) -> None:
+    name, kind, directory = header[:100].rstrip(b"\0"), header[156:157], header[345:500].rstrip(b"\0")
+    if kind == b"x" and re.fullmatch(rb"\d+ mtime=[\d.]+\n", data):  # other extended headers can rename a file
+        return
+    if kind != b"0" or directory or name in names or not _STORE_FILE.fullmatch(name):
+        raise BackupInvalidError(f"the message snapshot contains the unexpected file {name.decode('latin-1')!a}")
+    names.add(name)
+    if data.startswith(b"cmp"):  # it could expand to any size
+        raise BackupInvalidError("the message snapshot contains a compressed file")
+    offset = 0
+    while name.endswith(b".blk") and offset + _MIN_RECORD_BYTES <= len(data):
+        size, subject_size = _RECORD_HEADER.unpack_from(data, offset)
+        size, subject = size % 2**31, offset + _RECORD_HEADER.size  # the top bit is a flag
+        if not _MIN_RECORD_BYTES + subject_size <= size <= len(data) - offset:
+            break  # nats-server also drops the rest of a damaged file
+        if SUBJECT_DELIMITER.search(data, subject, subject + subject_size):
+            raise BackupInvalidError("the message snapshot contains an invalid subject")
+        offset += size
+
+
+def _read_chunks(file: BinaryIO, limit: int) -> Iterator[tuple[BytesIO, int | None]]:
+    """Yield the body of each S2 chunk, and its expanded size if it is compressed. nats-server verifies checksums."""
+    total = 0
+    while header := file.read(4):
+        data = file.read(int.from_bytes(header[1:], "little"))
+        if header[0] == 0xFF:  # the stream identifier
+            continue
+        body = BytesIO(data[4:])
+        size = _read_varint(body) if header[0] == 0 else None
+        if header[0] > 1 or (size or 0) > _MAX_CHUNK_BYTES:
+            raise ValueError("invalid chunk")
+        if (total := total + (size or len(data))) > limit:
+            raise BackupInvalidError("the message snapshot expands to more than its declared size")
+        yield body, size
+
+
+def _decompress(body: BytesIO, size: int | None) -> bytes:
+    """Decode an S2 block: Snappy's literals and copies, and longer copies that repeat the previous offset."""
+    if size is None:
+        return body.read()
+
+    def number(width: int) -> int:
+        return int.from_bytes(body.read(width), "little")
+
+    output, offset = bytearray(), 0
+    while len(output) < size:
+        length, kind = divmod(ord(body.read(1) or b"\2"), 4)  # at the end, an invalid copy
+        if kind == 0:
+            output += body.read((length if length < 60 else number(length - 59)) + 1)
+            continue
+        if kind > 1:
+            length, offset = length + 1, number(2 * kind - 2)
+        elif new_offset := length >> 3 << 8 | number(1):
+            length, offset = length % 8 + 4, new_offset
+        else:
+            length = 4 + (length if length < 5 else number(length - 4) + (4, 256, 65_536)[length - 5])
+        if not 0 < offset <= len(output):
+            raise ValueError("invalid copy")
+        pattern = output[-offset : length - offset] if length < offset else output[-offset:]
+        output += (pattern * (length // offset + 1))[:length]
+    return bytes(output)
+
+
+def _read_varint(file: BytesIO) -> int:
+    value = 0
+    for shift in range(0, 70, 7):
+        (byte,) = file.read(1)
+        value |= byte % 128 << shift
+        if byte < 128:
+            return value
+    raise ValueError("invalid number")

@@ -290,6 +290,9 @@ class LogUpgrade(StrictModel):
     level: Annotated[int, Field(ge=2, le=2**16)]
 
 
+Removal = RoomRemove | RoomSetRole | UserRevoke | UserLock | UserRole | DeviceRevoke
+"""The records that a node lets win a race for a log's head, if their signer outranks the other writers."""
+
 _COMMON_TYPES: dict[str, type[StrictModel]] = {"log.note": LogNote, "log.upgrade": LogUpgrade}
 DIRECTORY_TYPES: dict[str, type[StrictModel]] = _COMMON_TYPES | {
     "bus.create": BusCreate,

@@ -9,6 +9,7 @@ from tests.support.clients import tail
 from tests.support.cluster import Cluster
 from tests.support.devices import race_recovery, stage_theft
 from tests.support.internals import context_of, directory_of
+from tests.support.removals import race_removal
 from unibus import Client, connect
 from unibus._errors import http_status
 from unibus.admin import new_recovery_code
@@ -80,3 +81,18 @@ async def test_thief_cannot_starve_a_recovery_through_other_nodes(
             winners = await race_recovery(recovery, context_of(theft.thief).identity, urls, monkeypatch, cluster.ca)
             assert len(set(winners)) > 1
             assert [device.name for device in directory_of(recovery).active_devices(recovery.user_id)] == ["recovered"]
+
+
+async def test_member_cannot_starve_their_removal_through_other_nodes(
+    shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, urls = shared_cluster, [node.url for node in shared_cluster.nodes]
+    async with (
+        cluster.connect_as("ada") as ada,
+        stage_theft(ada, urls[0], ",".join(urls), first=True, ca=cluster.ca) as theft,
+    ):
+        room = theft.admin_room
+        await room.set_role(theft.handle, "member")
+        winners = await race_removal(ada, lambda: room.remove(theft.handle), theft.thief, room.id, urls, monkeypatch)
+        assert len(set(winners)) > 1
+        assert theft.handle not in room.members

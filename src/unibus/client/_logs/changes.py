@@ -34,6 +34,7 @@ from unibus.model.bodies import (
     DeviceRequest,
     Epoch,
     History,
+    Removal,
     RoomAdd,
     RoomCreate,
     RoomLeave,
@@ -285,8 +286,8 @@ class LogWriter:
                 # An earlier attempt may have succeeded with its response lost. Signing again would apply the change
                 # twice.
                 if not await self._was_appended(change):
-                    if self._replica.directory.devices[self._identity.device].is_recovery:
-                        # That node now holds back the thief, who may go on through another one.
+                    if isinstance(read_record(change.record).body, Removal):
+                        # That node now holds back the other writer, who may go on through another one.
                         self._api.nodes.demote(self._api.nodes.current)
                     raise
             await self._confirm(change)

@@ -60,7 +60,7 @@ from unibus.server.services.effects import Action, directory_actions, perform, r
 from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.services.record_quota import RecordLimits, RecordQuota
-from unibus.server.services.recovery_limits import RecoveryPriority, check_revocation_limit
+from unibus.server.services.recovery_limits import RemovalPriority, check_revocation_limit
 from unibus.server.services.reserve import SpaceReserve, fraction_to_keep
 from unibus.server.services.room_index import index_changes, invitation_index_key
 from unibus.server.services.state_cache import StateCache
@@ -116,7 +116,7 @@ class MembershipService:
         self._reserve = reserve or SpaceReserve()
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
         self._quota = RecordQuota(limits)
-        self._recovery_priority = RecoveryPriority()
+        self._priority = RemovalPriority()
         self._tasks: set[asyncio.Task[Appended]] = set()
 
     def check_token(self, token: str) -> None:
@@ -261,7 +261,7 @@ class MembershipService:
                     with self._hold_space(record, None, NO_KEYS), quota, self._audit_entry(record) as entry:
                         await cache.append(record, None, extra_appends=(entry,))
                 except HeadConflictError:  # from the store too, if another node was first
-                    self._recovery_priority.on_conflict(cache.directory, record, self._monotonic())
+                    self._priority.on_conflict(cache.directory, record, self._monotonic())
                     raise
                 actions = directory_actions(record, cache.directory)
         return await self._apply_effects(record, actions)
@@ -276,7 +276,7 @@ class MembershipService:
                 raise InviteExpiredError("this invite is dated in the future, so a clock was wrong: ask for a new one")
         directory.check(record)
         _refuse_unknown_level(record)
-        self._recovery_priority.check(directory, record, self._monotonic())
+        self._priority.check(directory, record, self._monotonic())
         if self._require_recovery_code:
             check_revocation_limit(directory, record, self._clock())
 
@@ -293,6 +293,7 @@ class MembershipService:
             try:
                 actions = await self._extend_room(record, state, sealed)
             except HeadConflictError:
+                self._priority.on_conflict(cache.directory, record, self._monotonic(), state)
                 if not isinstance(record.body, RoomCreate) or state.head.sequence == 0:
                     raise
                 # The room already exists. Check again with its real state, so that the creator's retry succeeds and
@@ -311,6 +312,7 @@ class MembershipService:
         self._check_rules(record, state)
         _refuse_unknown_level(record)
         check_sealed_keys(state, record, sealed, cache.directory)
+        self._priority.check(cache.directory, record, self._monotonic(), state)
         self._limit_unprivileged(record, privileged=state.roles.get(self._signer(record)) == "owner")
         index_entries = index_changes(record, state, cache.directory)
         quota = self._quota.spend(record, sealed, cache.directory, state, self._monotonic())
@@ -339,8 +341,8 @@ class MembershipService:
     def _limit_unprivileged(self, record: Record, *, privileged: bool) -> None:
         """Limit the rate of records that need no special role.
 
-        Every append forces concurrent writers to sign again, so a member who rotated the key constantly could keep an
-        owner from removing them.
+        Every append forces concurrent writers to sign again, so a member who rotated the key constantly could keep
+        others from changing the room.
         """
         if not privileged and isinstance(record.body, RoomRotate | RoomDelete | LogNote):
             delay = self._rate_limit.acquire_or_delay(f"{record.log} {self._signer(record)}", self._monotonic())

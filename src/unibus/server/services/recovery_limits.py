@@ -1,12 +1,13 @@
-"""What a recovery key can do that a stolen device cannot: destroy at scale, and win the race for the directory."""
+"""What a recovery key can do that a stolen device cannot: destroy at scale. Also, who wins a race for a log."""
 
 from unibus._errors import RecoveryCodeRequiredError
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import RateLimitedError
-from unibus.model.bodies import DeviceRevoke, UserLock, UserRevoke
+from unibus.model.bodies import DeviceRevoke, InviteWithdraw, Removal, UserLock, UserRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import Record
-from unibus.server.services.repairs import is_recent
+from unibus.model.room import VerifiedRoom
+from unibus.server.services.repairs import is_recent, is_repair
 
 MAX_REVOKED_PER_DAY = 3
 """Users whom an admin may revoke or lock in a day without their recovery code."""
@@ -38,25 +39,43 @@ def require_recovery_key(directory: Directory, device: DeviceId, action: str) ->
         )
 
 
-class RecoveryPriority:
-    """Holds back a thief's records after a recovery key has lost a race to revoke devices. Times are monotonic.
+class RemovalPriority:
+    """Holds back other writers after a `Removal` has lost a race. Times are monotonic. The directory has no `room`.
 
     A record names the head that it extends, so a thief who kept appending could otherwise prevent the recovery. With an
     admin's device they can have added any number of members, so those wait too: an admin could revoke them anyway.
-    Each node decides for itself, and the recovering client moves to the next one after each conflict.
+    Each node decides for itself, and the client moves to the next one after each conflict.
+
+    Likewise, a room's owner or an admin holds back those without that role. Anyone can lose races on purpose, so this
+    delays only what they could prevent anyway: never a repair, such as leaving, a due rotation or their own removal.
     """
 
     def __init__(self) -> None:
-        self._until: dict[str, float] = {}
+        self._until: dict[str, float] = {}  # by the user being recovered
+        self._removals: dict[str, tuple[str, float]] = {}  # by log: the remover, and when their priority ends
 
-    def on_conflict(self, directory: Directory, record: Record, now: float) -> None:
+    def on_conflict(self, directory: Directory, record: Record, now: float, room: VerifiedRoom | None = None) -> None:
         """Note that `record` did not extend the head."""
         signer = directory.devices.get(record.device)
         if isinstance(record.body, DeviceRevoke) and signer and signer.is_recovery and signer.revoked is None:
             self._until[signer.user] = now + PRIORITY_SECONDS
+        if isinstance(record.body, Removal) and _may_remove(directory, record.device, room):
+            self._removals[record.log] = directory.user_of(record.device), now + PRIORITY_SECONDS
 
-    def check(self, directory: Directory, record: Record, now: float) -> None:
+    def check(self, directory: Directory, record: Record, now: float, room: VerifiedRoom | None = None) -> None:
         """Raise `RateLimitedError` if the signer of a valid record must wait."""
+        if room is None:
+            self._check_recoveries(directory, record, now)
+        self._removals = {log: removal for log, removal in self._removals.items() if removal[1] > now}
+        if record.log not in self._removals:
+            return
+        if _may_remove(directory, record.device, room):
+            del self._removals[record.log]  # the removal has won, or must be signed again anyway
+        elif isinstance(record.body, InviteWithdraw) or not is_repair(record, directory, room):  # invites can pile up
+            remover = directory.handle_of(self._removals[record.log][0])
+            raise RateLimitedError(f"{remover} is changing who has access: retry in a few seconds", retry_after=1)
+
+    def _check_recoveries(self, directory: Directory, record: Record, now: float) -> None:
         self._until = {user: until for user, until in self._until.items() if until > now}
         signer = directory.devices.get(record.device)  # None for an invitee
         for user, until in self._until.items():
@@ -69,3 +88,8 @@ class RecoveryPriority:
                     f"{directory.handle_of(user)} is being recovered: retry in a few seconds",
                     retry_after=round(until - now, 3),
                 )
+
+
+def _may_remove(directory: Directory, device: DeviceId, room: VerifiedRoom | None) -> bool:
+    user = directory.active_user_of(device)
+    return user is not None and (directory.is_admin(user) if room is None else room.roles.get(user) == "owner")

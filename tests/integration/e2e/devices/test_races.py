@@ -12,6 +12,7 @@ from tests.support.clients import TIMEOUT, BusEndpoint, join_bus
 from tests.support.devices import SharedBus, Theft, before_each_append, race_recovery, random_identity, stage_theft
 from tests.support.internals import context_of, directory_of
 from tests.support.node_options import node_options
+from tests.support.removals import race_removal
 from unibus import Client, connect
 from unibus._errors import InviteRevokedError, InviteUsedError, RecoveryCodeRequiredError, http_status
 from unibus.admin import InviteToken, new_recovery_code
@@ -159,6 +160,22 @@ async def test_thief_who_keeps_appending_cannot_starve_a_recovery(
     async with connect(bus.url, await create_recovery_key(theft.owner)) as recovery:
         assert await race_recovery(recovery, context_of(theft.thief).identity, [bus.url], monkeypatch) == [bus.url]
         assert device_names(recovery) == ["recovered"]
+
+
+@pytest.mark.parametrize("action", ["remove", "demote", "revoke", "lock"])
+async def test_member_who_keeps_appending_cannot_starve_their_removal(
+    bus: SharedBus, theft: Theft, action: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    room, handle, admin = theft.admin_room, theft.handle, bus.admin
+    await room.set_role(handle, "member")
+    await create_recovery_key(theft.owner)
+    remove, log = {
+        "remove": (lambda: room.remove(handle), room.id),
+        "demote": (lambda: room.set_role(handle, "reader"), room.id),
+        "revoke": (lambda: admin.admin.revoke_user(handle), None),
+        "lock": (lambda: admin.devices.lock(handle), None),
+    }[action]
+    assert await race_removal(admin, remove, theft.thief, log, [bus.url], monkeypatch) == [bus.url]
 
 
 async def test_recovery_from_an_unreadable_user_key_keeps_the_history(bus: SharedBus, theft: Theft) -> None:

@@ -30,7 +30,7 @@ from unibus.errors import (
     UnibusError,
     UnknownUserError,
 )
-from unibus.model.bodies import Role, RoomAdd, RoomRotate, UserRole
+from unibus.model.bodies import Role, RoomAdd, RoomLeave, RoomRotate, RoomSetRole, UserRole
 from unibus.model.records import DIRECTORY, room_log, write_record
 from unibus.server.services.membership import UNPRIVILEGED_BURST
 from unibus.server.services.room_index import member_index_key
@@ -272,6 +272,30 @@ async def test_rotation_flood_cannot_block_removal(node: ServiceHarness, room: R
         await rotate("bob", 10 * UNPRIVILEGED_BURST)
     await rotate("ada", 2 * UNPRIVILEGED_BURST)  # owners are not limited
     await node.commit("ada", room, room.sign_remove("bob"))
+
+
+async def test_only_an_owners_lost_removal_holds_back_others_and_never_their_repairs(
+    node: ServiceHarness, room: RoomBuilder
+) -> None:
+    async def lose(by: str, change: SignedChange) -> None:
+        with pytest.raises(HeadConflictError):
+            await node.submit(by, room, change)
+
+    by_member, by_owner = room.sign_remove("ada", by="bob"), room.sign_remove("bob")
+    await node.commit("ada", room, room.sign_add("cyd"))
+    await lose("bob", by_member)
+    await node.commit("cyd", room, room.sign_rotate(by="cyd"))
+
+    await lose("ada", by_owner)
+    await node.commit("rex", room, room.sign("rex", RoomLeave(successor=None)))
+    await node.commit("cyd", room, room.sign_rotate(by="cyd"))  # it is due, and nobody could send without it
+    with pytest.raises(RateLimitedError, match="ada is changing who has access"):
+        await node.submit("cyd", room, room.sign_rotate(by="cyd"))
+    await node.commit("ada", room, room.sign("ada", RoomSetRole(user=user("bob"), role="owner")))
+    await node.commit("cyd", room, room.sign_rotate(by="cyd"))
+
+    await lose("ada", by_owner)
+    await node.commit("bob", room, room.sign_remove("ada", by="bob"))
 
 
 async def test_demoted_admin_cannot_add_at_an_earlier_directory_head(

@@ -10,7 +10,7 @@ from unibus.crypto.invites import DecodedToken
 from unibus.errors import RateLimitedError
 from unibus.model.bodies import InviteCreate, StrictModel, UserRevoke
 from unibus.model.records import Record, read_record
-from unibus.server.services.recovery_limits import PRIORITY_SECONDS, RecoveryPriority, check_revocation_limit
+from unibus.server.services.recovery_limits import PRIORITY_SECONDS, RemovalPriority, check_revocation_limit
 
 DAY = 86_400
 
@@ -45,7 +45,7 @@ def test_revocation_limit_counts_all_devices_of_an_admin_for_a_day() -> None:
 
 @pytest.mark.parametrize("is_admin", [False, True])
 def test_lost_race_holds_back_whoever_the_thief_may_control(is_admin: bool) -> None:
-    world, priority = World(), RecoveryPriority()
+    world, priority = World(), RemovalPriority()
     thief = Machine.new_user(world, "owner", "admin" if is_admin else "member")
     recovery, member, admin = thief.add(None), Machine.new_user(world, "m"), Machine.new_user(world, "a", "admin")
     token = DecodedToken(world.bus, random_identity().signing, "")
@@ -74,7 +74,7 @@ def test_lost_race_holds_back_whoever_the_thief_may_control(is_admin: bool) -> N
 
 
 def test_only_a_current_recovery_key_gets_priority() -> None:
-    world, priority = World(), RecoveryPriority()
+    world, priority = World(), RemovalPriority()
     owner = Machine.new_user(world, "owner")
     old_key, thief = owner.add(None), owner.add("stolen")
     records = [signed(machine, machine.revocation(owner)) for machine in (old_key, thief)]
@@ -82,3 +82,18 @@ def test_only_a_current_recovery_key_gets_priority() -> None:
     for record in records:
         priority.on_conflict(world.directory, record, 0.0)
     priority.check(world.directory, signed(owner, owner.revocation(thief)), 0.0)
+
+
+def test_admins_lost_revocation_holds_back_members_but_not_their_repairs() -> None:
+    world, priority = World(), RemovalPriority()
+    admin, member = Machine.new_user(world, "a", "admin"), Machine.new_user(world, "m")
+    recovery, stolen = member.add(None), member.add("stolen")
+    priority.on_conflict(world.directory, signed(member, UserRevoke(user=admin.user)), 0.0)
+    priority.check(world.directory, invitation(member), 0.0)
+
+    priority.on_conflict(world.directory, signed(admin, UserRevoke(user=member.user)), 0.0)
+    for machine in (member, recovery):
+        priority.check(world.directory, signed(machine, machine.revocation(stolen)), 0.0)
+        with pytest.raises(RateLimitedError):
+            priority.check(world.directory, invitation(machine), PRIORITY_SECONDS - 0.1)
+    priority.check(world.directory, invitation(member), PRIORITY_SECONDS)

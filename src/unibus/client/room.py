@@ -284,12 +284,14 @@ class Room:
             on_rejected: Called for each invalid frame and each gap. The default logs a warning.
 
         Returns:
-            The messages, oldest first. Fewer than `limit` means that the server has no earlier ones.
+            The messages, oldest first. Fewer than `limit` means that the server has no earlier ones, unless
+            `on_rejected` got a `LimitReachedError`, which names a member who flooded the room with hidden messages.
+            The page is then not empty if there are earlier ones, and `before` continues the search.
         """
         from unibus.client._reading.history import read_page
 
         position = None if before is None else to_position(before)
-        return await read_page(self._open_reader, limit, position, on_rejected or log_rejection)
+        return await read_page(self.id, self._open_reader, limit, position, on_rejected or log_rejection)
 
     async def frame_messages(self, position: Position | str) -> list[Message]:
         """Fetch the messages that are stored in one frame, because they were sent together.

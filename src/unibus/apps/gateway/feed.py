@@ -81,13 +81,14 @@ class Feed:
 
 async def open_feed(rooms: Sequence[Room], since: Since) -> Feed:
     """Fix where a subscription starts. This also proves that the rooms can be read."""
-    limit = 2 if since == "latest" else 1
     starts: dict[Room, Position | datetime] = {}
     end = START
     for room in rooms:
-        page = [message.position for message in await room.history(limit, on_rejected=lambda _: None)]
+        page = [message.position for message in await room.history(1, on_rejected=lambda _: None)]
         end = max([end, *page])
-        starts[room] = page[0] if len(page) == limit else START
+        starts[room] = page[0] if page else START
+        if page and since == "latest":
+            starts[room] = Position(page[0].sequence, page[0].offset - 1)
     if not isinstance(since, str):
         # An id beyond the end is from another room or bus, and the reader would reject it.
         starts = dict.fromkeys(rooms, min(since, end) if isinstance(since, Position) else since)

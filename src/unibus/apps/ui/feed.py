@@ -17,7 +17,7 @@ from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.messages import is_incoming, plain_text
 from unibus.apps.ui.views.state import DeletionView, RoomView
-from unibus.errors import BusRestoredError, NotFoundError, UnknownUserError
+from unibus.errors import BusRestoredError, LimitReachedError, NotFoundError, UnknownUserError
 
 PAGE_SIZE = 50
 RETRY_INTERVAL = 2.0  # seconds
@@ -124,6 +124,8 @@ class RoomFeed:
 
     def _on_rejected(self, rejection: RejectedFrame) -> None:
         self._warnings.report(rejection.error, self.room.name)
+        if isinstance(rejection.error, LimitReachedError):
+            self._warnings.add(f"{self.room.name} loads slowly", "Tell the room's owner.", rejection.error)
         if isinstance(rejection.error, BusRestoredError):  # new messages may get the positions of the lost ones
             while self._recent and self.last.sequence >= rejection.sequence:
                 self._recent.pop()
@@ -185,8 +187,14 @@ class RoomFeed:
             return [message async for message in page]
 
     async def history(self, limit: int, before: Position | None = None) -> list[Message]:
-        """Fetch stored messages, oldest first."""
-        return await self.room.history(limit, before, on_rejected=self._on_rejected)
+        """Fetch stored messages, oldest first. The page is short only if nothing is older."""
+        rejections: list[RejectedFrame] = []
+        page = await self.room.history(limit, before, on_rejected=rejections.append)
+        for rejection in rejections:
+            self._on_rejected(rejection)
+        if rejections and 0 < len(page) < limit:  # a flood must not hide the older messages
+            return await self.history(limit - len(page), page[0].position) + page
+        return page
 
     async def find(self, message_id: str, near: Position, *, exhaustive: bool = False) -> Message:
         """Return the message with an id, if it is recent, at `near`, or before it: shortly, unless `exhaustive`."""

@@ -3,24 +3,59 @@
 The server cannot see how many messages an encrypted frame holds, so it rewinds by a number of frames. If those hold too
 few messages, the read starts again further back. A page thus always comes from one forward pass, and gets the same
 order, gap and replay checks as any other read.
+
+Messages with a `kind` never fill a page, so each sender has a budget for them. Beyond it, their frames that begin with
+one are not parsed, which hides nobody else's messages. At twice the budget the search ends, but only once it has found
+a message: callers take an empty page for an empty room, and would process the whole history again.
 """
 
-from collections import deque
-from collections.abc import Callable
+from collections import defaultdict, deque
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, aclosing
 
 from unibus.client._reading.cursor import RewindRange
 from unibus.client._reading.reader import RoomReader
 from unibus.client.messages import Message, Position, RejectedFrame
-from unibus.errors import InvalidInputError
+from unibus.errors import InvalidInputError, LimitReachedError
+from unibus.model.headers import QUEUE_EVENT, split_headers
 from unibus.model.numbering import MAX_NUMBER
 
 EXPECTED_MESSAGE_BYTES = 2048
 MAX_REJECTIONS = 1000  # reported per page
+HIDDEN_BUDGET = 1000  # messages with a `kind` per sender, plus 10 for each requested message
+_QUEUE_EVENT_COST = 1 / 50  # ordinary queues have long runs of events
+_BYTES_PER_MESSAGE = 16 * 1024  # downloading this much counts as one more message
 _GROWTH = 4
 
 
+class _HiddenMessages:
+    """Counts what each sender's messages with a `kind` have cost one search."""
+
+    def __init__(self, room: str, budget: int) -> None:
+        self._room, self.budget, self.spent = room, budget, defaultdict[str, float](float)
+        self.reports: dict[str, RejectedFrame] = {}  # for each sender's latest skipped frame
+
+    def skip_frame(self, sequence: int, sender: str, handle: str, messages: Sequence[bytes]) -> bool:
+        block = split_headers(messages[0])[0] if messages else None
+        if block is None or block.kind is None:
+            return False
+        cost = _QUEUE_EVENT_COST if block.kind == QUEUE_EVENT else 1
+        spent = self.spent[sender] + cost * sum(map(len, messages)) / _BYTES_PER_MESSAGE
+        if spent + cost * len(messages) <= self.budget:
+            self.spent[sender] = spent + cost * len(messages)
+            return False
+        self.spent[sender] = max(spent, self.budget) + cost  # only the first message was parsed
+        if sender not in self.reports or sequence > self.reports[sender].sequence:
+            error = LimitReachedError(
+                f"{handle} sent too many hidden messages, of the kind {block.kind!r}, so the search for the last "
+                f"messages may have missed some: `unibus tail {self._room} --since start` reads them all"
+            )
+            self.reports[sender] = RejectedFrame(self._room, sequence, sender, error)
+        return True
+
+
 async def read_page(
+    room: str,
     open_reader: Callable[[Callable[[RejectedFrame], None], RewindRange], AbstractContextManager[RoomReader]],
     limit: int,
     before: Position | None,
@@ -32,10 +67,12 @@ async def read_page(
     # The frame of `before` is read again, which reveals a gap between two pages.
     start = through = None if before is None else before.sequence
     frames = limit if before is None else limit + 1
+    hidden = _HiddenMessages(room, HIDDEN_BUDGET + 10 * limit)
     while True:
         page, rejections = deque[Message](maxlen=limit), deque[RejectedFrame](maxlen=MAX_REJECTIONS)
         size, is_empty = min(frames * EXPECTED_MESSAGE_BYTES, MAX_NUMBER), True
         with open_reader(rejections.append, RewindRange(start, min(frames, MAX_NUMBER), size, through)) as reader:
+            reader.skip_frame = hidden.skip_frame
             async with aclosing(reader.batches()) as batches:
                 async for batch in batches:
                     start = batch.start.after if batch.start else start
@@ -44,11 +81,11 @@ async def read_page(
                         if before is None or message.position < before:
                             page.append(message)
         frames *= _GROWTH
-        if len(page) == limit or not start:
+        if len(page) == limit or not start or (page and max(hidden.spent.values(), default=0) > 2 * hidden.budget):
             break
         if is_empty and not rejections:  # typically a queue's claims, which need not be read again
             through = start
-    for rejection in rejections:
+    for rejection in (*hidden.reports.values(), *rejections):
         if len(page) < limit or rejection.sequence >= page[0].position.sequence:
             on_rejected(rejection)
     return list(page)

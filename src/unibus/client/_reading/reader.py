@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, aclosing
 from copy import copy
 from datetime import datetime
@@ -81,6 +81,9 @@ class RoomReader:
         queue_events: Also return the claims and other events of queue groups.
         clock: Returns Unix seconds.
     """
+
+    skip_frame: Callable[[int, str, str, Sequence[bytes]], bool] | None = None
+    """Given a verified frame's sequence, sender, handle and messages, returns whether to leave them all out."""
 
     def __init__(
         self,
@@ -335,8 +338,10 @@ class RoomReader:
             self._cursor.advance(frame.sequence, frame.stored_at, content.sent_at)
             info = FrameInfo(content.frame_id, envelope, self._cursor.checkpoint, len(content.messages))
             deleted = self._replica.rooms[self._room].deletions
+            skip = self.skip_frame and self.skip_frame(frame.sequence, sender, handle, content.messages)
+            data = () if skip else content.messages
             messages = self._iter_messages(
-                self._room, sender, handle, sent_at, info, content.messages, first_offset, self._source, deleted
+                self._room, sender, handle, sent_at, info, data, first_offset, self._source, deleted
             )
         except VerificationError as error:
             return self._reject(frame, sender, error)

@@ -1,0 +1,97 @@
+"""Messages with a `kind` cannot make the search for a room's last messages long, or empty its result."""
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from tests.support.clients import BusEndpoint
+from tests.support.internals import session_of
+from unibus import RejectedFrame, Room
+from unibus.apps.gateway.feed import open_feed
+from unibus.apps.ui.feed import RoomFeed
+from unibus.apps.ui.preferences import Preferences
+from unibus.apps.ui.trust import Warnings
+from unibus.client import messages
+from unibus.client._reading.history import HIDDEN_BUDGET
+from unibus.errors import LimitReachedError
+from unibus.model.headers import QUEUE_EVENT, add_headers, split_headers
+
+
+@pytest.fixture
+async def rooms(endpoint: BusEndpoint) -> AsyncIterator[tuple[Room, Room]]:
+    """Ada's and Bob's views of a room that has one message of each."""
+    await endpoint.bootstrap("bob")
+    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
+        room = await ada.create_room("ops")
+        await room.add("bob")
+        bobs = await bob.room("ops")
+        await room.send("first")
+        await bobs.send("second")
+        yield room, bobs
+
+
+async def flood(room: Room, kind: str, frames: int, per_frame: int = 1, size: int = 0) -> None:
+    message, outbox = add_headers({"kind": kind}, bytes(size)), session_of(room).outbox
+    for _ in range(frames):
+        for _ in range(per_frame):
+            outbox.enqueue(message)
+        await outbox.flush()
+
+
+@pytest.mark.parametrize("kind", ["future", QUEUE_EVENT])
+async def test_flood_is_skipped_and_its_sender_named(
+    rooms: tuple[Room, Room], kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (room, bobs), rejected, parsed = rooms, list[RejectedFrame](), list[None]()
+    await flood(bobs, kind, 50, 4096)
+    await room.send("last")
+
+    def count(message: bytes) -> Any:
+        parsed.append(None)
+        return split_headers(message)
+
+    monkeypatch.setattr(messages, "split_headers", count)
+    assert [item.text for item in await room.history(10, on_rejected=rejected.append)] == ["first", "second", "last"]
+    assert len(parsed) < 60_000
+    (report,) = rejected
+    assert isinstance(report.error, LimitReachedError)
+    assert f"bob sent too many hidden messages, of the kind '{kind}'" in report.error.message
+
+    await room.send("newer")
+    assert len(await room.history(2, on_rejected=rejected.append)) == 2
+    assert rejected == [report], "the flood is older than this page"
+
+
+async def test_search_stops_but_never_with_an_empty_page(
+    endpoint: BusEndpoint, rooms: tuple[Room, Room], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (room, bobs), rejected = rooms, list[RejectedFrame]()
+    monkeypatch.setattr("unibus.client._reading.history.HIDDEN_BUDGET", 0)
+    await flood(bobs, "future", 200)
+    assert [message.text for message in await room.history(1)] == ["second"]
+    last = await room.send("last")
+    assert [message.text for message in await room.history(3, on_rejected=rejected.append)] == ["last"]
+    assert "bob sent" in rejected[0].error.message
+    assert [message.text for message in await room.history(3, last)] == ["first", "second"]
+
+    latest = await open_feed([room], "latest")
+    assert [message.text async for message in latest.messages(rejected.append, follow=False)] == ["last"]
+    async with endpoint.connect_as("ada") as ada:
+        feed = RoomFeed(ada, room, Preferences(), warnings := Warnings(), lambda: None)
+        await feed.close()
+        assert [message.text for message in await feed.history(3)] == ["first", "second", "last"]
+        assert ["bob sent" in warning.detail for warning in warnings.active.values()] == [True]
+
+
+async def test_large_messages_count_by_size_and_queue_events_count_less(
+    rooms: tuple[Room, Room], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (room, bobs), rejected = rooms, list[RejectedFrame]()
+    await flood(bobs, QUEUE_EVENT, 20, HIDDEN_BUDGET, 100)
+    await room.send("last")
+    assert (len(await room.history(10, on_rejected=rejected.append)), rejected) == (3, [])
+    monkeypatch.setattr("unibus.client._reading.history.HIDDEN_BUDGET", 0)
+    await room.send("newer")
+    await flood(bobs, "future", 3, size=900_000)
+    assert (len(await room.history(10, on_rejected=rejected.append)), len(rejected)) == (4, 1)

@@ -32,8 +32,8 @@ def check_snapshot(path: Path, declared_bytes: int) -> bool:
         BackupInvalidError: It has more than messages, or expands too far beyond their declared size.
         ValueError: It is malformed, or has an unknown format.
     """
-    # A tar also has the deleted messages that remain in its files. They are encrypted, and so hardly compress.
-    limit = declared_bytes + 8 * path.stat().st_size + 8 * 2**20
+    # A tar also has the deleted messages that remain in its files. Most are encrypted, and so hardly compress.
+    limit = 2 * declared_bytes + 8 * path.stat().st_size + 8 * 2**20
     with path.open("rb") as file:
         chunks, buffer = _read_chunks(file, limit), bytearray()
 

@@ -121,7 +121,9 @@ async def check_revocations(connect: Connect, disks: list[Path]) -> None:
 async def test_revocation_on_a_full_sqlite_node(tmp_path: Path, size: int) -> None:
     data_dir = tmp_path / "data"
     data_dir.mkdir(mode=0o700)
-    async with on_small_disk(data_dir, data_dir, size * MIB) as daemon:
+    async with on_small_disk(
+        data_dir, data_dir, size * MIB, "--blob-quota-per-user=1G", "--blob-quota-total=1G"
+    ) as daemon:
         disk = disk_of(daemon)
         endpoint = BusEndpoint(daemon.url, disk)
         await endpoint.bootstrap()

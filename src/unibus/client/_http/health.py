@@ -1,5 +1,6 @@
 """Fetches a node's health. `/healthz` needs no identity, but is brief through a proxy; `/v1/health` is signed."""
 
+import asyncio
 import contextlib
 import ssl
 import time
@@ -81,6 +82,19 @@ async def fetch_health(
         return await _fetch_signed(node, load_identity(), timeout, tls)
     except UnibusError as error:
         raise ForbiddenError(f"{problem}; {advice}, because a signed request failed: {error.message}") from error
+
+
+async def add_heavy_users(
+    health: Health, url: str, timeout: float, tls: ssl.SSLContext | None, load_identity: Callable[[], IdentityKeys]
+) -> Health:
+    """Add `heavy_users` with a signed request. They stay None without an admin's identity, or if the request fails."""
+    if health.heavy_users is None and health.initialized:
+        for node in parse_urls(url):
+            with contextlib.suppress(UnibusError, TimeoutError):
+                async with asyncio.timeout(timeout):
+                    signed = await _fetch_signed(node, load_identity(), timeout, tls)
+                return health.model_copy(update={"heavy_users": signed.heavy_users})
+    return health
 
 
 async def fetch_public_health(url: str, timeout: float, tls: ssl.SSLContext | None) -> tuple[URL, Health | BriefHealth]:

@@ -1,6 +1,6 @@
 """The bodies of `/healthz` and `/v1/health`, shared by the daemon and its clients.
 
-`/healthz` needs no authentication, so no field may contain a secret, a user or a local path. Defaults are
+`/healthz` needs no authentication, so nothing in it may contain a secret, a user or a local path. Defaults are
 pessimistic: an omitted field never makes a node look healthy or secure. Fields with `exclude=True` are inputs to the
 daemon's health evaluation and are not serialized.
 """
@@ -133,6 +133,14 @@ class BlobStatus(Response):
     max_user_bytes: int = Field(default=0, description="The quota per user.")
 
 
+class HeavyUser(Response):
+    """An active user whose records and sealed keys take more than half of their quota."""
+
+    handle: str
+    stored_bytes: int
+    max_bytes: int
+
+
 class Health(Response):
     """A node's health and security posture."""
 
@@ -163,6 +171,7 @@ class Health(Response):
     broker: BrokerStatus = Field(default_factory=BrokerStatus)
     blobs: BlobStatus = Field(default_factory=BlobStatus)
     cluster: ClusterStatus | None = Field(default=None, description="Null on a single node.")
+    heavy_users: list[HeavyUser] | None = Field(default=None, description="Null unless an admin signed the request.")
 
     @property
     def full_version(self) -> str:

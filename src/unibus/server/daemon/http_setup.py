@@ -147,7 +147,7 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
     )
     return [
         status_operation(deps.health_report),
-        *health_operations(user_auth, deps.health_report, deps.readiness_errors),
+        *health_operations(user_auth, deps.health_report, deps.readiness_errors, deps.membership.heavy_users),
         deps.metrics.operation(),
         *api.operations(),
         *(RelayApi(deps.broker.open_relay).operations() if state.options.nats_relay else []),

@@ -86,7 +86,9 @@ class QuotaLedger:
         if self._by_owner[key.owner] + cost > self._limits.max_user_bytes:
             remaining = max(0, self._limits.max_user_bytes - self._by_owner[key.owner])
             raise QuotaExceededError(
-                f"blob quota exceeded ({remaining} bytes left): delete some of your blobs", remaining=remaining
+                f"blob quota exceeded ({remaining} bytes left): delete some of your blobs, "
+                "or ask the operator to raise --blob-quota-per-user",
+                remaining=remaining,
             )
         if self.total + cost > self._limits.max_total_bytes:
             raise QuotaExceededError("the bus's blob quota is exceeded: delete blobs, or ask the operator to raise it")

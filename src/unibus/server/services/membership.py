@@ -36,12 +36,14 @@ from unibus.errors import (
     UnibusError,
     UnknownUserError,
 )
+from unibus.model.api.health import HeavyUser
 from unibus.model.bodies import (
     DeviceAdd,
     DeviceRequest,
     DeviceRevoke,
     LogNote,
     RecoveryReplace,
+    RoomAccept,
     RoomCreate,
     RoomDelete,
     RoomRotate,
@@ -54,15 +56,23 @@ from unibus.model.directory.state import RECOVERY_NAME
 from unibus.model.records import DIRECTORY, Record, is_unsupported_upgrade, read_record, room_log
 from unibus.model.room import VerifiedRoom, check_recipients
 from unibus.model.room.state import added_member
+from unibus.model.sizes import pluralize
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import check_invite_after_restore
 from unibus.server.services.effects import Action, directory_actions, perform, revoked_access, room_actions
 from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
-from unibus.server.services.record_quota import RecordLimits, RecordQuota
+from unibus.server.services.record_quota import RecordLimits, RecordQuota, stored_size
 from unibus.server.services.recovery_limits import RemovalPriority, check_revocation_limit
+from unibus.server.services.repairs import rotation_causes
 from unibus.server.services.reserve import SpaceReserve, fraction_to_keep
-from unibus.server.services.room_index import index_changes, invitation_index_key
+from unibus.server.services.room_index import (
+    index_changes,
+    invitation_index_key,
+    member_index_key,
+    read_usage,
+    usage_index_key,
+)
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
 
@@ -115,7 +125,8 @@ class MembershipService:
         self._require_recovery_code = require_recovery_code
         self._reserve = reserve or SpaceReserve()
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
-        self._quota = RecordQuota(limits)
+        self._limits = limits
+        self._quota = RecordQuota(limits, self._reserve.free)
         self._priority = RemovalPriority()
         self._tasks: set[asyncio.Task[Appended]] = set()
 
@@ -180,6 +191,20 @@ class MembershipService:
         """
         record = self._parse_record(actor, raw, sealed, room_log(room))
         return await self._run_shielded(record, self._append_room(record, room, sealed))
+
+    async def heavy_users(self, actor: str) -> list[HeavyUser] | None:
+        """Return the active users who have used over half their quota, or None unless `actor` is an admin."""
+        directory, limit = self._cache.directory, self._limits.max_stored(self._reserve.free())
+        if not directory.is_admin(actor):
+            return None
+        return [
+            HeavyUser(handle=directory.handle_of(user), stored_bytes=size, max_bytes=limit)
+            for user in list(filter(directory.is_active, directory.users))
+            if (size := await self._stored_bytes(user)) > limit // 2
+        ]
+
+    async def _stored_bytes(self, user: str) -> int:
+        return await read_usage(self._store, usage_index_key(user)) + self._cache.directory_bytes[user]
 
     def _parse_record(self, actor: str, raw: bytes, sealed: Mapping[str, bytes], log: str) -> Record:
         record = read_record(raw)
@@ -250,14 +275,14 @@ class MembershipService:
         return appended
 
     async def _append_directory(self, record: Record) -> Appended:
-        cache = self._cache
+        cache, stored = self._cache, await self._stored_bytes(self._signer(record))
         async with cache.lock(DIRECTORY):
             if await self._is_duplicate(record, cache.directory.head):
                 actions: Sequence[Action] = ()
             else:
                 try:
                     self._check_directory_record(record)
-                    quota = self._quota.spend(record, NO_KEYS, cache.directory, None, self._monotonic())
+                    quota = self._quota.spend(record, NO_KEYS, cache.directory, None, self._monotonic(), stored)
                     with self._hold_space(record, None, NO_KEYS), quota, self._audit_entry(record) as entry:
                         await cache.append(record, None, extra_appends=(entry,))
                 except HeadConflictError:  # from the store too, if another node was first
@@ -306,7 +331,10 @@ class MembershipService:
         cache = self._cache
         if await self._is_duplicate(record, state.head):
             return ()
-        await self._limit_invitations(record, state)  # first, so that nothing can change after the other checks
+        await self._limit_invitations(record, state)  # reads first, so that nothing can change after the other checks
+        await self._limit_rooms(record)
+        stored = await self._stored_bytes(self._signer(record))
+        usage = await self._usage_entry(record, state, sealed)
         self._check_member(record, state)
         self._check_time(record)
         self._check_rules(record, state)
@@ -314,8 +342,8 @@ class MembershipService:
         check_sealed_keys(state, record, sealed, cache.directory)
         self._priority.check(cache.directory, record, self._monotonic(), state)
         self._limit_unprivileged(record, privileged=state.roles.get(self._signer(record)) == "owner")
-        index_entries = index_changes(record, state, cache.directory)
-        quota = self._quota.spend(record, sealed, cache.directory, state, self._monotonic())
+        index_entries = index_changes(record, state, cache.directory) | usage
+        quota = self._quota.spend(record, sealed, cache.directory, state, self._monotonic(), stored)
         with self._hold_space(record, state, sealed), quota, self._audit_entry(record) as entry:
             await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
         return room_actions(record, state, cache.directory, sealed)
@@ -359,6 +387,21 @@ class MembershipService:
                     f"{directory.handle_of(added[0])} has {MAX_INVITATIONS} unanswered invitations from you: "
                     "wait for an answer, or withdraw one with unibus room remove"
                 )
+
+    async def _limit_rooms(self, record: Record) -> None:
+        prefix, limit = member_index_key(self._signer(record)), self._limits.rooms
+        is_joining = isinstance(record.body, RoomCreate | RoomAccept)
+        if is_joining and len(await self._store.index_entries(prefix, prefix, limit)) == limit:
+            raise LimitReachedError(
+                f"you are in {pluralize(limit, 'room')} or more, which is the limit: "
+                "leave some with unibus room leave, or ask the operator to raise --rooms-per-user"
+            )
+
+    async def _usage_entry(self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes]) -> dict[str, bytes]:
+        """Add a record to a user's total. A rotation counts for who made it due, or they could use up others' quota."""
+        signer, causes = self._signer(record), rotation_causes(record, self._cache.directory, state)
+        key = usage_index_key(signer if signer in causes else min(causes, default=signer), state.id)
+        return {key: b"%d" % (await read_usage(self._store, key) + stored_size(record, sealed))}
 
     def _check_time(self, record: Record) -> None:
         if abs(record.at - self._clock()) > CLOCK_TOLERANCE:

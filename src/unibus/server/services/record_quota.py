@@ -1,12 +1,12 @@
-"""Each user's daily quota of records, which are never deleted. A node counts what it has accepted since it started.
+"""Each user's quotas of records, which are never deleted: a total, and a daily quota that a node counts in memory.
 
-Beyond the quota, each device has an allowance of its own, so that a thief cannot keep the owner from undoing the
-damage. Repairs are never refused. See docs/decisions/0073.
+Beyond the daily quota, each device has an allowance of its own, so that a thief cannot keep the owner from undoing the
+damage. Repairs are not refused, except for self-provoked ones far beyond a quota. See docs/decisions/0073.
 """
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
@@ -17,19 +17,51 @@ from unibus.model.directory import DeviceEntry, Directory
 from unibus.model.records import DEFAULT_MAX_BYTES, Record
 from unibus.model.room import VerifiedRoom
 from unibus.model.sizes import format_size, pluralize
-from unibus.server.services.repairs import DAY, is_repair
+from unibus.server.services.repairs import DAY, is_repair, is_self_provoked
+from unibus.server.services.reserve import CLEANUP, ORDINARY, fraction_to_keep
 
-ALLOWANCE = 0.2  # of each limit
+ALLOWANCE = 0.2  # of each daily limit
+CEILING = 2  # times a limit on bytes, up to which self-provoked repairs and deletions go on
+RECORD_OVERHEAD = 1024  # bytes, for a record's audit entry and index entries
 _RECORDS, _BYTES, _DIRECTORY = "--record-quota-count", "--record-quota-size", "--directory-quota-size"
+_STILL_WORKS = "Removing members and revoking still work"
 
 
 @dataclass(frozen=True, slots=True)
 class RecordLimits:
-    """What a user may append in a day. `directory_bytes` covers all notes, and the directory records of non-admins."""
+    """What a user may append in a day, and `stored_bytes` and `rooms` in all. None follows the disk's free space.
+
+    `directory_bytes` covers all notes, and the directory records of non-admins.
+    """
 
     records: int = 10_000
-    total_bytes: int = 512 << 20
+    total_bytes: int | None = None
     directory_bytes: int = 256 << 10
+    stored_bytes: int | None = None
+    rooms: int = 2_000
+
+    def max_stored(self, free: int) -> int:
+        """Return the limit on a user's total while the disk has `free` bytes left."""
+        return free // 20 if self.stored_bytes is None else self.stored_bytes
+
+    def daily(self, free: int) -> dict[str, int]:
+        """Return the daily limits by flag. By default, a day's quota and one allowance stay below the total."""
+        size = min(512 << 20, self.max_stored(free) // 2) if self.total_bytes is None else self.total_bytes
+        return {_RECORDS: self.records, _BYTES: size, _DIRECTORY: self.directory_bytes}
+
+
+def charged_device(record: Record, directory: Directory) -> DeviceEntry | None:
+    """Return the device that a valid record counts for. A join uses up an invite, which was counted."""
+    body = record.body
+    if isinstance(body, BusCreate | UserJoin):
+        return None
+    signer = directory.invites[body.invite].device if isinstance(body, DeviceRequest) else record.device
+    return directory.devices[signer]
+
+
+def stored_size(record: Record, sealed: Mapping[str, bytes]) -> int:
+    """Return the bytes that a record adds to a user's total."""
+    return len(record.raw) + sum(map(len, sealed.values())) + RECORD_OVERHEAD
 
 
 @dataclass(slots=True)
@@ -49,47 +81,65 @@ class _Usage:
 
 
 class RecordQuota:
-    """Counts appends by user. A user's day starts with their first record."""
+    """Counts appends by user. A user's day starts with their first record. `free` returns the disk's free bytes."""
 
-    def __init__(self, limits: RecordLimits) -> None:
-        self._limits = {_RECORDS: limits.records, _BYTES: limits.total_bytes, _DIRECTORY: limits.directory_bytes}
+    def __init__(self, limits: RecordLimits, free: Callable[[], int]) -> None:
+        self._limits = limits
+        self._free = free
         self._usage: dict[str, _Usage] = {}
 
     @contextmanager
     def spend(
-        self, record: Record, sealed: Mapping[str, bytes], directory: Directory, room: VerifiedRoom | None, now: float
+        self,
+        record: Record,
+        sealed: Mapping[str, bytes],
+        directory: Directory,
+        room: VerifiedRoom | None,
+        now: float,
+        stored: int = 0,
     ) -> Iterator[None]:
         """Count a valid record if the block, which appends it, succeeds. `now` is in monotonic seconds.
 
+        `stored` is the signer's total so far, in bytes.
+
         Raises:
-            LimitReachedError: The user's quota and the device's allowance are both spent.
+            LimitReachedError: The total is spent, or both the daily quota and the device's allowance are.
         """
-        body = record.body
-        if isinstance(body, BusCreate | UserJoin):  # a join uses up an invite, which was counted
+        if (device := charged_device(record, directory)) is None:
             yield
             return
-        signer = directory.invites[body.invite].device if isinstance(body, DeviceRequest) else record.device
-        device = directory.devices[signer]
+        self._check_total(record, directory, room, stored)
+        limits = self._limits.daily(self._free())
         usage = self._usage.get(device.user)
         if usage is None or now >= usage.ends:
             usage = self._usage[device.user] = _Usage(now + DAY)
         cost = {_RECORDS: 1, _BYTES: len(record.raw) + sum(map(len, sealed.values()))}
-        if isinstance(body, LogNote) or (room is None and not directory.is_admin(device.user)):
+        if isinstance(record.body, LogNote) or (room is None and not directory.is_admin(device.user)):
             cost[_DIRECTORY] = max(len(record.raw), DEFAULT_MAX_BYTES)  # a small record can permit a larger repair
-        excess = {flag: amount for flag, amount in cost.items() if usage.total[flag] >= self._limits[flag]}
+        excess = {flag: amount for flag, amount in cost.items() if usage.total[flag] >= limits[flag]}
         used = usage.allowance_used(device, directory) if excess else Counter()
-        if not is_repair(record, directory, room):
+        is_excessive = usage.total[_BYTES] >= limits[_BYTES] * CEILING and is_self_provoked(record, directory, room)
+        if is_excessive or not is_repair(record, directory, room):
             for flag in excess:
-                if used[flag] >= self._limits[flag] * ALLOWANCE:
-                    raise self._error(flag, usage.ends - now)
+                if used[flag] >= limits[flag] * ALLOWANCE:
+                    raise self._error(flag, limits[flag], usage.ends - now)
         elif room is not None:
             excess = {}  # a thief chooses how many removals and rotations the owner needs
         yield
         usage.total.update(cost)
         used.update(excess)
 
-    def _error(self, flag: str, seconds: float) -> LimitReachedError:
-        limit, (hours, minutes) = self._limits[flag], divmod(math.ceil(seconds / 60), 60)
+    def _check_total(self, record: Record, directory: Directory, room: VerifiedRoom | None, stored: int) -> None:
+        limit, keep = self._limits.max_stored(self._free()), fraction_to_keep(record, directory, room)
+        has_ceiling = keep == CLEANUP or is_self_provoked(record, directory, room)
+        if (keep == ORDINARY and stored >= limit) or (has_ceiling and stored >= limit * CEILING):
+            raise LimitReachedError(
+                f"you have stored {format_size(stored)} of records and sealed keys, which are never deleted, and your "
+                f"quota is {format_size(limit)}: ask the operator to raise --record-quota-total. {_STILL_WORKS}"
+            )
+
+    def _error(self, flag: str, limit: int, seconds: float) -> LimitReachedError:
+        hours, minutes = divmod(math.ceil(seconds / 60), 60)
         amount = {
             _RECORDS: pluralize(limit, "record"),
             _BYTES: f"{format_size(limit)} of records and sealed keys",
@@ -97,5 +147,5 @@ class RecordQuota:
         }[flag]
         return LimitReachedError(
             f"you have used your daily quota of {amount}: try again in {hours} h {minutes} min, "
-            f"or ask the operator to raise {flag}. Removals and revocations still work"
+            f"or ask the operator to raise {flag}. {_STILL_WORKS}"
         )

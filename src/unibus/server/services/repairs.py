@@ -1,7 +1,8 @@
 """Identifies repairs: the records that take access away, which neither a quota nor a lack of space may refuse.
 
 Repairs cannot be repeated at will. Each one ends something that an earlier, refusable record granted. The exception is
-a recovery, which grants a device that the next one revokes, so only a few of those a day are repairs.
+a recovery, which grants a device that the next one revokes, so only a few of those a day are repairs. But repairs that
+seal a new room key can be far larger than what they end, so there is a limit on those that a user provokes alone.
 """
 
 from typing import get_args
@@ -33,6 +34,21 @@ _ROOM_ROLES = get_args(RoomRole)  # highest first
 def is_recent(at: int, now: float) -> bool:
     """Return whether a record dated `at` is from the day before `now`. Both are Unix times."""
     return now - DAY < at <= now + 2 * CLOCK_TOLERANCE  # a later record was accepted while a clock was wrong
+
+
+def rotation_causes(record: Record, directory: Directory, room: VerifiedRoom | None) -> set[str]:
+    """Return the members who have made a `room.rotate` due by revoking a device; none for any other record."""
+    if room is None or not isinstance(record.body, RoomRotate):
+        return set()
+    span = room.epoch.directory_sequence, directory.head.sequence
+    return {user for user in room.roles.keys() & directory.rekeyed if directory.rekeyed_between(user, *span)}
+
+
+def is_self_provoked(record: Record, directory: Directory, room: VerifiedRoom | None) -> bool:
+    """Return whether a valid record is a rotation for its signer's own devices, or withdraws an invitation."""
+    if room and isinstance(record.body, RoomRemove):
+        return record.body.user not in room.roles
+    return any(user == directory.user_of(record.device) for user in rotation_causes(record, directory, room))
 
 
 def is_repair(record: Record, directory: Directory, room: VerifiedRoom | None) -> bool:

@@ -8,6 +8,7 @@ refused.
 import contextlib
 import math
 import shutil
+import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -25,7 +26,10 @@ from unibus.server.services.repairs import is_repair
 
 ORDINARY, CLEANUP, REPAIR, REVOCATION = 1.0, 0.5, 0.25, -math.inf
 """The fraction of the reserve that each kind of write must leave free."""
-DISK_LOW = "the bus is low on disk space and keeps the rest for revocations: delete blobs, or ask the operator for more"
+DISK_LOW = (
+    "the bus is low on disk space and keeps the rest for revocations: delete blobs, reduce room retention, "
+    "or ask the operator for a larger disk"
+)
 _WARNING_RATIO = 1.5
 _COPIES = 2  # a write goes to a Raft or write-ahead log first
 _SAMPLE_INTERVAL, _WINDOW = 0.1, 2.0  # seconds; the window exceeds the interval between heartbeats
@@ -86,6 +90,11 @@ class SpaceReserve:
             self._admitted.extend([0] * int(min(elapsed, _WINDOW) / _SAMPLE_INTERVAL))
         return space
 
+    def free(self) -> int:
+        """Return the free bytes on the disk that limits writes: in a cluster, what a majority of nodes has."""
+        space = self._limiting_space()
+        return space.free if space else sys.maxsize
+
     def fits(self, size: int = 0, keep: float = ORDINARY) -> bool:
         """Return whether writing `size` bytes leaves the fraction `keep` of the reserve free."""
         space = self._limiting_space()
@@ -117,7 +126,7 @@ class SpaceReserve:
         if space and size > space.available():
             raise QuotaExceededError(
                 f"the node needs {format_size(size + space.reserve)} of free disk space to copy its data, "
-                f"and has {format_size(space.free)}: free up disk space"
+                f"and has {format_size(space.free)}: free up disk space, or enlarge the disk"
             )
 
     def problem(self) -> str | None:
@@ -127,7 +136,7 @@ class SpaceReserve:
                 return (
                     f"disk space is low: {whose} has {format_size(space.free)} free, and the last "
                     f"{format_size(space.reserve)} are only for revocations: free up disk space, delete blobs, "
-                    "or reduce room retention"
+                    "or reduce room retention; records are never deleted, so they need a larger disk"
                 )
         return None
 

@@ -63,13 +63,27 @@ def retention_index_key(room: str = "") -> str:
     return f"retention/{room}"
 
 
+def usage_index_key(user: str, room: str = "") -> str:
+    """Return the index key for the bytes of a room's log that count for a user, or without `room` the user's prefix.
+
+    Older nodes do not add to these entries, so they are a lower bound, which is not verified against the logs.
+    """
+    return f"usage/{user}/{room}"
+
+
 async def scan_index(store: Store, prefix: str) -> AsyncIterator[tuple[str, bytes]]:
     """Yield the entries under `prefix` in order, with the prefix removed from their keys."""
-    after = prefix
+    after = ""
     while page := await store.index_entries(prefix, after, PAGE_SIZE):
         for key, value in page:
             yield key.removeprefix(prefix), value
         after = page[-1][0]
+
+
+async def read_usage(store: Store, prefix: str) -> int:
+    """Sum the usage entries under `prefix`. A backup can hold any value there, which must not block a revocation."""
+    sizes = [size[:15] async for _, size in scan_index(store, prefix)]
+    return sum(int(size) for size in sizes if size.isdigit())
 
 
 def index_changes(record: Record, state: VerifiedRoom, directory: Directory) -> IndexChanges:

@@ -22,6 +22,7 @@ from unibus.model.levels import is_supported
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, is_unsupported_upgrade, read_records, room_log
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.migration_log import MIGRATION_LOG, MigrationEntry, last_migration
+from unibus.server.services.record_quota import charged_device, stored_size
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Append, PositionConflictError, Store
 
@@ -58,6 +59,8 @@ class StateCache:
         self._store = store
         self._loaded = False
         self.directory = Directory()
+        self.directory_bytes: Counter[str] = Counter()
+        """The part of the directory that counts for each user's total."""
         self.directory_damage: str | None = None
         """Set while an invalid record hides the rest of the directory, which could hold a revocation."""
         self.restore_cutoff = 0
@@ -310,6 +313,8 @@ class StateCache:
 
     def _apply(self, record: Record, room: VerifiedRoom | None) -> None:
         if room is None:
+            if device := charged_device(record, self.directory):
+                self.directory_bytes[device.user] += stored_size(record, {})
             self.directory.apply(record)
         else:
             room.apply(record, self.directory)

@@ -44,6 +44,10 @@ class Flag:
     callback: Callable[[click.Context, click.Parameter, Any], object] | None = None
 
 
+def _size(description: str, default: str) -> Flag:
+    return Flag(description, metavar="SIZE", show_default=default)
+
+
 @dataclass(frozen=True, slots=True)
 class Secret:
     """A secret flag value. If it was `on_command_line`, anyone who can list processes can read it."""
@@ -84,10 +88,14 @@ class NodeFlags(_Section):
         ),
     ] = "enforce"
     blob_max_size: Annotated[str, Flag("Maximum blob size. K, M, G and T are powers of 1024.", metavar="SIZE")] = "10G"
-    blob_quota_per_user: Annotated[str, Flag("Blob storage per user.", metavar="SIZE")] = "10G"
-    blob_quota_total: Annotated[str, Flag("Blob storage for all users together.", metavar="SIZE")] = "100G"
+    blob_quota_per_user: Annotated[str | None, _size("Blob storage per user.", "1/8 of the disk, up to 10G")] = None
+    blob_quota_total: Annotated[str | None, _size("Blob storage for all users.", "90% of the disk, up to 100G")] = None
     record_quota_count: Annotated[int, Flag("Records per user and day.", click.IntRange(min=1))] = 10_000
-    record_quota_size: Annotated[str, Flag("Records and sealed keys per user and day.", metavar="SIZE")] = "512M"
+    record_quota_size: Annotated[str | None, _size("Daily record storage per user.", "half the total, up to 512M")] = (
+        None
+    )
+    record_quota_total: Annotated[str | None, _size("Record storage per user in total.", "5% of the free space")] = None
+    rooms_per_user: Annotated[int, Flag("Rooms that a user may create or join.", click.IntRange(min=1))] = 2_000
     directory_quota_size: Annotated[str, Flag("Device records and notes per user and day.", metavar="SIZE")] = "256K"
     abandoned_days: Annotated[
         int, Flag("Days to keep a room's messages and blobs once none of its members is a user.", _NON_NEGATIVE)

@@ -3,6 +3,8 @@
 A flag that would have no effect is rejected rather than ignored.
 """
 
+import os
+import shutil
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -21,7 +23,7 @@ from unibus.server.daemon.config.cluster import ClusterOptions
 from unibus.server.daemon.config.flags import SECONDS_PER_DAY, Flags, LimitFlags
 from unibus.server.daemon.tls.auto import auto_files
 from unibus.server.daemon.tls.files import TlsFiles
-from unibus.server.data_dir import has_kv_store
+from unibus.server.data_dir import BLOBS_DIR, MESSAGES_DIR, has_kv_store
 from unibus.server.http.forwarding import TrustedProxies
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
@@ -88,6 +90,20 @@ def _parse_size_flag(text: str, flag: str) -> int:
         raise StartupError(f"{flag}: {error.message}") from error
 
 
+def _blob_limits(flags: Flags, store: str) -> BlobLimits:
+    per_user, total = BlobLimits().max_user_bytes, BlobLimits().max_total_bytes
+    if store != "kv" or not flags.nats_url:  # otherwise the blobs are on that server's disk
+        path = flags.data_dir.absolute() / (MESSAGES_DIR if store == "kv" else BLOBS_DIR)
+        disk = shutil.disk_usage(next(filter(os.path.exists, (path, *path.parents)))).total
+        # An eighth fits into what one user's messages must leave free.
+        per_user, total = min(per_user, disk // 8), min(total, disk * 9 // 10)
+    return BlobLimits(
+        max_blob_bytes=_parse_size_flag(flags.blob_max_size, "--blob-max-size"),
+        max_user_bytes=_parse_size_flag(flags.blob_quota_per_user or str(per_user), "--blob-quota-per-user"),
+        max_total_bytes=_parse_size_flag(flags.blob_quota_total or str(total), "--blob-quota-total"),
+    )
+
+
 def check_node_name(name: str) -> str:
     """Validate a node name and return it.
 
@@ -127,6 +143,7 @@ def resolve(flags: Flags) -> Options:
     )
     clustered = cluster_options is not None
     _check_store_flags(flags, store)
+    daily, total = flags.record_quota_size, flags.record_quota_total
     options = Options(
         http_host=http_host,
         http_port=http_port,
@@ -136,15 +153,13 @@ def resolve(flags: Flags) -> Options:
         bus_auth=flags.bus_auth,
         nats_server=flags.nats_server,
         node_name=check_node_name(flags.node_name),
-        blobs=BlobLimits(
-            max_blob_bytes=_parse_size_flag(flags.blob_max_size, "--blob-max-size"),
-            max_user_bytes=_parse_size_flag(flags.blob_quota_per_user, "--blob-quota-per-user"),
-            max_total_bytes=_parse_size_flag(flags.blob_quota_total, "--blob-quota-total"),
-        ),
+        blobs=_blob_limits(flags, store),
         records=RecordLimits(
             records=flags.record_quota_count,
-            total_bytes=_parse_size_flag(flags.record_quota_size, "--record-quota-size"),
+            total_bytes=_parse_size_flag(daily, "--record-quota-size") if daily else None,
             directory_bytes=_parse_size_flag(flags.directory_quota_size, "--directory-quota-size"),
+            stored_bytes=_parse_size_flag(total, "--record-quota-total") if total else None,
+            rooms=flags.rooms_per_user,
         ),
         limits=_limits(flags),
         tls=_tls(flags),

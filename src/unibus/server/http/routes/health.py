@@ -1,4 +1,4 @@
-"""The health endpoints. Only `/v1/health` is signed, so they reveal no secrets or users.
+"""The health endpoints. Only `/v1/health` is signed, so the others reveal no secrets or users.
 
 Health is a pure function of the status that the running components report. Ready means that the node can serve clients.
 A degraded node usually can: a load balancer must not drop all nodes because one is down. Live means that the event loop
@@ -16,6 +16,7 @@ from unibus.model.api.health import (
     BrokerStatus,
     Health,
     HeartbeatStatus,
+    HeavyUser,
     PublicHealth,
     StoreStatus,
     TlsStatus,
@@ -156,9 +157,12 @@ def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
 
 
 def health_operations(
-    authenticator: Authenticator, get_health: HealthReporter, get_readiness_errors: Callable[[], list[str]]
+    authenticator: Authenticator,
+    get_health: HealthReporter,
+    get_readiness_errors: Callable[[], list[str]],
+    get_heavy_users: Callable[[str], Awaitable[list[HeavyUser] | None]],
 ) -> list[Operation]:
-    """Return the health, readiness and liveness operations."""
+    """Return the health, readiness and liveness operations. `get_heavy_users` takes the user who asks."""
 
     async def healthz(request: web.Request) -> web.Response:
         """Get the node's health and its effective security posture.
@@ -171,9 +175,10 @@ def health_operations(
         return _response(200 if report.status == "ok" else 503, report.model_dump_json(indent=2), "application/json")
 
     async def get_full_health(request: web.Request) -> web.Response:
-        """Get the node's full health report, also through a proxy. Any user may."""
-        await authenticator.authenticate(request)
-        return _response(200, with_tls_proxy(await get_health(), request).model_dump_json(), "application/json")
+        """Get the node's full health report, also through a proxy. Any user may; only admins get `heavy_users`."""
+        caller = await authenticator.authenticate(request)
+        report = (await get_health()).model_copy(update={"heavy_users": await get_heavy_users(caller.user)})
+        return _response(200, with_tls_proxy(report, request).model_dump_json(), "application/json")
 
     async def readyz(_request: web.Request) -> web.Response:
         """Check whether the node can serve clients. A degraded node may still be ready."""

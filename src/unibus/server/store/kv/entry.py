@@ -25,7 +25,7 @@ from unibus.errors import InvalidInputError
 from unibus.server.store.interface import INVALID_UNICODE, Append
 
 MAX_ENTRY_BYTES = 960 * 1024
-"""Leaves room for headers in nats-server's 1 MiB. A record with a full room's keys and index takes under 750 kB."""
+"""Leaves room for headers in nats-server's 1 MiB. A record with a full room's keys and index takes under 810 kB."""
 TAG_BYTES = 16
 MAX_NAME_LENGTH = 1024
 """Limit for an escaped name. A key must fit in a 4 KiB NATS protocol line."""

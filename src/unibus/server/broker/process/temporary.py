@@ -14,8 +14,9 @@ from pathlib import Path
 import structlog
 from nats.aio.client import Client
 
-from unibus._errors import BackupInvalidError, BrokerUnavailableError
+from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
 from unibus._util.files import write_new
+from unibus.model.sizes import format_size
 from unibus.server.broker.process import binary
 from unibus.server.broker.process.config import dump_config
 from unibus.server.broker.process.listeners import reserve_port
@@ -106,6 +107,10 @@ async def restore_stream(options: BrokerOptions, path: Path, state: StreamState)
 
 async def trial_restore(path: Path, state: StreamState, executable: Path | None) -> StreamState:
     """Run `restore_stream` in a temporary directory beside the snapshot at `path`, and discard the result."""
+    if state.bytes > (free := shutil.disk_usage(path.parent).free):  # a small file can declare any size
+        raise StorageUnavailableError(
+            f"checking the messages takes {format_size(state.bytes)} of disk space, but {format_size(free)} is free"
+        )
     directory = path.with_name("test-restore")
     directory.mkdir(mode=0o700)
     try:

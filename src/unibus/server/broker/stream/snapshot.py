@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import json
 import re
+import shutil
 from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO
@@ -119,7 +120,7 @@ async def load(
 def _check(path: Path, state: StreamState, server_version: str) -> bool:
     """Run `check_snapshot`, and tell a format that is too new from damage."""
     try:
-        is_archive = check_snapshot(path, state.bytes)
+        is_archive = check_snapshot(path, state.bytes, shutil.disk_usage(path).free)
     except ValueError as error:
         if _minor_version(state.nats_server) > ARCHIVE_VERSION:
             raise UpgradeRequiredError(

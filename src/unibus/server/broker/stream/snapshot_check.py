@@ -9,7 +9,7 @@ A snapshot is an S2 stream. It contains an archive of messages since nats-server
 
 import re
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from io import BytesIO
 from pathlib import Path
 from typing import BinaryIO
@@ -25,17 +25,16 @@ _STORE_FILE = re.compile(rb"meta\.inf|meta\.sum|msgs/index\.db|msgs/\d+\.blk")
 _RECORD_HEADER, _MIN_RECORD_BYTES = struct.Struct("<I16xH"), 30
 
 
-def check_snapshot(path: Path, declared_bytes: int) -> bool:
+def check_snapshot(path: Path, declared_bytes: int, free_bytes: int) -> bool:
     """Check a snapshot with blocking I/O, and return whether it is an archive, whose subjects remain to be checked.
 
     Raises:
         BackupInvalidError: It has more than messages, or expands too far beyond their declared size.
         ValueError: It is malformed, or has an unknown format.
     """
-    # A tar also has the deleted messages that remain in its files. Most are encrypted, and so hardly compress.
-    limit = 2 * declared_bytes + 8 * path.stat().st_size + 8 * 2**20
+    limit = 2 * declared_bytes + 8 * 2**20  # with headers
     with path.open("rb") as file:
-        chunks, buffer = _read_chunks(file, limit), bytearray()
+        chunks, buffer = _read_chunks(file, lambda: limit), bytearray()
 
         def read(size: int) -> bytes:
             while len(buffer) < size and (chunk := next(chunks, None)):
@@ -46,6 +45,8 @@ def check_snapshot(path: Path, declared_bytes: int) -> bool:
         header, names = read(512), set[bytes]()
         if is_archive := header.startswith(b"NATSARC1"):
             _check_archive(header + read(_MAX_STATE_BYTES))
+        else:  # its files also hold any amount of deleted messages, which a member must not be able to use against it
+            limit = max(limit + 8 * path.stat().st_size, free_bytes // 2)
         while not is_archive and header != bytes(512):
             size = int(header[124:136].rstrip(b"\0"), 8)
             if not 0 <= size <= _MAX_FILE_BYTES:
@@ -89,7 +90,7 @@ def _check_file(header: bytes, data: bytes, names: set[bytes]) -> None:
         offset += size
 
 
-def _read_chunks(file: BinaryIO, limit: int) -> Iterator[tuple[BytesIO, int | None]]:
+def _read_chunks(file: BinaryIO, limit: Callable[[], int]) -> Iterator[tuple[BytesIO, int | None]]:
     """Yield the body of each S2 chunk, and its expanded size if it is compressed. nats-server verifies checksums."""
     total = 0
     while header := file.read(4):
@@ -100,7 +101,7 @@ def _read_chunks(file: BinaryIO, limit: int) -> Iterator[tuple[BytesIO, int | No
         size = _read_varint(body) if header[0] == 0 else None
         if header[0] > 1 or (size or 0) > _MAX_CHUNK_BYTES:
             raise ValueError("invalid chunk")
-        if (total := total + (size or len(data))) > limit:
+        if (total := total + (size or len(data))) > limit():
             raise BackupInvalidError("the message snapshot expands to more than its declared size")
         yield body, size
 

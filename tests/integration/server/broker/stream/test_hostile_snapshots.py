@@ -21,12 +21,13 @@ from tests.support.snapshots import (
     tar,
     zeros,
 )
-from unibus._errors import BackupInvalidError
+from unibus._errors import BackupInvalidError, StorageUnavailableError
 from unibus.errors import UpgradeRequiredError
 from unibus.model.subjects import STREAM
-from unibus.server.broker.process.temporary import restore_stream, temporary_server
+from unibus.server.broker.process.temporary import restore_stream, temporary_server, trial_restore
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream, snapshot
+from unibus.server.broker.stream.snapshot_check import check_snapshot
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
@@ -98,7 +99,6 @@ def both_formats(files: Files) -> bytes:
         (lambda files: tar_with({"msgs/1.blk": files["msgs/1.blk"].replace(SUBJECT, INJECTION)})(files), "subject"),
         (both_formats, "cannot read"),
         (archive_of_zeros, "expands to more than"),
-        (lambda files: compress(tar(files.items())) + zeros(20_000), "expands to more than"),
     ],
 )
 async def test_forgery_never_reaches_the_server(
@@ -138,6 +138,20 @@ async def test_settings_in_a_snapshot_have_no_effect(files: Files, tmp_path: Pat
     assert config is not None
     assert not rooms_stream.differs(config, rooms_stream.build_config(options.max_payload))
     assert not config.keys() & settings.keys()
+
+
+def test_tar_may_expand_only_into_half_the_free_space(files: Files, tmp_path: Path) -> None:
+    """A member can fill a genuine one with deleted frames that compress well."""
+    (path := tmp_path / "snapshot").write_bytes(compress(tar(files.items())) + zeros(20_000))
+    assert check_snapshot(path, STATE.bytes, free_bytes=50 * 2**20) is False
+    with pytest.raises(BackupInvalidError, match="expands to more than"):
+        check_snapshot(path, STATE.bytes, free_bytes=30 * 2**20)
+
+
+async def test_declared_size_must_fit_on_the_disk(tmp_path: Path) -> None:
+    (tmp_path / "snapshot").write_bytes(archive())
+    with pytest.raises(StorageUnavailableError, match="checking the messages takes 1024 TiB"):
+        await trial_restore(tmp_path / "snapshot", replace(STATE, bytes=2**50), None)
 
 
 async def test_older_server_is_told_to_upgrade(conns: SystemConnections, tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from unibus.client._checkpoint import NO_CHECKPOINT, Checkpoint
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import FrameMissingError, InvalidInputError, UnibusError
+from unibus.errors import FrameMissingError, InvalidInputError, LimitReachedError, UnibusError
 from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, Attachment, HeaderBlock, add_headers, split_headers
 from unibus.model.numbering import MAX_NUMBER
 from unibus.model.room.deletions import Deletions
@@ -460,6 +460,8 @@ class RejectedFrame:
         """A short description of what happened to which frame."""
         if isinstance(self.error, FrameMissingError):
             return f"frames are missing before frame {self.sequence}"
+        if isinstance(self.error, LimitReachedError):
+            return f"skipped frames up to {self.sequence}"
         if isinstance(self.error, HistoryUnreadableError) and self.sequence:
             return f"skipped unreadable history starting at frame {self.sequence}"
         return f"rejected frame {self.sequence}" if self.sequence else "rejected a signal, blob or key"

@@ -26,6 +26,7 @@ from unibus.client.messages import Message, MessageRoom, Payload, SendOptions, S
 from unibus.client.outages import retry_outages
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError, ReplyTimeoutError
 from unibus.model.names import HANDLE
+from unibus.model.numbering import MAX_NUMBER
 
 MIN_LEASE = 1.0  # seconds
 _Handler = Callable[[Message], Awaitable[Payload | None]]
@@ -332,6 +333,8 @@ class Queue:
 
     def _not_found(self) -> NotFoundError:
         hint = f"name {_join(self._log.strangers)} as a worker" if self._log.strangers else "start a worker first"
+        if not self._log.strangers and (erased := self._log.find_erased(range(MAX_NUMBER))):
+            hint += f"; {erased[1]} deleted frame {erased[0]}, which may have held its events"
         return NotFoundError(
             f"{self._room_log.name} has no queue {self.name!r} that is run by {_join(self._log.workers)}: {hint}"
         )

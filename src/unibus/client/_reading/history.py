@@ -5,8 +5,8 @@ few messages, the read starts again further back. A page thus always comes from 
 order, gap and replay checks as any other read.
 
 Messages with a `kind` never fill a page, so each sender has a budget for them. Beyond it, their frames that begin with
-one are not parsed, which hides nobody else's messages. At twice the budget the search ends, but only once it has found
-a message: callers take an empty page for an empty room, and would process the whole history again.
+one are not parsed, and deleted messages do not count as a beginning. At twice the budget the search ends, but only once
+it has found a message: callers take an empty page for an empty room, and would process the whole history again.
 """
 
 from collections import defaultdict, deque
@@ -47,8 +47,8 @@ class _HiddenMessages:
         self.spent[sender] = max(spent, self.budget) + cost  # only the first message was parsed
         if sender not in self.reports or sequence > self.reports[sender].sequence:
             error = LimitReachedError(
-                f"{handle} sent too many hidden messages, of the kind {block.kind!r}, so the search for the last "
-                f"messages may have missed some: `unibus tail {self._room} --since start` reads them all"
+                f"{handle} sent more hidden messages, of the kind {block.kind!r}, than the search for the last "
+                f"messages reads, so some may be missing: `unibus tail {self._room} --since start` reads them all"
             )
             self.reports[sender] = RejectedFrame(self._room, sequence, sender, error)
         return True

@@ -83,7 +83,7 @@ class RoomReader:
     """
 
     skip_frame: Callable[[int, str, str, Sequence[bytes]], bool] | None = None
-    """Given a verified frame's sequence, sender, handle and messages, returns whether to leave them all out."""
+    """Given a verified frame's sequence, sender, handle and undeleted messages, returns whether to leave it out."""
 
     def __init__(
         self,
@@ -338,8 +338,11 @@ class RoomReader:
             self._cursor.advance(frame.sequence, frame.stored_at, content.sent_at)
             info = FrameInfo(content.frame_id, envelope, self._cursor.checkpoint, len(content.messages))
             deleted = self._replica.rooms[self._room].deletions
-            skip = self.skip_frame and self.skip_frame(frame.sequence, sender, handle, content.messages)
-            data = () if skip else content.messages
+            data = kept = content.messages
+            if self.skip_frame and deleted.count:
+                kept = tuple(it for offset, it in enumerate(data) if not deleted.hides_at(sender, info.id, offset))
+            if self.skip_frame and self.skip_frame(frame.sequence, sender, handle, kept):
+                data = ()
             messages = self._iter_messages(
                 self._room, sender, handle, sent_at, info, data, first_offset, self._source, deleted
             )

@@ -56,11 +56,22 @@ async def test_flood_is_skipped_and_its_sender_named(
     assert len(parsed) < 60_000
     (report,) = rejected
     assert isinstance(report.error, LimitReachedError)
-    assert f"bob sent too many hidden messages, of the kind '{kind}'" in report.error.message
+    assert f"bob sent more hidden messages, of the kind '{kind}'" in report.error.message
 
     await room.send("newer")
     assert len(await room.history(2, on_rejected=rejected.append)) == 2
     assert rejected == [report], "the flood is older than this page"
+
+
+async def test_deleted_first_message_does_not_hide_a_flood(rooms: tuple[Room, Room]) -> None:
+    (room, bobs), rejected = rooms, list[RejectedFrame]()
+    outbox, hidden = session_of(bobs).outbox, add_headers({"kind": "future"}, b"")
+    cover, *_, last = [outbox.enqueue(message) for message in (b"cover", *[hidden] * 2 * HIDDEN_BUDGET)]
+    assert (await cover).sequence == (await last).sequence
+    await (await bobs.history(1))[0].delete()
+    await room.send("last")
+    assert [item.text for item in await room.history(10, on_rejected=rejected.append)] == ["first", "second", "last"]
+    assert ["bob sent" in rejection.error.message for rejection in rejected] == [True]
 
 
 async def test_search_stops_but_never_with_an_empty_page(

@@ -44,6 +44,18 @@ async def flood(mallory: Client) -> None:
             await room.remove(handle)
 
 
+async def test_quota_does_not_shrink_when_the_disk_fills(endpoint: BusEndpoint) -> None:
+    async with endpoint.connect_as("ada") as ada:
+        await add_users(ada, *USERS[:9], single_device=True)
+        room = await ada.create_room("ops")
+        for handle in USERS[:9]:
+            await room.add(handle)
+        for _ in range(40):  # over a twentieth of what will be free
+            await room.rotate()
+        (endpoint.data_dir / "filler").write_bytes(bytes(shutil.disk_usage(endpoint.data_dir).free - 10 * MIB))
+        await ada.create_room("more")
+
+
 async def test_member_leaves_space_for_messages_and_backups(endpoint: BusEndpoint) -> None:
     async with endpoint.connect_as("ada") as ada:
         await add_users(ada, "mallory")

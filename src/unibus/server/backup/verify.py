@@ -5,6 +5,7 @@ records. Messages are left to readers to verify, because with `--bus-auth off` a
 Logs and index entries of unknown kinds come from a newer unibus, and are kept without being interpreted.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -27,7 +28,8 @@ from unibus.server.backup.restore_log import RESTORE_LOG
 from unibus.server.services.audit import read_entry
 from unibus.server.services.membership import check_sealed_keys
 from unibus.server.services.migration_log import MIGRATION_LOG
-from unibus.server.services.room_index import index_changes, is_known_index_key
+from unibus.server.services.record_quota import stored_size
+from unibus.server.services.room_index import index_changes, is_known_index_key, usage_by_room
 from unibus.server.store.sqlite.snapshot import SnapshotReader, read_snapshot
 
 AUDIT_PREFIX = "audit/"
@@ -40,11 +42,13 @@ class VerifiedState:
 
     Attributes:
         epochs: The number of epochs in each room.
+        room_bytes: What each room's log adds to the users' totals.
         latest_audit_time: The latest Unix time in the audit logs, by the clock that checked signed requests.
     """
 
     directory: Directory = field(default_factory=Directory)
     epochs: dict[str, int] = field(default_factory=dict)
+    room_bytes: Counter[str] = field(default_factory=Counter)
     index_entries: dict[str, bytes] = field(default_factory=dict)
     records: int = 0
     blobs: int = 0
@@ -114,7 +118,8 @@ def verify_records(
     if (missing := next(expected_heads, None)) is not None:
         raise BackupInvalidError(f"the log {missing.log!r} is listed in the manifest but missing")
     index_entries = {name: value for name, value in snapshot.index_entries() if is_known_index_key(name)}
-    if not verified.damaged_logs and index_entries != verified.index_entries:
+    usage = usage_by_room(snapshot.index_entries())  # it may be too low, but a higher one would lock a user out
+    if not verified.damaged_logs and (index_entries != verified.index_entries or usage - verified.room_bytes):
         on_damage(Damage(kind="database", detail="the membership index does not match the records"))
     return verified
 
@@ -156,6 +161,7 @@ def _verify_room(snapshot: SnapshotReader, log: str, verified: VerifiedState, pr
             for name, value in index_changes(record, room, directory).items():
                 verified.index_entries.pop(name, None)
                 verified.index_entries |= {name: value} if value is not None else {}
+            verified.room_bytes[room.id] += stored_size(record, attachments)
             room.apply(record, directory)
             room.check_supported()
             progress()

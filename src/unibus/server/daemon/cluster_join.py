@@ -71,6 +71,7 @@ class PeerTracker:
 
     def heartbeat(self) -> bytes:
         """Return this node's encoded heartbeat."""
+        space = self.reserve.measure()
         heartbeat = Heartbeat(
             instance=self._instance,
             version=__version__,
@@ -79,15 +80,17 @@ class PeerTracker:
             draining=self.draining,
             now=time.time(),
             receiving_from=self.kv.receiving_from() if self.kv is not None else None,
-            space=self.reserve.measure(),
+            space=(space.free, space.reserve) if space else None,
+            disk_size=space.size if space else None,
         )
         return heartbeat.encode()
 
     def _peer_space(self) -> tuple[list[Space], int]:
         others = [node for node in self.node_states() if node.name != self._name]
         live = [node.heartbeat for node in others if node.alive and node.heartbeat]
+        spaces = [Space(*node.space, node.disk_size) for node in live if node.space]
         # Records need a majority of their replicas. Nodes that are down use up the minority that may be full.
-        return [Space(*node.space) for node in live if node.space], (self._replicas - 1) // 2 - len(others) + len(live)
+        return spaces, (self._replicas - 1) // 2 - len(others) + len(live)
 
     def node_states(self) -> list[PeerState]:
         """Return the state of every node, taking the time of the newest heartbeat as the present."""

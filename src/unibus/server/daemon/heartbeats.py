@@ -52,6 +52,7 @@ class Heartbeat(BaseModel):
     now: float = 0.0
     receiving_from: tuple[str, ...] | None = None
     space: tuple[int, int] | None = None
+    disk_size: int | None = None
 
     def encode(self) -> bytes:
         """Serialize to JSON."""

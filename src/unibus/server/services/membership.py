@@ -126,7 +126,7 @@ class MembershipService:
         self._reserve = reserve or SpaceReserve()
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
         self._limits = limits
-        self._quota = RecordQuota(limits, self._reserve.free)
+        self._quota = RecordQuota(limits, self._reserve.disk_size)
         self._priority = RemovalPriority()
         self._tasks: set[asyncio.Task[Appended]] = set()
 
@@ -194,7 +194,7 @@ class MembershipService:
 
     async def heavy_users(self, actor: str) -> list[HeavyUser] | None:
         """Return the active users who have used over half their quota, or None unless `actor` is an admin."""
-        directory, limit = self._cache.directory, self._limits.max_stored(self._reserve.free())
+        directory, limit = self._cache.directory, self._limits.max_stored(self._reserve.disk_size())
         if not directory.is_admin(actor):
             return None
         return [

@@ -29,7 +29,7 @@ _STILL_WORKS = "Removing members and revoking still work"
 
 @dataclass(frozen=True, slots=True)
 class RecordLimits:
-    """What a user may append in a day, and `stored_bytes` and `rooms` in all. None follows the disk's free space.
+    """What a user may append in a day, and `stored_bytes` and `rooms` in all. None follows the disk's size.
 
     `directory_bytes` covers all notes, and the directory records of non-admins.
     """
@@ -40,13 +40,13 @@ class RecordLimits:
     stored_bytes: int | None = None
     rooms: int = 2_000
 
-    def max_stored(self, free: int) -> int:
-        """Return the limit on a user's total while the disk has `free` bytes left."""
-        return free // 20 if self.stored_bytes is None else self.stored_bytes
+    def max_stored(self, disk_size: int) -> int:
+        """Return the limit on a user's total. Not by free space, which others could use up to lock them out."""
+        return disk_size // 20 if self.stored_bytes is None else self.stored_bytes
 
-    def daily(self, free: int) -> dict[str, int]:
+    def daily(self, disk_size: int) -> dict[str, int]:
         """Return the daily limits by flag. By default, a day's quota and one allowance stay below the total."""
-        size = min(512 << 20, self.max_stored(free) // 2) if self.total_bytes is None else self.total_bytes
+        size = min(512 << 20, self.max_stored(disk_size) // 2) if self.total_bytes is None else self.total_bytes
         return {_RECORDS: self.records, _BYTES: size, _DIRECTORY: self.directory_bytes}
 
 
@@ -81,11 +81,11 @@ class _Usage:
 
 
 class RecordQuota:
-    """Counts appends by user. A user's day starts with their first record. `free` returns the disk's free bytes."""
+    """Counts appends by user. A user's day starts with their first record."""
 
-    def __init__(self, limits: RecordLimits, free: Callable[[], int]) -> None:
+    def __init__(self, limits: RecordLimits, disk_size: Callable[[], int]) -> None:
         self._limits = limits
-        self._free = free
+        self._disk_size = disk_size
         self._usage: dict[str, _Usage] = {}
 
     @contextmanager
@@ -109,7 +109,7 @@ class RecordQuota:
             yield
             return
         self._check_total(record, directory, room, stored)
-        limits = self._limits.daily(self._free())
+        limits = self._limits.daily(self._disk_size())
         usage = self._usage.get(device.user)
         if usage is None or now >= usage.ends:
             usage = self._usage[device.user] = _Usage(now + DAY)
@@ -130,7 +130,7 @@ class RecordQuota:
         used.update(excess)
 
     def _check_total(self, record: Record, directory: Directory, room: VerifiedRoom | None, stored: int) -> None:
-        limit, keep = self._limits.max_stored(self._free()), fraction_to_keep(record, directory, room)
+        limit, keep = self._limits.max_stored(self._disk_size()), fraction_to_keep(record, directory, room)
         has_ceiling = keep == CLEANUP or is_self_provoked(record, directory, room)
         if (keep == ORDINARY and stored >= limit) or (has_ceiling and stored >= limit * CEILING):
             raise LimitReachedError(

@@ -36,10 +36,11 @@ _SAMPLE_INTERVAL, _WINDOW = 0.1, 2.0  # seconds; the window exceeds the interval
 
 
 class Space(NamedTuple):
-    """The free bytes of a disk, and how many of them are reserved."""
+    """The free bytes of a disk, how many of them are reserved, and its size if that is known."""
 
     free: int
     reserve: int
+    size: int | None = None
 
     def available(self, keep: float = ORDINARY) -> float:
         """Return the bytes that can be used while the fraction `keep` of the reserve stays free."""
@@ -90,10 +91,10 @@ class SpaceReserve:
             self._admitted.extend([0] * int(min(elapsed, _WINDOW) / _SAMPLE_INTERVAL))
         return space
 
-    def free(self) -> int:
-        """Return the free bytes on the disk that limits writes: in a cluster, what a majority of nodes has."""
-        space = self._limiting_space()
-        return space.free if space else sys.maxsize
+    def disk_size(self) -> int:
+        """Return the size of the disk in bytes: in a cluster, the smallest that a live node has announced."""
+        spaces = self.measure(), *self._peers[0]
+        return min((space.size for space in spaces if space and space.size), default=sys.maxsize)
 
     def fits(self, size: int = 0, keep: float = ORDINARY) -> bool:
         """Return whether writing `size` bytes leaves the fraction `keep` of the reserve free."""
@@ -154,4 +155,4 @@ def _measure(directory: Path) -> Space | None:
         disk = shutil.disk_usage(directory)
     except OSError:  # not created yet, or broken, which the store reports
         return None
-    return Space(disk.free, reserve_size(disk.total))
+    return Space(disk.free, reserve_size(disk.total), disk.total)

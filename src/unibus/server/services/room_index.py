@@ -1,6 +1,7 @@
 """The index that finds rooms without reading their logs. Every key ends with the room's ID."""
 
-from collections.abc import AsyncIterator
+from collections import Counter
+from collections.abc import AsyncIterator, Iterable
 from hashlib import sha256
 
 from unibus.crypto.encoding import b64u
@@ -66,7 +67,7 @@ def retention_index_key(room: str = "") -> str:
 def usage_index_key(user: str, room: str = "") -> str:
     """Return the index key for the bytes of a room's log that count for a user, or without `room` the user's prefix.
 
-    Older nodes do not add to these entries, so they are a lower bound, which is not verified against the logs.
+    Older nodes do not add to these entries, so they are a lower bound.
     """
     return f"usage/{user}/{room}"
 
@@ -81,9 +82,21 @@ async def scan_index(store: Store, prefix: str) -> AsyncIterator[tuple[str, byte
 
 
 async def read_usage(store: Store, prefix: str) -> int:
-    """Sum the usage entries under `prefix`. A backup can hold any value there, which must not block a revocation."""
-    sizes = [size[:15] async for _, size in scan_index(store, prefix)]
-    return sum(int(size) for size in sizes if size.isdigit())
+    """Sum the usage entries under `prefix`."""
+    return sum([_parse_usage(value) async for _, value in scan_index(store, prefix)])
+
+
+def usage_by_room(entries: Iterable[tuple[str, bytes]]) -> Counter[str]:
+    """Sum the usage entries among a whole index by room."""
+    usage = Counter[str]()
+    for key, value in entries:
+        if key.startswith("usage/"):
+            usage[key.rpartition("/")[2]] += _parse_usage(value)
+    return usage
+
+
+def _parse_usage(value: bytes) -> int:
+    return int(value[:15]) if value.isdigit() else 0  # an older node restores any value
 
 
 def index_changes(record: Record, state: VerifiedRoom, directory: Directory) -> IndexChanges:

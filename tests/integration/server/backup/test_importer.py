@@ -281,6 +281,10 @@ TAMPERED: dict[str, tuple[str, Callable[[Export], object]]] = {
             "INSERT INTO index_entries VALUES (?, ?)", f"member/{user('eve')}/x".encode(), b"owner"
         ),
     ),
+    "usage that locks a user out": (
+        "membership index",
+        lambda export: export.alter("UPDATE index_entries SET value = ? WHERE name >= ?", b"999999", b"usage/"),
+    ),
 }
 
 

@@ -17,7 +17,7 @@ from unibus.model.records import read_record
 from unibus.server.services.record_quota import RecordLimits, RecordQuota
 from unibus.server.services.repairs import DAY
 
-FREE = 20 << 30
+DISK_SIZE = 20 << 30
 NOTE = LogNote(name="pin", data="A" * 8192)
 
 
@@ -25,7 +25,7 @@ class Node:
     """Appends directory records within a quota."""
 
     def __init__(self) -> None:
-        self.world, self.quota, self._numbers = World(), RecordQuota(RecordLimits(), lambda: FREE), count()
+        self.world, self.quota, self._numbers = World(), RecordQuota(RecordLimits(), lambda: DISK_SIZE), count()
 
     def append(self, machine: Machine, body: StrictModel, now: float = 0) -> None:
         change = machine.sign(body)
@@ -111,7 +111,7 @@ def test_ordinary_use_fits_without_the_allowance() -> None:
     assert node.flood(member) > 10
     admission = len(node.world.sign_add_user("h" * 32, random_identity()).record)
     since_join = sum(range(MAX_ROOM_MEMBERS + 1)) * SEALED_BYTES
-    assert 3 * since_join + limits.records * admission < limits.daily(FREE)["--record-quota-size"]
+    assert 3 * since_join + limits.records * admission < limits.daily(DISK_SIZE)["--record-quota-size"]
 
 
 def test_admin_onboards_beyond_the_directory_quota() -> None:
@@ -130,7 +130,7 @@ def test_admin_onboards_beyond_the_directory_quota() -> None:
     ],
 )
 def test_room_records_are_refused_but_repairs_are_not(limits: RecordLimits, flag: str) -> None:
-    builder, quota = DirectoryBuilder(), RecordQuota(limits, lambda: FREE)
+    builder, quota = DirectoryBuilder(), RecordQuota(limits, lambda: DISK_SIZE)
     builder.admit("bob", "cyd")
     room = RoomBuilder(builder)
     room.add("bob", "cyd")

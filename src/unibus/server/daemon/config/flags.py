@@ -91,8 +91,8 @@ class NodeFlags(_Section):
     blob_quota_per_user: Annotated[str | None, _size("Blob storage per user.", "1/8 of the disk, up to 10G")] = None
     blob_quota_total: Annotated[str | None, _size("Blob storage for all users.", "90% of the disk, up to 100G")] = None
     record_quota_count: Annotated[int, Flag("Records per user and day.", click.IntRange(min=1))] = 10_000
-    record_quota_size: Annotated[str | None, _size("Record bytes per user, daily.", "half the total, up to 512M")] = None
-    record_quota_total: Annotated[str | None, _size("Record storage per user in total.", "5% of the free space")] = None
+    record_quota_size: Annotated[str | None, _size("Daily bytes of records.", "half the total, up to 512M")] = None
+    record_quota_total: Annotated[str | None, _size("Total record quota per user.", "5% of the disk")] = None
     rooms_per_user: Annotated[int, Flag("Rooms that a user may create or join.", click.IntRange(min=1))] = 2_000
     directory_quota_size: Annotated[str, Flag("Device records and notes per user and day.", metavar="SIZE")] = "256K"
     abandoned_days: Annotated[

@@ -30,7 +30,7 @@ FOLLOWED_BY = {
     "test_sqlite_node_is_converted_for_the_kv_store": ["migrate-to-kv"],
     "test_suggested_command_keeps_identity_option": ["identity new"],
     "test_advice_keeps_the_directory_and_ssh_config": ["cluster certs"],
-    "test_work_show_and_retry": ["blob put", "queue show"],
+    "test_work_show_and_retry": ["blob put", "queue retry", "queue show"],
     "test_member_can_take_over_ownerless_room": ["room role"],
     "test_commands_undo_a_go_between_and_retention": ["room remove", "room retention"],
     "test_commands_restore_the_swapped_room": ["room add"],

@@ -12,7 +12,7 @@ from contextlib import suppress
 from contextvars import ContextVar, copy_context
 
 import unibus
-from unibus._util.loop_thread import LoopThread
+from unibus._loop_thread import LoopThread
 from unibus.errors import InvalidInputError
 
 __all__ = ["RoomHandler"]

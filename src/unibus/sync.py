@@ -20,8 +20,9 @@ from pathlib import Path
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast
 
 import unibus
+import unibus.client.client  # makes mypy infer the type of `unibus.connect` before it checks this module
 from unibus import admin, queues
-from unibus._util.loop_thread import Executor, LoopThread
+from unibus._loop_thread import Executor, LoopThread
 from unibus._util.tasks import cancel_tasks
 from unibus.client._logs.listing import InvalidRoomHandler
 from unibus.client.messages import Payload, StartPosition

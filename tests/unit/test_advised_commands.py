@@ -69,7 +69,7 @@ _PROSE = {"accepts", "and", "control", "errors", "exception", "is", "job", "mana
 _PROSE |= {"for", "log", "notifications", "on", "private", "run", "source", "to", "wrote"}
 # Files that also name the options of other programs, or style variables.
 _FOREIGN_OPTIONS = re.compile(
-    r"_util/age|apps/ui/static/components"
+    r"server/backup/age|apps/ui/static/components"
     r"|deploy/(bundle|host_facts|node_installer|pins|release|remote|services|workspace)"
 )
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*\*?")

@@ -17,8 +17,8 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus._errors import StartupError, describe_errno, http_status
-from unibus._util.http_listener import ConnectionLimits, Listener
-from unibus._util.http_listener import mark_authenticated as mark_authenticated  # noqa: PLC0414 - a re-export
+from unibus._listener.http_listener import ConnectionLimits, Listener
+from unibus._listener.http_listener import mark_authenticated as mark_authenticated  # noqa: PLC0414 - a re-export
 from unibus.errors import InvalidInputError, RollbackError, UnavailableError, UnibusError
 
 KEEPALIVE_INTERVAL = 15.0  # seconds

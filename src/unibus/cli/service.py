@@ -164,7 +164,7 @@ def install_backup(
 
     If that profile does not exist, this creates a backup user for it, which requires an admin.
     """
-    from unibus._util import age
+    from unibus.server.backup import age
 
     async def create_user(client: "Client", code: str | None) -> None:
         taken = {user.handle for user in await client.users()}

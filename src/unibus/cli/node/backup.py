@@ -41,8 +41,8 @@ def command(
     FILE is created only if it passes verification, so exit status 0 means that it can be restored. It contains no
     identity files: users back up their own. With --encrypt-to, the plaintext is verified in $TMPDIR and then removed.
     """
-    from unibus._util import age
     from unibus._util.partial_files import create_atomically, plaintext_directory
+    from unibus.server.backup import age
     from unibus.server.backup.verify_file import verify_backup
 
     async def check(download: Path) -> None:

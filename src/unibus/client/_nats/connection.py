@@ -17,7 +17,7 @@ from nats.aio.subscription import Subscription
 from nats.errors import ConnectionClosedError, NoServersError
 from yarl import URL
 
-from unibus._util import nats_compat
+from unibus import _nats_compat as nats_compat
 from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.client._http.tls import certificate_error
 from unibus.crypto.encoding import b64u, load_json

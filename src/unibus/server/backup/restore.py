@@ -18,9 +18,9 @@ from unibus._errors import (
     describe_os_error,
     is_disk_full,
 )
-from unibus._util.age import decrypt_backup
 from unibus._util.files import sync_tree
 from unibus.model.api.damage import ProgressHandler
+from unibus.server.backup.age import decrypt_backup
 from unibus.server.backup.contents import unpack
 from unibus.server.backup.importer import ImportTarget, import_bus
 from unibus.server.broker.process.temporary import restore_stream

@@ -5,13 +5,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from unibus._errors import BackupInvalidError
-from unibus._util.age import decrypt_backup
 from unibus._util.partial_files import plaintext_directory
 from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.crypto.nkeys import DeviceId
 from unibus.model.api.damage import Damage, DamageHandler, ProgressHandler, catch_damage
 from unibus.model.backup import MANIFEST, BackupSignature
 from unibus.model.records import DIRECTORY
+from unibus.server.backup.age import decrypt_backup
 from unibus.server.backup.archive import ArchiveReader, Manifest, stream_state
 from unibus.server.backup.verify import VerifiedState, verify
 from unibus.server.broker.process.temporary import trial_restore

@@ -18,8 +18,8 @@ from nats.js.errors import APIError
 from pydantic import BaseModel, ValidationError
 from structlog.typing import FilteringBoundLogger
 
+from unibus import _nats_compat as nats_compat
 from unibus._errors import BrokerUnavailableError
-from unibus._util import nats_compat
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import SigningKey

@@ -17,8 +17,8 @@ from unibus._errors import (
     StorageUnavailableError,
     describe_os_error,
 )
-from unibus._util.age import decrypt_backup
 from unibus.model.backup import MANIFEST
+from unibus.server.backup.age import decrypt_backup
 from unibus.server.backup.contents import read_manifest, unpack
 from unibus.server.backup.export import run_cancellable
 from unibus.server.backup.importer import ImportTarget, fetch_stage, import_bus

@@ -34,7 +34,7 @@ from unibus._errors import (
     SignatureStaleError,
     WrongBusError,
 )
-from unibus._util.http_listener import mark_authenticated
+from unibus._listener.http_listener import mark_authenticated
 from unibus.crypto import httpsig
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError, RateLimitedError, UnibusError, UnknownUserError

@@ -11,8 +11,8 @@ from aiohttp import hdrs, web
 from aiohttp.http_exceptions import BadHttpMessage, LineTooLong
 
 from unibus._errors import HeadersTooLargeError, UriTooLongError
-from unibus._util import http_listener
-from unibus._util.connection_limit import Admission
+from unibus._listener import http_listener
+from unibus._listener.connection_limit import Admission
 from unibus._util.rate_limit import address_key
 from unibus.errors import RateLimitedError
 from unibus.server.http.app import UNSUPPORTED_EXPECTATION, set_common_headers

@@ -18,7 +18,7 @@ from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus._errors import MalformedRecordError, NonceReplayedError, NonceUnknownError, SignatureInvalidError
-from unibus._util.connection_limit import GRACE_SECONDS
+from unibus._listener.connection_limit import GRACE_SECONDS
 from unibus._util.rate_limit import address_key
 from unibus.client._http.api import ControlApi
 from unibus.crypto.nkeys import SigningKey

@@ -10,7 +10,7 @@ import ssl
 import nats.errors
 from nats.aio.msg import Msg
 
-from unibus._util import nats_compat
+from unibus import _nats_compat as nats_compat
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError
 from unibus.server.broker.auth import callout_protocol

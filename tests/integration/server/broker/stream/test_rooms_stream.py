@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.broker.harness import LogRecorder, TablePolicy
 from tests.support.nats_server import nats_server
-from unibus._util.nats_compat import HardenedClient
+from unibus._nats_compat import HardenedClient
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions

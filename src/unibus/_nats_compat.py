@@ -4,7 +4,7 @@ nats-server does not validate reply subjects or headers. In nats-py, a malformed
 connection, usually without an error, and the announced size of a message is unbounded. Here malformed text is replaced
 and the message is still delivered, because receivers count messages.
 
-This is the only module that may use nats-py's private names. `tests/integration/util/test_nats_compat.py` names the
+This is the only module that may use nats-py's private names. `tests/integration/test_nats_compat.py` names the
 test that needs each one, and fails if upstream renames one. The client refuses to work with a release that lacks one.
 """
 # ruff: noqa: SLF001 - see above

@@ -22,9 +22,9 @@ from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.typedefs import Handler
 
 from unibus._errors import StartupError
-from unibus._util.connection_limit import Admission, ConnectionLimiter, MemoryBudget
+from unibus._listener.connection_limit import Admission, ConnectionLimiter, MemoryBudget
+from unibus._listener.tls_transport import TlsTransport
 from unibus._util.rate_limit import address_key
-from unibus._util.tls_transport import TlsTransport
 
 HANDSHAKE_TIMEOUT = 5.0
 MALFORMED_REQUEST = "malformed HTTP/1.1 request"

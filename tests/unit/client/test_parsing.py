@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from unibus._errors import UnrecognizedError
-from unibus.client._backoff import backoff_delays
+from unibus._util.backoff import backoff_delays
 from unibus.client._checkpoint import Checkpoint
 from unibus.client._reading.reader import parse_delivery_reply
 from unibus.client._sending.acks import read_ack

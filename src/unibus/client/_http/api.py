@@ -19,7 +19,6 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus._errors import LogRolledBackError, NonceReplayedError, ServerTimeoutError, UnreachableError, WrongBusError
-from unibus.client._backoff import wait_log
 from unibus.client._http.bus_id import uninitialized_node_error
 from unibus.client._http.failover import CONNECT_TIMEOUT, READ_TIMEOUT, FailureKind, RetryState, classify_failure
 from unibus.client._http.nodes import NodePool, parse_urls
@@ -57,6 +56,8 @@ Model = TypeVar("Model", bound=Response)
 T = TypeVar("T")
 
 log = logging.getLogger("unibus.client")
+wait_log = logging.getLogger("unibus.client.waits")
+"""Logs, at INFO level, why an operation is taking longer than usual."""
 
 
 class ControlApi:

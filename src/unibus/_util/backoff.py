@@ -1,11 +1,7 @@
 """Exponential backoff with jitter."""
 
-import logging
 import random
 from collections.abc import Callable, Generator
-
-wait_log = logging.getLogger("unibus.client.waits")
-"""Logs, at INFO level, why an operation is taking longer than usual."""
 
 
 def backoff_delays(

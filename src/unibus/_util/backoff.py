@@ -1,14 +1,12 @@
 """Exponential backoff with jitter."""
 
 import random
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 
 
-def backoff_delays(
-    initial: float = 0.1, cap: float = 5.0, jitter: Callable[[float, float], float] = random.uniform
-) -> Generator[float, None, None]:
-    """Yield retry delays in seconds, each between 50 and 100% of a limit that doubles up to `cap`."""
+def backoff_delays(initial: float = 0.1, cap: float = 5.0, *, jitter: bool = True) -> Generator[float, None, None]:
+    """Yield retry delays in seconds, which double up to `cap`. `jitter` shortens each at random by up to half."""
     limit = initial
     while True:
-        yield jitter(limit / 2, limit)
+        yield random.uniform(limit / 2, limit) if jitter else limit  # noqa: S311 - jitter, not a secret
         limit = min(cap, limit * 2)

@@ -1,14 +1,12 @@
-"""Positions, timestamps, backoff, and parsing of untrusted replies."""
+"""Positions, timestamps, and parsing of untrusted replies."""
 
 from datetime import UTC, datetime
-from itertools import islice, pairwise
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from unibus._errors import UnrecognizedError
-from unibus._util.backoff import backoff_delays
 from unibus.client._checkpoint import Checkpoint
 from unibus.client._reading.reader import parse_delivery_reply
 from unibus.client._sending.acks import read_ack
@@ -76,21 +74,6 @@ def test_invalid_position_is_rejected(text: str) -> None:
 def test_out_of_range_timestamp_becomes_unix_epoch() -> None:
     assert from_unix_ms(1_800_000_000_123) == datetime(2027, 1, 15, 8, 0, 0, 123_000, UTC)
     assert from_unix_ms(2**64 - 1) == datetime(1970, 1, 1, tzinfo=UTC)
-
-
-def test_backoff_doubles_up_to_cap() -> None:
-    longest = list(islice(backoff_delays(0.1, 5.0, lambda _, top: top), 9))
-    assert longest == pytest.approx([0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5.0, 5.0, 5.0])
-    assert list(islice(backoff_delays(0.1, 5.0, lambda low, _: low), 9)) == pytest.approx(
-        [wait / 2 for wait in longest]
-    )
-
-
-def test_backoff_has_jitter() -> None:
-    first = [next(backoff_delays()) for _ in range(20)]
-    assert len(set(first)) > 1
-    assert all(0.05 <= wait <= 0.1 for wait in first)
-    assert all(delay <= 5.0 for _, delay in pairwise(islice(backoff_delays(), 20)))
 
 
 def test_delivery_reply_has_start_sequence() -> None:

@@ -6,10 +6,10 @@ from dataclasses import dataclass, replace
 
 from unibus._util.sd_notify import send_fields, socket_address
 from unibus.model.api.health import BrokerStatus
-from unibus.server.broker.process.backoff import MAX_DELAY
 from unibus.server.broker.session.scope import START_TIMEOUT, STOP_TIMEOUT
+from unibus.server.broker.session.supervisor import MAX_RESTART_DELAY
 
-STALL_TIMEOUT = START_TIMEOUT + MAX_DELAY + 6 * STOP_TIMEOUT
+STALL_TIMEOUT = START_TIMEOUT + MAX_RESTART_DELAY + 6 * STOP_TIMEOUT
 """Seconds within which nats-server is either up or restarted again, even on an overloaded machine."""
 _STATUS_INTERVAL = 15.0
 

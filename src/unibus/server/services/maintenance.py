@@ -11,6 +11,7 @@ import structlog
 from pydantic import ValidationError
 
 from unibus._errors import BrokerUnavailableError, StorageUnavailableError
+from unibus._util.backoff import backoff_delays
 from unibus.model.bodies import RoomRetention
 from unibus.model.records import DIRECTORY, ROOM_PREFIX
 from unibus.server.services.blobs import BlobService
@@ -56,7 +57,7 @@ async def sweep(
 
     In a cluster, one node claims `job` for each period and retries until it succeeds.
     """
-    claimed, backoff = False, SWEEP_RETRY_INTERVAL
+    claimed, backoff = False, backoff_delays(SWEEP_RETRY_INTERVAL, SWEEP_INTERVAL, jitter=False)
     while True:
         try:
             check_ready()
@@ -68,12 +69,11 @@ async def sweep(
             if claimed:
                 await claims.catch_up()  # the claim proves nothing about this node's records on a retry
                 await work()
-            claimed, backoff = False, SWEEP_RETRY_INTERVAL
+            claimed, backoff = False, backoff_delays(SWEEP_RETRY_INTERVAL, SWEEP_INTERVAL, jitter=False)
             await asyncio.sleep(interval)
         except (StorageUnavailableError, BrokerUnavailableError) as error:
             log.warning("sweep failed", job=job, reason=error.message)
-            await asyncio.sleep(min(interval, backoff))
-            backoff = min(SWEEP_INTERVAL, 2 * backoff)
+            await asyncio.sleep(min(interval, next(backoff)))
 
 
 async def enforce_retention(

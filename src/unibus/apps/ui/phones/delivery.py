@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from unibus._errors import UnreachableError
+from unibus._util.backoff import backoff_delays
 from unibus._util.tasks import cancel_tasks
 from unibus.apps._json_file import hash_secret
 from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, shorten
@@ -98,15 +99,16 @@ class PushDelivery:
         await self._sender.send(subscription, encode(notice, self._sender.origin), notice.priority)
 
     async def _deliver(self, outlet: Outlet, key: str, subscription: Subscription) -> None:
-        delay = MIN_RETRY_DELAY
+        backoff = backoff_delays(MIN_RETRY_DELAY, MAX_RETRY_DELAY, jitter=False)
         while True:
+            delay = next(backoff)
             try:
                 due = await outlet.next()
                 if key in self._pairings.browsers():  # `update` can lag behind a command
                     await self._send(subscription, due.notice)
                     outlet.acknowledge(due)
                     self._record(key, subscription, None)
-                    delay = MIN_RETRY_DELAY
+                    backoff = backoff_delays(MIN_RETRY_DELAY, MAX_RETRY_DELAY, jitter=False)
                     continue
             except NotFoundError:
                 self._record(key, subscription, "the subscription has expired: open unibus on that phone", expired=True)
@@ -116,7 +118,6 @@ class PushDelivery:
                 if isinstance(error, UnreachableError):
                     await asyncio.sleep(min(error.retry_after or 0, MAX_RETRY_AFTER) - delay)
             await asyncio.sleep(delay)
-            delay = min(2 * delay, MAX_RETRY_DELAY)
 
     def _record(self, key: str, subscription: Subscription, problem: str | None, *, expired: bool = False) -> None:
         with suppress(UnibusError):  # a full disk must not stop alerts, or repeat them

@@ -1,16 +1,18 @@
 """Keeps nats-server running: starts a session, and replaces it with backoff whenever it fails."""
 
 import asyncio
-import random
 import time
 
 from unibus._errors import BrokerUnavailableError, StartupError
+from unibus._util.backoff import backoff_delays
 from unibus._util.tasks import cancel_tasks, endless_task_error
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.process.backoff import RestartBackoff
 from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.session.services import ServerSession, open_session
 
+MAX_RESTART_DELAY = 5.0  # seconds
+STABLE_UPTIME = 30.0
+"""Seconds of uptime that reset the backoff and the count of failures."""
 MAX_START_FAILURES = 5
 """Attempts with an unsuitable executable before the daemon exits. An upgrade in progress is finished by then."""
 _SESSION_CLOSE_TIMEOUT = 60.0
@@ -104,20 +106,22 @@ class ServerSupervisor:
         return session
 
     async def _supervise(self) -> None:
-        backoff = RestartBackoff()
+        backoff, failures = backoff_delays(cap=MAX_RESTART_DELAY), 0
         started_at = time.monotonic()
         while True:
             if self.session is not None:
                 await self._close_on_failure(self.session.scope)
-            backoff = backoff.after(time.monotonic() - started_at)
-            await asyncio.sleep(backoff.delay(random.random()))  # noqa: S311 - jitter, not a secret
+            if time.monotonic() - started_at >= STABLE_UPTIME:
+                backoff, failures = backoff_delays(cap=MAX_RESTART_DELAY), 0
+            failures += 1
+            await asyncio.sleep(next(backoff))
             started_at = time.monotonic()
             self.restarts += 1
             try:
                 await self._start_session()
                 self._log.info("nats-server restarted", restarts=self.restarts)
             except (BrokerUnavailableError, StartupError) as error:
-                if isinstance(error, StartupError) and backoff.failures >= MAX_START_FAILURES:
+                if isinstance(error, StartupError) and failures >= MAX_START_FAILURES:
                     raise
                 self.down_reason = error.message
                 self._log.error("nats-server restart failed", reason=error.message)

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -27,6 +28,7 @@ from tests.support.builders import DirectoryBuilder
 from tests.support.directories import read_tree
 from tests.support.processes import freeze, nats_server_pids
 from unibus._errors import StartupError
+from unibus._util.backoff import backoff_delays
 from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.model.records import read_record
 from unibus.server.broker.broker import Broker
@@ -100,6 +102,25 @@ async def test_crash_during_startup_is_retried(tmp_path: Path) -> None:
         await log.wait_for("nats-server restart failed")
         await log.wait_for("nats-server restarted", restarts=2)
         assert not broker.supervisor.failed.done()
+    finally:
+        await broker.stop()
+
+
+@pytest.mark.parametrize(("stable_uptime", "sequences"), [(0.0, 3), (3600.0, 1)])
+async def test_only_a_stable_run_resets_the_backoff(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stable_uptime: float, sequences: int
+) -> None:
+    backoff = Mock(wraps=backoff_delays)
+    monkeypatch.setattr("unibus.server.broker.session.supervisor.backoff_delays", backoff)
+    monkeypatch.setattr("unibus.server.broker.session.supervisor.STABLE_UPTIME", stable_uptime)
+    log = LogRecorder()
+    broker = Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), log.logger)
+    await broker.start()
+    try:
+        for restarts in (1, 2):
+            os.kill(_server_pid(tmp_path), signal.SIGKILL)
+            await log.wait_for("nats-server restarted", restarts=restarts)
+        assert backoff.call_count == sequences
     finally:
         await broker.stop()
 

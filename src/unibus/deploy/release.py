@@ -96,7 +96,7 @@ def lock(root: Path) -> Iterator[None]:
     root.mkdir(parents=True, exist_ok=True)
     with (root / ".lock").open("w") as file:
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # this runs before filelock is installed
         except BlockingIOError as error:
             raise ConstraintError(f"another process is changing {root}: wait for it to finish") from error
         yield

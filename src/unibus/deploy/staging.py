@@ -5,13 +5,14 @@ and each file is moved into place. After a crash, the next process finishes a re
 """
 
 import contextlib
-import fcntl
 import os
 import shutil
 import stat
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+
+from filelock import lock_descriptor
 
 from unibus._util.files import shell_quote, sync, sync_tree, write_new
 from unibus.errors import KeyStoreError
@@ -43,11 +44,10 @@ def lock_directory(base: Path, secrets: Path) -> Iterator[None]:
         raise KeyStoreError(f"{secrets} must be a private directory that you own: run chmod 700 {shell_quote(secrets)}")
     lock = os.open(secrets / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        if not lock_descriptor(lock, blocking=False):
+            raise KeyStoreError(f"{secrets} is locked by another process: wait for it to finish")
         finish_pending(base, secrets)
         yield
-    except BlockingIOError as error:
-        raise KeyStoreError(f"{secrets} is locked by another process: wait for it to finish") from error
     finally:
         os.close(lock)
 

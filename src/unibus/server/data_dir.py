@@ -7,12 +7,13 @@ are deleted, an interrupted restore or conversion is completed or rolled back, a
 import asyncio
 import contextlib
 import errno
-import fcntl
 import os
 import secrets
 import shutil
 from pathlib import Path
 from typing import Self
+
+from filelock import lock_descriptor
 
 from unibus._errors import ConfigurationError, StartupError, StorageUnavailableError, describe_os_error
 from unibus._util.files import replace, sync, sync_tree, write_new
@@ -106,28 +107,26 @@ class DataDir:
             ensure_private_dir(self.path)
             self.check_format()
             self._lock_fd = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            locked = lock_descriptor(self._lock_fd, blocking=False)
         except OSError as error:
+            self._unlock()
             hint = _HINTS.get(error.errno or 0, "")
             raise StartupError(
                 f"cannot use the data directory {self.path}: {describe_os_error(error)}; {hint}use another --data-dir"
             ) from error
-        try:
-            fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:
+        if not locked:
             holder = os.read(self._lock_fd, 32).decode(errors="replace").strip() or "unknown"
-            os.close(self._lock_fd)
-            self._lock_fd = None
+            self._unlock()
             raise StartupError(
                 f"another unibus-membershipd (process {holder}) uses {self.path}: stop it, or use another --data-dir"
-            ) from error
+            )
         with contextlib.suppress(OSError):  # the pid is informational; a full disk is reported elsewhere
             os.ftruncate(self._lock_fd, 0)
             os.pwrite(self._lock_fd, f"{os.getpid()}\n".encode(), 0)
         try:
             self._recover()
         except OSError as error:
-            os.close(self._lock_fd)
-            self._lock_fd = None
+            self._unlock()
             raise StartupError(f"cannot prepare the data directory {self.path}: {describe_os_error(error)}") from error
         return self
 
@@ -166,6 +165,9 @@ class DataDir:
             self._finish_conversion()
 
     def __exit__(self, *_: object) -> None:
+        self._unlock()
+
+    def _unlock(self) -> None:
         if self._lock_fd is not None:
             os.close(self._lock_fd)
             self._lock_fd = None

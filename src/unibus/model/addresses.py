@@ -27,3 +27,11 @@ def connect_host(bind_host: str) -> str:
 def host_port(host: str, port: int) -> str:
     """Format `HOST:PORT`, with an IPv6 address in brackets (RFC 3986 section 3.2.2)."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def split_host_port(text: str) -> tuple[str, int] | None:
+    """Reverse `host_port`, or return None if `text` does not end with a port. The host is not checked."""
+    host, colon, port = text.rpartition(":")
+    if not (colon and port.isascii() and port.isdigit()) or int(port) > 65535:
+        return None
+    return host.removeprefix("[").removesuffix("]"), int(port)

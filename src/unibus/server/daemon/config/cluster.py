@@ -108,7 +108,7 @@ def parse_address(text: str, flag: str) -> tuple[str, int]:
         StartupError: The address is invalid. Port 0 is too, because peers need a stable port.
     """
     try:
-        url = urlsplit(f"//{text}")
+        url = urlsplit(f"//{text}")  # like the URLs of --routes, with whose hosts it is compared
         if url.hostname and url.port and url.username is None and not url.path:
             return url.hostname, url.port
     except ValueError:

@@ -13,7 +13,7 @@ from yarl import URL
 
 from unibus._errors import StartupError
 from unibus.errors import InvalidInputError
-from unibus.model.addresses import is_loopback
+from unibus.model.addresses import is_loopback, split_host_port
 from unibus.model.names import NODE
 from unibus.model.sizes import parse_size
 from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
@@ -121,11 +121,10 @@ def parse_bind(text: str, flag: str) -> tuple[str, int]:
     Raises:
         StartupError: The address is invalid.
     """
-    host, colon, port = text.rpartition(":")
-    host = host.removeprefix("[").removesuffix("]")
-    if not colon or not host or not (port.isascii() and port.isdigit()) or int(port) > 65535:
+    host, port = split_host_port(text) or ("", 0)
+    if not host:
         raise StartupError(f"{flag} must be HOST:PORT, such as 0.0.0.0:8470, not {text!r}")
-    return host, int(port)
+    return host, port
 
 
 def resolve(flags: Flags) -> Options:

@@ -6,11 +6,11 @@ from ipaddress import ip_network
 
 from unibus._errors import StartupError
 from unibus._util.urls import try_parse_url
-from unibus.model.addresses import BASE_PATH
+from unibus.model.addresses import BASE_PATH, split_host_port
 from unibus.server.http.forwarding import TrustedProxies
 
 _MAX_URL_LENGTH = 256
-_ADVERTISED = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([A-Za-z0-9._-]*)):([0-9]{1,5})")
+_ADVERTISED = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]*):[0-9]{1,5}")
 
 
 def parse_public_url(text: str | None) -> str | None:
@@ -39,10 +39,10 @@ def parse_advertised(text: str | None) -> tuple[str | None, int] | None:
     """
     if text is None:
         return None
-    match = _ADVERTISED.fullmatch(text)
-    if match is None or not 0 < int(match[3]) <= 65535:
+    host, port = split_host_port(text) or ("", 0)
+    if not port or not _ADVERTISED.fullmatch(text):
         raise StartupError(f"--nats-advertise must be HOST:PORT or :PORT, not {text!r}")
-    return match[1] or match[2] or None, int(match[3])
+    return host or None, port
 
 
 def parse_trusted_proxies(values: Sequence[str]) -> TrustedProxies:

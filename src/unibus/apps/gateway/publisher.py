@@ -8,12 +8,13 @@ import asyncio
 import hashlib
 import secrets
 import time
-from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from mimetypes import guess_type
 from typing import BinaryIO
 from weakref import WeakValueDictionary
+
+from cachetools import FIFOCache
 
 from unibus import Attachment, Blob, Position, Room
 from unibus._errors import UnreachableError
@@ -69,7 +70,7 @@ class Publisher:
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
-        self._failed: OrderedDict[str, _Attempt] = OrderedDict()
+        self._failed: FIFOCache[str, _Attempt] = FIFOCache(MAX_ATTEMPTS)
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def publish(self, draft: Draft, check_access: Callable[[], object]) -> PublishResult:
@@ -120,9 +121,6 @@ class Publisher:
                 )
         except (UnreachableError, asyncio.CancelledError):  # the latter if the HTTP client disconnects
             attempt.failed_at, self._failed[request] = time.time(), attempt
-            self._failed.move_to_end(request)
-            if len(self._failed) > MAX_ATTEMPTS:
-                self._failed.popitem(last=False)
             raise
         if self._failed.get(request) is attempt:
             del self._failed[request]  # without a key, the next identical request is a new alert

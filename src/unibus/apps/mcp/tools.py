@@ -10,8 +10,9 @@ from datetime import datetime
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
+from cachetools import FIFOCache
 from pydantic import Field
 
 from unibus import Client, Message, RejectedFrame, Room
@@ -23,7 +24,6 @@ from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, Requ
 MAX_WARNINGS = 10
 MAX_ATTACHMENT_BYTES = 16 * 2**20
 MAX_REMEMBERED = 200  # replies, and messages that the agent may reply to
-T = TypeVar("T")
 Timeout = Annotated[float, Field(gt=0, le=600, description="Seconds to wait.")]
 Offset = Annotated[int, Field(description="The character to start at. A negative value counts from the end.")]
 
@@ -61,8 +61,9 @@ class Tools:
     def __init__(self, session: Callable[[], Awaitable[Session]]) -> None:
         self._session = session
         self._chains = BotChains()
-        self._messages: dict[str, Message] = {}  # those that the agent has read, by id; a reply continues their chain
-        self._replies: dict[str, Content] = {}
+        # The messages that the agent has read, by id. A reply continues their chain.
+        self._messages: FIFOCache[str, Message] = FIFOCache(MAX_REMEMBERED)
+        self._replies: FIFOCache[str, Content] = FIFOCache(MAX_REMEMBERED)
         self._attachment = "", ""  # the blob id and text of the last one, which is likely to be read further
 
     async def list_rooms(self, offset: Annotated[int, Field(ge=0)] = 0) -> RoomList:
@@ -85,7 +86,7 @@ class Tools:
         messages = await session.find(room).history(limit, before or None, on_rejected=partial(_warn, warnings))
         page = results.message_page(messages, warnings)
         for message in messages[len(messages) - len(page.messages) :]:
-            _put_bounded(self._messages, message.id, message)
+            self._messages[message.id] = message
         return page
 
     async def wait_for_message(self, room: str, timeout: Timeout = 30, after: str | None = None) -> MessageList:
@@ -109,7 +110,7 @@ class Tools:
                     if reason := self._chains.explain_cutoff(message):
                         warnings.append(f"skipped {message.position}: {reason}; do not continue the chain")
                         return results.message_page([], warnings)
-                    _put_bounded(self._messages, message.id, message)
+                    self._messages[message.id] = message
                     return results.message_page([message], warnings)
         await session.client.room(target.id)  # raises during an outage, which must not look like a quiet room
         return results.message_page([], warnings)
@@ -164,7 +165,7 @@ class Tools:
         except RequestDeclinedError as error:
             reply, declined = error.reason, True
         content, reply_id = Content(handle=handle, sender=sender, text=reply), secrets.token_hex(4)
-        _put_bounded(self._replies, reply_id, content)
+        self._replies[reply_id] = content
         return results.excerpt(Reply, content, 0, f'read_reply(reply_id="{reply_id}")', declined=declined)
 
     async def read_reply(self, reply_id: str, offset: Offset = 0) -> Excerpt:
@@ -172,12 +173,6 @@ class Tools:
         if reply_id not in self._replies:
             raise NotFoundError(f"there is no recent reply with the id {reply_id!r}")
         return results.excerpt(Excerpt, self._replies[reply_id], offset, "read_reply again")
-
-
-def _put_bounded(cache: dict[str, T], key: str, value: T) -> None:
-    cache[key] = value
-    if len(cache) > MAX_REMEMBERED:
-        del cache[next(iter(cache))]
 
 
 def _warn(warnings: list[str], rejection: RejectedFrame) -> None:

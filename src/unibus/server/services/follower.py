@@ -5,10 +5,11 @@ record announces it to clients.
 """
 
 import asyncio
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
+from cachetools import FIFOCache
 
 from unibus._errors import NodeOutdatedError, StorageUnavailableError
 from unibus.crypto.encoding import load_json, unb64u
@@ -51,9 +52,8 @@ class RevocationTracker:
     ) -> None:
         self._store = store
         self._report_timeout = report_timeout
-        self._max_records = max_records
         self.pending: set[tuple[str, int]] = set()
-        self._events: OrderedDict[tuple[str, int], asyncio.Event] = OrderedDict()
+        self._events: FIFOCache[tuple[str, int], asyncio.Event] = FIFOCache(max_records)
 
     def mark_pending(self, log: str, position: int) -> None:
         """Mark a record as reported by the store but not yet enforced."""
@@ -84,10 +84,7 @@ class RevocationTracker:
         return last is not None and last.position >= position and (log, position) not in self.pending
 
     def _event(self, log: str, position: int) -> asyncio.Event:
-        event = self._events.setdefault((log, position), asyncio.Event())
-        if len(self._events) > self._max_records:
-            self._events.popitem(last=False)
-        return event
+        return self._events.setdefault((log, position), asyncio.Event())
 
 
 class RecordFollower:

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from weakref import WeakValueDictionary
 
 import structlog
+from cachetools import FIFOCache
 
 from unibus._errors import HeadConflictError, NodeOutdatedError, StorageUnavailableError
 from unibus._util.tasks import map_in_threads
@@ -72,7 +73,7 @@ class StateCache:
         self._migration_log_loaded = self._migration_log_latest = 0
         self._rooms: OrderedDict[str, VerifiedRoom] = OrderedDict()
         self._watch_counts: Counter[str] = Counter()
-        self._partial_rooms: dict[str, VerifiedRoom] = {}
+        self._partial_rooms: FIFOCache[str, VerifiedRoom] = FIFOCache(MAX_PARTIAL_ROOMS)
         """Rooms whose loading was cancelled, kept so that the next caller can resume."""
         self._latest_positions: dict[str, int] = {}
         """The newest known position of the directory and of each room that is cached or in use."""
@@ -199,8 +200,6 @@ class StateCache:
                 self._cache_room(state)
             except asyncio.CancelledError:
                 self._partial_rooms[room] = state
-                if len(self._partial_rooms) > MAX_PARTIAL_ROOMS:
-                    del self._partial_rooms[next(iter(self._partial_rooms))]
                 raise
             finally:
                 self._unwatch(room)

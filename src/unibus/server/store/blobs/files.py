@@ -7,7 +7,6 @@ part can no longer write.
 
 import asyncio
 import os
-from collections import OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
@@ -15,6 +14,8 @@ from itertools import islice
 from pathlib import Path
 from typing import TypeVar, TypeVarTuple
 from weakref import WeakValueDictionary
+
+from cachetools import FIFOCache
 
 from unibus._errors import (
     DigestMismatchError,
@@ -98,7 +99,7 @@ class FileBlobStore:
         self._layout = layout
         # An entry lives as long as a request or `_recent` refers to it.
         self._active: WeakValueDictionary[BlobKey, _ActiveUpload] = WeakValueDictionary()
-        self._recent: OrderedDict[BlobKey, _ActiveUpload] = OrderedDict()
+        self._recent: FIFOCache[BlobKey, _ActiveUpload] = FIFOCache(MAX_CACHED_UPLOADS)
         self._create_lock = asyncio.Lock()
         self._read_budget = ReadBudget()
         # A dedicated pool, so that a stalled disk cannot starve other work such as record verification.
@@ -304,9 +305,6 @@ class FileBlobStore:
 
     def _cache(self, key: BlobKey, active: _ActiveUpload) -> _ActiveUpload:
         self._active[key] = self._recent[key] = active
-        self._recent.move_to_end(key)
-        if len(self._recent) > MAX_CACHED_UPLOADS:
-            self._recent.popitem(last=False)
         return active
 
     def _evict(self, key: BlobKey) -> None:

@@ -3,6 +3,8 @@
 from hashlib import sha256
 from typing import NamedTuple
 
+from cachetools import FIFOCache
+
 from unibus.crypto.blobs import Hasher
 from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.blobs.objects.layout import UploadState
@@ -20,7 +22,7 @@ class HashCache:
     """SHA-256 states of upload prefixes. States are copied on the way in and out."""
 
     def __init__(self) -> None:
-        self._entries: dict[BlobKey, _PrefixHash] = {}
+        self._entries: FIFOCache[BlobKey, _PrefixHash] = FIFOCache(_MAX_ENTRIES)
 
     def get(self, state: UploadState) -> tuple[int, Hasher]:
         """Return how many bytes of the upload are already hashed, and the hash state to continue from."""
@@ -31,10 +33,7 @@ class HashCache:
 
     def put(self, state: UploadState, length: int, hasher: Hasher) -> None:
         """Cache the hash state of the first `length` bytes, evicting the oldest entry if full."""
-        self.discard(state.upload.key)
         self._entries[state.upload.key] = _PrefixHash(state.nuid, length, hasher.copy())
-        if len(self._entries) > _MAX_ENTRIES:
-            del self._entries[next(iter(self._entries))]
 
     def discard(self, key: BlobKey) -> None:
         """Remove an upload from the cache."""

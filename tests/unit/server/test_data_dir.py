@@ -1,5 +1,6 @@
 """The data directory: permissions, the bootstrap token and crash recovery."""
 
+import fcntl
 from pathlib import Path
 
 import pytest
@@ -133,3 +134,16 @@ def test_undo_link_cannot_fetch_a_file_from_outside(tmp_path: Path) -> None:
     with DataDir(data):
         assert identity.exists()
         assert {path.name for path in data.iterdir()} == {FORMAT_FILE, "lock"}
+
+
+def test_lock_is_the_flock_of_earlier_releases(tmp_path: Path) -> None:
+    lock = tmp_path / "lock"
+    lock.touch()
+    with lock.open() as earlier:
+        with DataDir(tmp_path), pytest.raises(BlockingIOError):
+            fcntl.flock(earlier, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(earlier, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock.write_text("1234\n")
+        with pytest.raises(StartupError, match=r"\(process 1234\) uses"), DataDir(tmp_path):
+            pass
+    assert lock.read_text() == "1234\n"

@@ -100,6 +100,18 @@ async def test_cache_behind_the_state_file(server: FakeControlPlane, state: Path
     assert [await run(server, state), await run(server, state)] == [1, 0]
 
 
+async def test_cache_ahead_of_the_state_file_is_not_used(server: FakeControlPlane, state: Path, room_id: str) -> None:
+    """Only the state file says what was verified, so the server may continue differently from its heads."""
+    await run(server, state)
+    saved, fork = await asyncio.to_thread(state.read_bytes), server.world.fork()
+    server.world.add_users("dan")
+    server.world.rotate(room_id)
+    await run(server, state)
+    await asyncio.to_thread(state.write_bytes, saved)
+    server.world = fork
+    assert await run(server, state) == count_records(fork)
+
+
 async def test_former_room_is_discarded(server: FakeControlPlane, state: Path, cache: Path, room_id: str) -> None:
     await run(server, state)
     server.world.remove(room_id, "bob")

@@ -71,6 +71,13 @@ async def test_events_report_only_the_users_own_devices(bus: SharedBus, theft: T
     ]
 
 
+async def test_revoked_devices_idempotency_key_suppresses_nothing(theft: Theft) -> None:
+    planted = await theft.thief_room.send("planted", idempotency_key="alarm")
+    await theft.revoke()
+    assert await theft.owner_room.send("real", idempotency_key="alarm") > planted
+    assert [message.text for message in await theft.admin_room.history(2)] == ["planted", "real"]
+
+
 async def test_running_device_replaces_the_key_after_a_lock(bus: SharedBus, theft: Theft) -> None:
     async with tail(theft.owner_room) as reader:
         await theft.admin_room.send("before")

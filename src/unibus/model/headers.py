@@ -3,6 +3,7 @@
 A message with headers is a two-byte big-endian length, that many bytes of JSON, and the payload.
 """
 
+import json
 from typing import Annotated
 
 from pydantic import ConfigDict, Field, ValidationError
@@ -77,6 +78,12 @@ def add_headers(fields: dict[str, object], payload: bytes) -> MessageWithHeaders
     if len(block) > MAX_HEADER_BYTES:
         raise TooLargeError(f"headers are at most {MAX_HEADER_BYTES} bytes, got {len(block)}; move data to the payload")
     return MessageWithHeaders(len(block).to_bytes(2) + block + payload)
+
+
+def has_kind(message: MessageWithHeaders) -> bool:
+    """Return whether an outgoing message has a `kind`. Its headers are not validated, and most are not even parsed."""
+    block = message[2 : 2 + int.from_bytes(message[:2])]
+    return b'"kind"' in block and json.loads(block).get("kind") is not None
 
 
 def split_headers(message: bytes) -> tuple[HeaderBlock | None, bytes]:

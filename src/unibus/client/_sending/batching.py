@@ -2,6 +2,9 @@
 
 A message is sent immediately if no frame is in flight. Otherwise it is queued and shares the next frame. There is no
 timer: the acknowledgement of one frame triggers the next.
+
+A message with a `kind` never shares a frame with an ordinary one: a frame is erased only once all of its messages are
+deleted, and nobody deletes a message that they cannot see.
 """
 
 import asyncio
@@ -12,8 +15,9 @@ from typing import Any
 
 from unibus._util.tasks import resolve_future, retrieve_exception
 from unibus.client.messages import Receipt
-from unibus.crypto.frames import FRAME_OVERHEAD, MAX_FRAME_BYTES, MESSAGE_OVERHEAD
+from unibus.crypto.frames import FRAME_OVERHEAD, MAX_FRAME_BYTES, MESSAGE_OVERHEAD, MessageWithHeaders
 from unibus.errors import InvalidInputError, TooLargeError, UnibusError
+from unibus.model.headers import has_kind
 
 MAX_MESSAGE_BYTES = MAX_FRAME_BYTES - FRAME_OVERHEAD - MESSAGE_OVERHEAD - 64
 MAX_GROUP_BYTES = 16 * 1024  # a larger message forms a group of its own
@@ -25,6 +29,7 @@ class MessageGroup:
     """Messages that always go into the same frame, and share one future.
 
     Attributes:
+        hidden: Whether the messages have a `kind`.
         messages: The payloads, until a batch takes them.
         future: Resolves to the frame's stream sequence.
         queued_at: When `Batcher.take_expired` first saw the group.
@@ -36,8 +41,9 @@ class MessageGroup:
         published: Whether the group was taken for a frame.
     """
 
-    def __init__(self, queue: "Batcher", future: "asyncio.Future[int]") -> None:
+    def __init__(self, queue: "Batcher", future: "asyncio.Future[int]", *, hidden: bool) -> None:
         self.queue = queue
+        self.hidden = hidden
         self.withdrawn: set[int] = set()
         self.published = False
         self.messages: list[bytes] = []
@@ -140,13 +146,19 @@ class Batcher:
             TooLargeError: It does not fit in a frame.
         """
         size = len(data) + MESSAGE_OVERHEAD
-        if size > MAX_MESSAGE_BYTES + MESSAGE_OVERHEAD:
-            raise TooLargeError(
-                f"a message is at most {MAX_MESSAGE_BYTES} bytes, got {len(data)}; split it or upload a blob"
-            )
+        hidden = type(data) is MessageWithHeaders and has_kind(data)
         group = self._open_group
-        if group is None or group.size + size > MAX_GROUP_BYTES or len(group.messages) >= MAX_MESSAGES_PER_FRAME:
-            group = self._open_group = MessageGroup(self, self._loop.create_future())
+        if (
+            group is None
+            or group.hidden is not hidden
+            or group.size + size > MAX_GROUP_BYTES
+            or len(group.messages) >= MAX_MESSAGES_PER_FRAME
+        ):
+            if len(data) > MAX_MESSAGE_BYTES:
+                raise TooLargeError(
+                    f"a message is at most {MAX_MESSAGE_BYTES} bytes, got {len(data)}; split it or upload a blob"
+                )
+            group = self._open_group = MessageGroup(self, self._loop.create_future(), hidden=hidden)
             self._groups.append(group)
         group.messages.append(data)
         group.size += size
@@ -177,7 +189,7 @@ class Batcher:
         while self._groups:
             group = self._groups[0]
             size, count = size + group.size, count + len(group.messages)
-            if size > max_bytes or count > MAX_MESSAGES_PER_FRAME:
+            if size > max_bytes or count > MAX_MESSAGES_PER_FRAME or group.hidden is not groups[0].hidden:
                 break
             groups.append(self._groups.popleft())
         for group in groups:

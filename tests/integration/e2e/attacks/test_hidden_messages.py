@@ -63,8 +63,19 @@ async def test_flood_is_skipped_and_its_sender_named(
     assert rejected == [report], "the flood is older than this page"
 
 
-async def test_deleted_first_message_does_not_hide_a_flood(rooms: tuple[Room, Room]) -> None:
+async def test_outbox_gives_messages_with_a_kind_their_own_frames(rooms: tuple[Room, Room]) -> None:
+    outbox = session_of(rooms[0]).outbox
+    hidden = add_headers({"headers": {"a": "b"}, "kind": "future"}, b"")
+    lookalike = add_headers({"headers": {"kind": "future"}}, b"")
+    futures = [outbox.enqueue(message) for message in (b"plain", lookalike, hidden, hidden, bytes(hidden), hidden)]
+    assert [(await future).offset for future in futures] == [0, 1, 0, 1, 0, 0]
+
+
+async def test_deleted_first_message_does_not_hide_a_flood(
+    rooms: tuple[Room, Room], monkeypatch: pytest.MonkeyPatch
+) -> None:
     (room, bobs), rejected = rooms, list[RejectedFrame]()
+    monkeypatch.setattr("unibus.client._sending.batching.has_kind", lambda _: False)  # an attacker's client mixes them
     outbox, hidden = session_of(bobs).outbox, add_headers({"kind": "future"}, b"")
     cover, *_, last = [outbox.enqueue(message) for message in (b"cover", *[hidden] * 2 * HIDDEN_BUDGET)]
     assert (await cover).sequence == (await last).sequence

@@ -1,4 +1,4 @@
-"""Every command and option that src/ names exists, and every command that a message advises has a test."""
+"""Every command and option that src/ names exists, and a test runs every command that a message advises."""
 
 import ast
 import re
@@ -26,10 +26,9 @@ FOLLOWED_BY = {
     "test_invitation_to_a_room": ["room accept", "room invitations", "room leave"],
     "test_reserved_handle": ["user invites", "user withdraw"],
     "test_gateway_setup": ["gateway token add", "gateway token list"],
-    "test_commands_refuse_what_is_unsafe": ["ui pair", "ui phones"],
+    "test_commands_refuse_what_is_unsafe": ["ui phones"],
     "test_sqlite_node_is_converted_for_the_kv_store": ["migrate-to-kv"],
     "test_suggested_command_keeps_identity_option": ["identity new"],
-    "test_advice_keeps_the_directory_and_ssh_config": ["cluster certs"],
     "test_work_show_and_retry": ["blob put", "queue retry", "queue show"],
     "test_member_can_take_over_ownerless_room": ["room role"],
     "test_commands_undo_a_go_between_and_retention": ["room remove", "room retention"],
@@ -41,7 +40,7 @@ FOLLOWED_BY = {
     "test_rejects_invalid_card": ["identity show"],
     "test_log_leads_a_stock_client_to_its_credentials": ["identity nats-seed"],
     "test_unconfigured_server_is_configured_as_advised": ["nats-config"],
-    "test_backup_and_restore_round_trip": ["restore"],
+    "test_backup_and_restore_round_trip": ["backup", "restore"],
     "test_advised_commands_do_what_the_gateway_cannot": ["blob get", "gateway token", "signal"],
     "test_one_instance_keeps_its_port_until_it_is_taken": ["ui"],
     "test_scaling_and_node_removal_rules": ["cluster scale"],
@@ -54,9 +53,11 @@ FOLLOWED_BY = {
     # These type the command, instead of taking it from the message.
     "test_copied_identity_file_is_reported_until_confirmed": ["device confirm", "recovery check"],
     "test_delete_and_erase_later": ["delete"],
-    "test_dry_run_then_idempotent_install": ["cluster env"],
-    "test_eight_commands_then_restore_on_a_new_host": ["backup", "service install", "service status"],
+    "test_dry_run_then_idempotent_install": ["cluster certs", "cluster env"],
+    "test_story_in_firefox": ["ui pair"],
+    "test_eight_commands_then_restore_on_a_new_host": ["service status"],
     "test_upgrade_is_killed_at_each_step": ["service upgrade"],
+    "test_upgrade_go_back_and_replace_python": ["service install"],
     "test_revoked_machine_is_linked_again_as_advised": ["device link"],
     "test_rollback_error_explains_recovery": ["rollback accept"],
     "test_stolen_token_is_useless_and_withdrawn": ["device add"],
@@ -77,6 +78,8 @@ _INVOCATION = re.compile(
     r"(?<![\w./-])(?<!newer )(?<!\b[Aa] )(?<![Tt]his )(?<![Tt]he )"  # not the product as a noun
     r"unibus((?: --json| --[a-z-]+ \S+)*) ([a-z][^`<,;:()|&\"\n]*)"
 )
+# Calls that expect a command to fail, or that only search its output.
+_NOT_A_RUN = re.compile(r"\b(run_error|fail|fail_as_alice|startswith|endswith|r?partition|re\.\w+)$")
 _KEY_LABEL = re.compile(r"unibus [\w ]+ v\d")
 
 
@@ -156,6 +159,52 @@ def invocations(text: str) -> Iterator[tuple[str, set[str]]]:
         yield name, set(_OPTION.findall(f"{global_options} {arguments}")) - accepted
 
 
+def _passed_words(node: ast.AST, definitions: dict[str, ast.AST], *, is_passed: bool = False) -> Iterator[str]:
+    """Yield the strings that code passes to calls or loops over, following the names in `definitions`."""
+    match node:
+        case ast.Constant(str(value)) if is_passed:
+            yield value
+        case ast.Name(name) if name in definitions:
+            others = {key: value for key, value in definitions.items() if key != name}
+            yield from _passed_words(definitions[name], others, is_passed=is_passed)
+        case ast.Call(function) if _NOT_A_RUN.search(ast.unparse(function)):
+            return
+        case ast.Call(function, arguments):
+            yield from _passed_words(function, definitions)
+            for argument in arguments:
+                yield from _passed_words(argument, definitions, is_passed=True)
+            yield ";"  # a command does not continue in the next call
+        case ast.For(iter=values, body=body):
+            yield from _passed_words(values, definitions, is_passed=True)
+            yield from _passed_words(ast.Module(body, []), definitions)
+        case _:
+            for child in ast.iter_child_nodes(node):
+                yield from _passed_words(child, definitions, is_passed=is_passed)
+
+
+@cache
+def _definitions(path: Path) -> dict[str, ast.AST]:
+    """Return the functions and constants of a module, and of the test modules that it imports from."""
+    definitions: dict[str, ast.AST] = {}
+    for node in ast.parse(path.read_text()).body:
+        match node:
+            case ast.ImportFrom(str(module)) if module.startswith("tests."):
+                if (imported := ROOT / f"{module.replace('.', '/')}.py").exists():
+                    definitions |= _definitions(imported)
+            case ast.FunctionDef(name) | ast.AsyncFunctionDef(name) | ast.Assign([ast.Name(name)]):
+                definitions[name] = node
+    return definitions
+
+
+def commands_run_by_tests() -> Iterator[tuple[str, str]]:
+    """Yield each test in `FOLLOWED_BY` with those of its commands that its source runs."""
+    for path in (ROOT / "tests").rglob("test_*.py"):
+        for test in FOLLOWED_BY.keys() & set(re.findall(r"def (test_\w+)", path.read_text())):
+            definitions = _definitions(path)
+            words = " ".join(_passed_words(definitions[test], definitions)).split()
+            yield from ((test, command) for command in FOLLOWED_BY[test] if f" {command} " in f" {' '.join(words)} ")
+
+
 def test_named_commands_exist_and_accept_their_options() -> None:
     wrong = [
         f"{text.path.relative_to(SOURCE)}: unibus {name} {' '.join(unknown)}"
@@ -182,5 +231,5 @@ def test_named_options_exist() -> None:
 def test_advised_commands_have_tests() -> None:
     advised = {name for text in texts() if text.is_message for name, _ in invocations(text.value)}
     assert advised == {name for names in FOLLOWED_BY.values() for name in names}
-    tests = "".join(path.read_text() for path in (ROOT / "tests").rglob("test_*.py"))
-    assert [name for name in FOLLOWED_BY if f"def {name}(" not in tests] == []
+    followed = {(test, command) for test, commands in FOLLOWED_BY.items() for command in commands}
+    assert followed - set(commands_run_by_tests()) == set()

@@ -14,6 +14,7 @@ import pytest_asyncio
 from aiohttp import ClientError, ClientSession
 from yarl import URL
 
+from tests.support.advice import advised
 from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
 from tests.support.directories import read_tree
@@ -249,5 +250,4 @@ async def test_commands_refuse_what_is_unsafe(bus: BusEndpoint, tmp_path: Path) 
     result = carol.run("ui", "--public-url", ORIGIN)
     assert (result.status, "also runs the bus" in result.err, "--on-bus-host" in result.err) == (1, True, True)
     assert "start unibus ui --public-url" in carol.run_error("ui", "pair", "phone")
-    advice = carol.run_error("ui", "unpair", "phone").partition("see unibus ")[2]
-    assert carol.run_json(*advice.split()) == []
+    assert carol.run_json(*advised(carol.run_error("ui", "unpair", "phone"), "ui phones")) == []

@@ -38,9 +38,11 @@ def issue_certificates(operator: Operator, *, days_left: int) -> None:
     generate_certs(operator.base, RenewalMode.RENEW, now=issued_at, random=os.urandom)
 
 
-def follow_advice(operator: Operator, error: str) -> None:
-    """Run the `unibus` command that an error recommends."""
-    operator.run_ok(".venv/bin/unibus " + error.partition("run unibus ")[2].partition(",")[0])
+def follow_advice(operator: Operator, error: str, command: str) -> None:
+    """Run `unibus COMMAND` as an error recommends it."""
+    advice = error.partition("run unibus ")[2].partition(",")[0]
+    assert set(command.split()) <= set(advice.split()), error
+    operator.run_ok(f"{UNIBUS} {advice}")
 
 
 def test_first_run_can_be_repeated_after_failures(operator: Operator) -> None:
@@ -77,7 +79,7 @@ def test_roll_after_a_late_renewal(operator: Operator) -> None:
     operator.run_ok(f"{CLUSTER} deploy --yes")
     wait_until(lambda: "certificate expires" in operator.run(POSTURE).stderr, "the warning", 60)
     notes = operator.run_ok(f"{CLUSTER} certs --renew && {CLUSTER} deploy --yes").stderr
-    follow_advice(operator, notes.splitlines()[-1])
+    follow_advice(operator, notes.splitlines()[-1], "cluster roll")
     assert operator.wait_healthy()
 
 
@@ -113,7 +115,7 @@ def test_settings_that_cannot_be_rolled_out(operator: Operator) -> None:
     operator.write_nodes_file("ROUTE_PORT=6251")
     error = operator.run_error(UP)
     assert "ROUTE_PORT has changed from 6250 to 6251" in error
-    follow_advice(operator, error)
+    follow_advice(operator, error, "cluster up")
     assert ":6251" in operator.hosts.run_on("n1", "ss -H -n -t -l")
 
     operator.write_nodes_file("ROUTE_PORT=6251", "KV_REPLICAS=1")
@@ -126,7 +128,7 @@ def test_lost_node_is_replaced_under_a_new_name(operator: Operator) -> None:
     nodes.write_text(nodes.read_text().replace("NODE=n3", "NODE=n4"))
     operator.hosts.run_on("n3", "systemctl stop membershipd-cluster; rm -r /var/lib/unibus /opt/unibus")
     wait_until(lambda: "n3 was last seen" in operator.run(POSTURE).stderr, "the loss", 60)
-    follow_advice(operator, operator.run_error(UP))
+    follow_advice(operator, operator.run_error(UP), "cluster remove")
     operator.run_ok(UP)
     assert "hello" in operator.read_first_message("https://10.88.0.3:8470")
 

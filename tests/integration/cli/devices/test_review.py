@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-import shlex
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 
@@ -70,7 +69,7 @@ def test_commands_undo_a_go_between_and_retention(machine: MachineFactory) -> No
     (again,) = ada.run_json(*DESKTOP, "device", "revoke", "laptop", "--all")
     assert [command for change in again["changes"] for command in change["undo"]] == commands
     for command in commands:
-        succeed(ada, *shlex.split(command)[1:])
+        follow(ada, command, "room retention" if " retention " in command else "room remove")
     act(check, ada, carl, eve, identity="desktop.nk")
     assert "undo:" not in succeed(ada, *DESKTOP, "device", "revoke", "laptop").out
 
@@ -136,5 +135,8 @@ def test_commands_restore_the_swapped_room(machine: MachineFactory) -> None:
     act(steal, ada, eve, identity="laptop.nk")
     for change in ada.run_json("device", "revoke", "laptop", "--since", "1h")[0]["changes"]:
         for command in change["undo"]:
-            succeed(bob if change["needs_owner"] else ada, *shlex.split(command)[1:])
+            if change["needs_owner"]:
+                follow(bob, command, "room add")
+            else:
+                follow(ada, command, "room leave")
     act(check, ada, bob, eve)

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from tests.integration.cli.conftest import UserFactory
+from tests.support.advice import follow
 from tests.support.cli import CliUser
 
 pytestmark = pytest.mark.slow
@@ -70,7 +71,7 @@ def test_member_can_take_over_ownerless_room(ada: CliUser, add_user: UserFactory
     ada.run_ok("user", "revoke", f"fay-{room}")
     output = ada.run_error("room", "archive", f"fay-{room}")
     assert output.startswith("only an owner can archive the room, and none is left: become one with `unibus room role ")
-    ada.run_ok(*output.split("`")[1].split()[1:])
+    follow(ada, output, "room role")
     ada.run_ok("room", "archive", f"fay-{room}")
 
 

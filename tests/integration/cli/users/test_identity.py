@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import shlex
 from pathlib import Path
 
 import aiohttp
@@ -57,9 +56,8 @@ def test_missing_identity_suggests_new(cli_user: CliUser) -> None:
 
 def test_suggested_command_keeps_identity_option(cli_user: CliUser) -> None:
     output = cli_user.run_error("--identity", "of bob.nk", "identity", "show")
-    command = shlex.split(output.partition("create one with ")[2])
-    assert command == ["unibus", "--identity", "of bob.nk", "identity", "new"]
-    cli_user.run_ok(*command[1:])
+    assert output.rstrip().endswith("create one with unibus --identity 'of bob.nk' identity new")
+    cli_user.run_ok("--identity", "of bob.nk", "identity", "new")
     cli_user.run_ok("--identity", "of bob.nk", "identity", "show")
     assert not cli_user.identity.exists()
 

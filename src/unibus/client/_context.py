@@ -1,6 +1,5 @@
 """The components that all rooms of one client share: identity, verified logs, keys and connections."""
 
-import time
 from collections import deque
 from collections.abc import Mapping
 
@@ -13,14 +12,12 @@ from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.naming import RoomResolver
 from unibus.client._logs.replica import LogReplica
 from unibus.client._logs.room_log import RoomLog
-from unibus.client._nats.dialer import NatsAddress, nats_addresses
-from unibus.client._nats.manager import ConnectionManager
+from unibus.client._nats.dialer import BrokerLocator
+from unibus.client._nats.manager import ConnectionManager, RoomAccess
 from unibus.client._state.flusher import StateFlusher
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.identity import IdentityKeys
-from unibus.errors import ForbiddenError
 from unibus.model.directory import Directory
-from unibus.model.records import DIRECTORY
 
 
 class ClientContext:
@@ -38,9 +35,7 @@ class ClientContext:
     ) -> None:
         self.bus_id = replica.bus
         self.user = replica.user
-        self._allow_plaintext_nats = allow_plaintext_nats
         self.trust_store = trust_store
-        self._nats_node = api.nodes.current
         api.nodes.on_demote = self._on_node_demoted
         self.identity = identity
         self.api = api
@@ -54,19 +49,10 @@ class ClientContext:
         self.writer = LogWriter(api, identity, self.replica, self.keyring)
         self.resolver = RoomResolver(api, self.replica, trust_store)
         self.follower = LogFollower(self.replica, self.keyring, self.writer, rooms)
-        self._early_rooms: set[str] = set()
-        self.connections = ConnectionManager(
-            identity.nats_login(replica.bus, replica.user),
-            locate=self._locate,
-            check_access=self._check_access,
-            may_subscribe=self.may_subscribe,
-            may_write=self._may_write,
-            on_event=self.follower.on_announcement,
-            on_connect=lambda: None if self._early_rooms else self.follower.catch_up(),
-            demote_node=lambda: api.nodes.demote(self._nats_node),
-            count_nodes=lambda: len(api.nodes),
-            on_fallback=self._on_fallback,
-        )
+        self.access = RoomAccess(api, replica)
+        self._locator = BrokerLocator(api, self.follower, self.flusher, allow_plaintext=allow_plaintext_nats)
+        login = identity.nats_login(replica.bus, replica.user)
+        self.connections = ConnectionManager(login, self._locator, self.access, self.follower)
 
     @property
     def directory(self) -> Directory:
@@ -84,8 +70,8 @@ class ClientContext:
         than the client itself, and hence than that removal.
         """
         store = self.trust_store
-        self._early_rooms = {room for room in store.joined_rooms() if name in {room, store.get_room_name(room)}}
-        for room in self._early_rooms:
+        self.access.early_rooms = {room for room in store.joined_rooms() if name in {room, store.get_room_name(room)}}
+        for room in self.access.early_rooms:
             self.connections.add_room(room)
             self.connections.start()
 
@@ -99,40 +85,6 @@ class ClientContext:
         await self.follower.close()
         await self.api.close()
 
-    async def _locate(self) -> list[NatsAddress]:
-        node, view = await self.api.locate()
-        self._nats_node = node
-        addresses = nats_addresses(
-            node,
-            view,
-            self.api.tls,
-            allow_plaintext=self._allow_plaintext_nats,
-            prefer_websocket=self.trust_store.prefers_websocket(time.time()),
-        )
-        encrypted = all(address.tls is not None for address in addresses)
-        self.follower.accepts_records = view.nats_private and (encrypted or node.scheme == "http")
-        return addresses
-
-    def _on_fallback(self, address: NatsAddress) -> None:
-        self.trust_store.record_fallback(time.time(), websocket=address.is_websocket)
-        self.flusher.mark_dirty()
-
     def _on_node_demoted(self, node: URL) -> None:
-        if node == self._nats_node:
+        if node == self._locator.node:
             self.connections.mark_stale()  # if the node's HTTP API failed, its broker may have failed too
-
-    def may_subscribe(self, room: str) -> bool:
-        """Return whether the local logs have this identity in `room`, and the room is not archived."""
-        state = self.replica.rooms.get(room)
-        if state is None:
-            return room in self._early_rooms
-        return not state.archived and state.role(self.user, self.directory) is not None
-
-    def _may_write(self, room: str) -> bool:
-        state = self.replica.rooms.get(room)
-        return room in self._early_rooms if state is None else state.may_write(self.user, self.directory)
-
-    async def _check_access(self) -> None:
-        if self.directory.is_backup_user(self.user):
-            raise ForbiddenError("a backup user cannot log in to NATS: use another identity")
-        await self.api.get_records(DIRECTORY, self.directory.head.sequence)

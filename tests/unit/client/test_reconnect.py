@@ -1,44 +1,26 @@
 """The connection manager retries transient failures and reports fatal ones to waiters."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
 from nats.errors import Error as NatsError
 
-from tests.support.builders import user
+from tests.support.connections import StubBus
 from unibus._errors import BrokerUnavailableError, UnreachableError
 from unibus.client._nats.dialer import NatsAddress, is_overload_error
 from unibus.client._nats.manager import ConnectionManager
-from unibus.crypto.identity import IdentityKeys
 from unibus.errors import UnknownUserError
-
-ADA = IdentityKeys.from_secret(bytes(32))
 
 
 @asynccontextmanager
-async def open_manager(
-    locate: Callable[[], Awaitable[list[NatsAddress]]], check_access: Callable[[], Awaitable[object]]
-) -> AsyncIterator[ConnectionManager]:
-    manager = ConnectionManager(
-        ADA.nats_login("bus", user("ada")),
-        locate=locate,
-        check_access=check_access,
-        may_subscribe=lambda _: True,
-        may_write=lambda _: True,
-        on_event=lambda _: None,
-        on_connect=lambda: None,
-        warn_after=0.0,
-    )
+async def open_manager(bus: StubBus) -> AsyncIterator[ConnectionManager]:
+    manager = bus.create_manager(warn_after=0.0)
     try:
         yield manager
     finally:
         await manager.close()
-
-
-async def _allow() -> None:
-    """Grant access."""
 
 
 @pytest.mark.parametrize("error", [TimeoutError(), UnreachableError("nobody there"), ConnectionRefusedError()])
@@ -52,7 +34,7 @@ async def test_transient_failure_retries_and_warns_once(error: Exception, caplog
             retried.set()
         raise error
 
-    async with open_manager(locate, _allow) as manager:
+    async with open_manager(StubBus(locate)) as manager:
         waiter = asyncio.ensure_future(manager.acquire())
         async with asyncio.timeout(10):
             await retried.wait()
@@ -67,7 +49,7 @@ async def test_unexpected_error_is_fatal() -> None:
     async def locate() -> list[NatsAddress]:
         raise ValueError("a bug")
 
-    async with open_manager(locate, _allow) as manager, asyncio.timeout(10):
+    async with open_manager(StubBus(locate)) as manager, asyncio.timeout(10):
         with pytest.raises(BrokerUnavailableError, match="cannot maintain the connection"):
             await manager.acquire()
 
@@ -76,10 +58,9 @@ async def test_revocation_is_fatal() -> None:
     async def locate() -> list[NatsAddress]:
         raise ConnectionRefusedError
 
-    async def deny() -> None:
-        raise UnknownUserError
-
-    async with open_manager(locate, deny) as manager, asyncio.timeout(10):
+    bus = StubBus(locate)
+    bus.login_error = UnknownUserError()
+    async with open_manager(bus) as manager, asyncio.timeout(10):
         depths = []
         for _ in range(3):
             with pytest.raises(UnknownUserError) as exc_info:
@@ -104,7 +85,7 @@ def test_overload_errors_are_recognized(error: Exception, expected: bool) -> Non
 
 
 async def test_overload_does_not_trigger_access_check() -> None:
-    attempts, retried, calls = 0, asyncio.Event(), 0
+    attempts, retried = 0, asyncio.Event()
 
     async def locate() -> list[NatsAddress]:
         nonlocal attempts
@@ -113,11 +94,8 @@ async def test_overload_does_not_trigger_access_check() -> None:
             retried.set()
         raise TimeoutError
 
-    async def check_access() -> None:
-        nonlocal calls
-        calls += 1
-
-    async with open_manager(locate, check_access) as manager, asyncio.timeout(10):
+    bus = StubBus(locate)
+    async with open_manager(bus) as manager, asyncio.timeout(10):
         manager.start()
         await retried.wait()
-        assert calls == 0
+        assert bus.login_checks == 0

@@ -5,9 +5,10 @@ import asyncio
 import pytest
 
 from tests.support.builders import user
+from tests.support.connections import StubBus
 from unibus._errors import BrokerUnavailableError, FrameInvalidError, SignalStaleError
 from unibus.client._nats.dialer import NatsAddress
-from unibus.client._nats.manager import MAX_PINNED_ROOMS, MAX_ROOMS_PER_CONNECTION, ConnectionManager
+from unibus.client._nats.manager import MAX_PINNED_ROOMS, MAX_ROOMS_PER_CONNECTION
 from unibus.client._signals.dropping_queue import DroppingQueue
 from unibus.client._signals.rules import (
     ID_BYTES,
@@ -119,15 +120,7 @@ async def test_pinned_rooms_are_not_displaced() -> None:
     async def never_called() -> list[NatsAddress]:
         raise AssertionError("nothing connects here")
 
-    manager = ConnectionManager(
-        ADA.nats_login("bus", user("ada")),
-        locate=never_called,
-        check_access=never_called,
-        may_subscribe=lambda _: True,
-        may_write=lambda _: True,
-        on_event=lambda _: None,
-        on_connect=lambda: None,
-    )
+    manager = StubBus(never_called).create_manager()
     for number in range(MAX_PINNED_ROOMS):
         manager.pin_room(f"heard {number}")
     manager.pin_room("heard 0")

@@ -6,6 +6,7 @@ one, so blocking a port cannot downgrade a connection.
 
 import asyncio
 import ssl
+import time
 from collections.abc import Callable, Coroutine, Sequence, Set
 from typing import Any, NamedTuple
 
@@ -15,10 +16,13 @@ from yarl import URL
 from unibus._errors import TlsDowngradedError, describe_errno
 from unibus._util.tasks import cancel_tasks
 from unibus._util.urls import try_parse_url
+from unibus.client._http.api import ControlApi
 from unibus.client._http.nodes import endpoint_url
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.tls import create_tls_context
+from unibus.client._logs.follower import LogFollower
 from unibus.client._nats.connection import BrokerConnection
+from unibus.client._state.flusher import StateFlusher
 from unibus.errors import VerificationError
 from unibus.model.addresses import RELAY_PATH, host_port
 from unibus.model.api.problem import printable
@@ -81,6 +85,45 @@ def nats_addresses(
             "ask its operator to start it with --nats-relay on, or with --tls-cert"
         )
     return addresses
+
+
+class BrokerLocator:
+    """Finds the NATS addresses of the current node. `node` is the one that it asked last."""
+
+    def __init__(self, api: ControlApi, follower: LogFollower, flusher: StateFlusher, *, allow_plaintext: bool) -> None:
+        self._api = api
+        self._follower = follower
+        self._flusher = flusher
+        self._allow_plaintext = allow_plaintext
+        self.node = api.nodes.current
+
+    @property
+    def node_count(self) -> int:
+        """The number of known nodes."""
+        return len(self._api.nodes)
+
+    async def locate(self) -> list[NatsAddress]:
+        """Return the addresses, the preferred one first, and tell the follower whether they are authenticated."""
+        self.node, view = await self._api.locate()
+        addresses = nats_addresses(
+            self.node,
+            view,
+            self._api.tls,
+            allow_plaintext=self._allow_plaintext,
+            prefer_websocket=self._flusher.trust_store.prefers_websocket(time.time()),
+        )
+        encrypted = all(address.tls is not None for address in addresses)
+        self._follower.accepts_records = view.nats_private and (encrypted or self.node.scheme == "http")
+        return addresses
+
+    def demote_node(self) -> None:
+        """Make `locate` prefer another node, if there is one."""
+        self._api.nodes.demote(self.node)
+
+    def record_fallback(self, address: NatsAddress) -> None:
+        """Remember that `address` worked although it was not the preferred one."""
+        self._flusher.trust_store.record_fallback(time.time(), websocket=address.is_websocket)
+        self._flusher.mark_dirty()
 
 
 class Dialer:

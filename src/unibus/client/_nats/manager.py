@@ -11,7 +11,7 @@ import contextlib
 import logging
 import random
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable
 from copy import copy
 from itertools import chain, islice
 
@@ -21,7 +21,10 @@ from nats.errors import Error as NatsError
 from unibus._errors import BrokerUnavailableError, SignatureStaleError, TlsDowngradedError, http_status
 from unibus._util.backoff import backoff_delays
 from unibus._util.tasks import cancel_tasks, check_loop, running_loop
+from unibus.client._http.api import ControlApi
 from unibus.client._http.session import CLOSED_MESSAGE
+from unibus.client._logs.follower import LogFollower
+from unibus.client._logs.replica import LogReplica
 from unibus.client._nats.connection import (
     CONNECT_TIMEOUT,
     MAX_ANNOUNCEMENT_BYTES,
@@ -29,7 +32,7 @@ from unibus.client._nats.connection import (
     open_connection,
     parse_reply,
 )
-from unibus.client._nats.dialer import Dialer, NatsAddress, is_overload_error
+from unibus.client._nats.dialer import BrokerLocator, Dialer, NatsAddress, is_overload_error
 from unibus.crypto.nats_login import NatsLogin
 from unibus.errors import (
     CertificateRejectedError,
@@ -40,6 +43,7 @@ from unibus.errors import (
     UnibusError,
     VerificationError,
 )
+from unibus.model.records import DIRECTORY
 
 MAX_ROOMS_PER_CONNECTION = 200
 MAX_PINNED_ROOMS = 100  # the remaining slots rotate among rooms that only publish
@@ -53,21 +57,44 @@ LAME_DUCK_JITTER = 1.0  # seconds over which clients spread their move away from
 log = logging.getLogger("unibus.client")
 
 
-class ConnectionManager:
-    """Keeps one `BrokerConnection` open from first use until `close`.
+class RoomAccess:
+    """What the local logs allow this identity on NATS.
 
-    Args:
-        login: The NATS credentials.
-        locate: Returns the current node's NATS addresses, the preferred one first.
-        check_access: Raises if this identity is no longer a user, which stops reconnection.
-        may_subscribe: Returns whether the local logs allow subscribing to a room.
-        may_write: Returns whether the local logs allow publishing to a room.
-        on_event: Called with each announcement.
-        on_connect: Called after connecting if announcements may have been missed.
-        demote_node: Makes `locate` prefer another node, if there is one.
-        count_nodes: Returns the number of known nodes.
-        on_fallback: Called with the address that worked, if it was not the preferred one.
-        warn_after: Seconds without a connection before a warning is logged.
+    Attributes:
+        early_rooms: Rooms that count as writable until their logs are fetched; see `ClientContext.connect_early`.
+    """
+
+    def __init__(self, api: ControlApi, replica: LogReplica) -> None:
+        self._api = api
+        self._replica = replica
+        self.early_rooms: set[str] = set()
+
+    def may_subscribe(self, room: str) -> bool:
+        """Return whether this identity is in `room`, and the room is not archived."""
+        state = self._replica.rooms.get(room)
+        if state is None:
+            return room in self.early_rooms
+        return not state.archived and state.role(self._replica.user, self._replica.directory) is not None
+
+    def may_write(self, room: str) -> bool:
+        """Return whether this identity may publish to `room`."""
+        state = self._replica.rooms.get(room)
+        if state is None:
+            return room in self.early_rooms
+        return state.may_write(self._replica.user, self._replica.directory)
+
+    async def check_login(self) -> None:
+        """Raise if this identity may not log in at all, as after its revocation."""
+        directory = self._replica.directory
+        if directory.is_backup_user(self._replica.user):
+            raise ForbiddenError("a backup user cannot log in to NATS: use another identity")
+        await self._api.get_records(DIRECTORY, directory.head.sequence)
+
+
+class ConnectionManager:
+    """Keeps one `BrokerConnection` open from first use until `close`, and passes its announcements to `follower`.
+
+    It logs a warning after `warn_after` seconds without a connection.
 
     Attributes:
         last_error: The addresses and causes of the last failed attempt to connect; None after a successful one.
@@ -76,29 +103,17 @@ class ConnectionManager:
     def __init__(
         self,
         login: NatsLogin,
+        locator: BrokerLocator,
+        access: RoomAccess,
+        follower: LogFollower,
         *,
-        locate: Callable[[], Awaitable[Sequence[NatsAddress]]],
-        check_access: Callable[[], Awaitable[object]],
-        may_subscribe: Callable[[str], bool],
-        may_write: Callable[[str], bool],
-        on_event: Callable[[object], None],
-        on_connect: Callable[[], None],
-        demote_node: Callable[[], None] = lambda: None,
-        count_nodes: Callable[[], int] = lambda: 1,
-        on_fallback: Callable[[NatsAddress], None] = lambda _: None,
         warn_after: float = OFFLINE_WARNING_DELAY,
     ) -> None:
         self._loop = running_loop()
         self._login = login
-        self._locate = locate
-        self._check_access = check_access
-        self._may_subscribe = may_subscribe
-        self._may_write = may_write
-        self._on_event = on_event
-        self._on_connect = on_connect
-        self._demote_node = demote_node
-        self._count_nodes = count_nodes
-        self._on_fallback = on_fallback
+        self._locator = locator
+        self._access = access
+        self._follower = follower
         self.last_error: str | None = None
         self._warn_after = warn_after
         self._warning_timer: asyncio.TimerHandle | None = None
@@ -118,7 +133,7 @@ class ConnectionManager:
 
     def start_if_writable(self, room: str) -> None:
         """Start connecting in the background if the local logs allow publishing to `room`."""
-        if self._may_write(room):
+        if self._access.may_write(room):
             self.start()
 
     async def close(self) -> None:
@@ -169,7 +184,7 @@ class ConnectionManager:
 
     def _request_room(self, room: str, *, write: bool) -> None:
         if self._connection is not None and not self._connection.closed.is_set():
-            if not (self._may_write if write else self._may_subscribe)(room):
+            if not (self._access.may_write if write else self._access.may_subscribe)(room):
                 raise ForbiddenError(
                     f"you may not {'send to' if write else 'subscribe to'} room {room}: "
                     f"check your role with `unibus room show {room}`"
@@ -190,7 +205,7 @@ class ConnectionManager:
         """
         used_rooms = chain(islice(reversed(self._rooms), MAX_ROOMS_PER_CONNECTION // 2), self._rooms)
         candidates = dict.fromkeys([*self._pinned_rooms, *self._waiters.values(), *used_rooms])
-        return tuple(islice(filter(self._may_subscribe, candidates), MAX_ROOMS_PER_CONNECTION))
+        return tuple(islice(filter(self._access.may_subscribe, candidates), MAX_ROOMS_PER_CONNECTION))
 
     def pin_room(self, room: str) -> None:
         """Include `room` in every future connection, until `unpin_room`.
@@ -221,9 +236,9 @@ class ConnectionManager:
 
     async def fail_over(self, connection: BrokerConnection) -> bool:
         """Close `connection` and switch nodes. Return False, and do nothing, if there is only one node."""
-        if self._count_nodes() == 1:
+        if self._locator.node_count == 1:
             return False
-        self._demote_node()
+        self._locator.demote_node()
         await connection.close()
         return True
 
@@ -232,7 +247,7 @@ class ConnectionManager:
         try:
             await connection.flush(PROBE_TIMEOUT)
         except (NatsError, OSError, TimeoutError):
-            self._demote_node()
+            self._locator.demote_node()
             await connection.close()
         else:
             if unresponsive_for >= FAILOVER_TIMEOUT:
@@ -265,10 +280,10 @@ class ConnectionManager:
                 # Skip a node that fails TLS checks, and report the error only if all nodes do.
                 if isinstance(error, CertificateRejectedError | TlsDowngradedError):
                     tls_failures += 1
-                    self._demote_node()
+                    self._locator.demote_node()
                 else:
                     tls_failures = 0
-                fatal_error = None if 0 < tls_failures < self._count_nodes() else await self._fatal_error(error)
+                fatal_error = None if 0 < tls_failures < self._locator.node_count else await self._fatal_error(error)
                 if fatal_error is not None:
                     await self._fail(fatal_error)
                     return
@@ -279,8 +294,8 @@ class ConnectionManager:
             overlapped = await self._activate(connection)
             if self._failure is not None:
                 return  # closed meanwhile; `unibus._util.tasks` explains how the cancellation can be swallowed
-            if not overlapped:
-                self._on_connect()
+            if not overlapped and not self._access.early_rooms:
+                self._follower.catch_up()
             closed = await self._wait_for_turnover(connection, connected_at)
             if loop.time() - connected_at >= STABLE_CONNECTION_SECONDS:
                 backoff = backoff_delays()
@@ -322,8 +337,8 @@ class ConnectionManager:
                     if remaining <= 0:
                         return False
                     await asyncio.wait([closed], timeout=remaining)
-            elif not closed.done() and self._count_nodes() > 1:
-                self._demote_node()
+            elif not closed.done() and self._locator.node_count > 1:
+                self._locator.demote_node()
                 await asyncio.wait([closed], timeout=random.uniform(0, LAME_DUCK_JITTER))  # noqa: S311 - jitter
             else:
                 await closed
@@ -340,7 +355,7 @@ class ConnectionManager:
         try:
             if isinstance(error, UnibusError):
                 raise error
-            await self._check_access()
+            await self._access.check_login()
         except SignatureStaleError:
             return None  # clock skew can be corrected
         except UnibusError as reason:
@@ -353,20 +368,20 @@ class ConnectionManager:
     async def _connect(self) -> BrokerConnection:
         dialer = Dialer(self._open)
         try:
-            addresses = await self._locate()
+            addresses = await self._locator.locate()
             address, connection = await dialer.dial(addresses)
         except BaseException as error:  # a timeout arrives as a cancellation
             self.last_error = dialer.failure or str(error) or "the node's HTTP port is not responding"
             raise
         self.last_error = None
         if address != addresses[0]:
-            self._on_fallback(address)
+            self._locator.record_fallback(address)
         return connection
 
     async def _open(self, address: NatsAddress, on_challenge: Callable[[], None]) -> BrokerConnection:
         # Permissions that are granted later require a new connection.
         rooms = frozenset(self.rooms)
-        writable_rooms = frozenset(room for room in rooms if self._may_write(room))
+        writable_rooms = frozenset(room for room in rooms if self._access.may_write(room))
         return await open_connection(
             self._login,
             address.url,
@@ -383,7 +398,7 @@ class ConnectionManager:
             announcement = parse_reply(msg.data, MAX_ANNOUNCEMENT_BYTES)
         except InvalidInputError:
             return
-        self._on_event(announcement)
+        self._follower.on_announcement(announcement)
 
     async def _activate(self, connection: BrokerConnection) -> bool:
         """Switch to `connection`. Return whether the old one was still alive, so that no announcement was lost."""

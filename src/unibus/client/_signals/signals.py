@@ -123,7 +123,7 @@ class RoomSignals:
         """Wait until the subscriptions are active. With `write`, require a connection that may also publish."""
         if write:
             await self.sealer.prepare(False)
-        elif not self._context.may_subscribe(self._room.id):
+        elif not self._context.access.may_subscribe(self._room.id):
             await self._room.catch_up()  # we may just have been added again, so sync before failing
         with self._subscriptions.keep_subscribed():
             while not await self._subscriptions.wait_subscribed(

@@ -8,14 +8,11 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from tests.support.builders import user
+from tests.support.connections import StubBus
 from unibus._errors import TlsDowngradedError
 from unibus.client._nats.dialer import NatsAddress
-from unibus.client._nats.manager import MAX_ROOMS_PER_CONNECTION, ConnectionManager
-from unibus.crypto.identity import IdentityKeys
+from unibus.client._nats.manager import MAX_ROOMS_PER_CONNECTION
 from unibus.errors import CertificateRejectedError
-
-ADA = IdentityKeys.from_secret(bytes(32))
 
 
 class FakeNatsServer:
@@ -54,37 +51,25 @@ class FakeNatsServer:
         writer.write(f"INFO {json.dumps(info | extra)}\r\n".encode())
 
 
-class FailoverHarness:
+class FailoverHarness(StubBus):
     """A connection manager that alternates between fake servers."""
 
     def __init__(self, servers: list[FakeNatsServer]) -> None:
+        super().__init__(self._locate)
         self.servers = servers
         self.index = 0
-        self.connect_callbacks = 0
         self.locate_error: Callable[[int], Exception | None] = lambda _: None
-        self.manager = ConnectionManager(
-            ADA.nats_login("bus", user("ada")),
-            locate=self.locate,
-            check_access=self.check_access,
-            may_subscribe=lambda _: True,
-            may_write=lambda _: True,
-            on_event=lambda _: None,
-            on_connect=self.on_connect,
-            demote_node=self.demote_node,
-            count_nodes=lambda: len(servers),
-        )
+        self.manager = self.create_manager()
 
-    async def locate(self) -> list[NatsAddress]:
+    @property
+    def node_count(self) -> int:
+        return len(self.servers)
+
+    async def _locate(self) -> list[NatsAddress]:
         error = self.locate_error(self.index)
         if error is not None:
             raise error
         return [NatsAddress(f"nats://127.0.0.1:{self.servers[self.index].port}")]
-
-    async def check_access(self) -> None:
-        """Grant access."""
-
-    def on_connect(self) -> None:
-        self.connect_callbacks += 1
 
     def demote_node(self) -> None:
         self.index = (self.index + 1) % len(self.servers)
@@ -185,7 +170,7 @@ async def test_waiting_rooms_are_served_in_order(harness: FailoverHarness) -> No
     assert second.closed.is_set()
     assert not third.closed.is_set()
     assert harness.servers[0].connect_times.qsize() == 3
-    assert harness.connect_callbacks == 1, "the connections overlapped, so no announcement was missed"
+    assert harness.catch_ups == 1, "the connections overlapped, so no announcement was missed"
 
 
 @pytest.mark.system

@@ -9,26 +9,28 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Literal, Protocol, Unpack
 
+from unibus._util.tasks import wait_first
 from unibus.client._bots.chains import handling
 from unibus.client._bots.handlers import call_with_timeout
 from unibus.client._bots.policy import AllowList, explain_command_age, explain_refusal
 from unibus.client._context import ClientContext
-from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry, Snapshot
+from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry, Snapshot, Update
 from unibus.client._queues.log import QueueLog, log
 from unibus.client._queues.requests import claim_requests
-from unibus.client._queues.results import QUEUE_HEADER, wait_for_result
 from unibus.client._queues.state import MAX_ACTIVE, QueueState, may_retry
 from unibus.client._queues.worker import Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.idempotency import IdempotentSender
 from unibus.client._signals.requests import Request
-from unibus.client.messages import Message, MessageRoom, Payload, SendOptions, StartPosition, parse_start
+from unibus.client.messages import Message, MessageRoom, Payload, Receipt, SendOptions, StartPosition, parse_start
 from unibus.client.outages import retry_outages
 from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError, ReplyTimeoutError
 from unibus.model.names import HANDLE
 from unibus.model.numbering import MAX_NUMBER
 
 MIN_LEASE = 1.0  # seconds
+QUEUE_HEADER = "queue"
+"""Names the queue in a worker's reply, because one user can run several queues in a room."""
 _Handler = Callable[[Message], Awaitable[Payload | None]]
 
 
@@ -365,3 +367,31 @@ def _check_limits(limits: Limits, **durations: float | None) -> None:
     for name, seconds in durations.items():
         if seconds is not None and not seconds > 0:
             raise InvalidInputError(f"{name} must be positive, got {seconds}")
+
+
+async def wait_for_result(queue: QueueLog, state: QueueState, job: Receipt) -> Message | None:
+    """Return the reply to this user's `job` once it is done, or raise `JobError`. `state` must precede the job."""
+    replies: dict[str | None, Message] = {}
+
+    def is_deleted() -> bool:
+        return queue.session.log.state.deletions.hides(queue.context.user, job.id)
+
+    async def follow() -> None:
+        async with aclosing(queue.follow(state)) as frames:
+            while True:
+                for message in await anext(frames):
+                    event = queue.apply(state, message)
+                    if message.reply_to == job.id and message.handle in queue.workers and not message.device_revoked:
+                        replies[message.headers.get(QUEUE_HEADER)] = message
+                    if is_deleted() or (isinstance(event, Update) and job.id in dict(event.done)):
+                        return
+                    if failed := state.failed.get(job.id):
+                        raise JobError(f"job {job} failed: {failed.error}", retry=False)
+                    passed = event.start if isinstance(event, Snapshot) else state.waiting_after
+                    if job <= passed and job.id not in state.active:
+                        raise JobError(f"job {job} was purged, skipped, or removed by retention", retry=False)
+
+    await wait_first(follow(), queue.wait_until(is_deleted))  # no message need follow a deletion
+    if is_deleted():
+        raise JobError(f"job {job} was cancelled or deleted", retry=False)
+    return replies.get(queue.name) or replies.get(None)  # a handler may also reply by itself

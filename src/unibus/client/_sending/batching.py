@@ -22,6 +22,10 @@ from unibus.model.headers import has_kind
 MAX_MESSAGE_BYTES = MAX_FRAME_BYTES - FRAME_OVERHEAD - MESSAGE_OVERHEAD - 64
 MAX_GROUP_BYTES = 16 * 1024  # a larger message forms a group of its own
 MAX_MESSAGES_PER_FRAME = 4096
+MAX_WINDOW_BYTES = 900 * 1024
+INITIAL_WINDOW_BYTES = 4 * MAX_GROUP_BYTES
+LOW_DELAY_SECONDS = 0.25  # delay beyond the fastest round trip, up to which the window grows
+HIGH_DELAY_SECONDS = 1.0  # delay from which it shrinks
 _WITHDRAWN = "the message was withdrawn before it was sent"
 
 
@@ -225,3 +229,29 @@ class Batcher:
             self._open_group = None
         self.size -= sum(group.size for group in groups)
         return Batch(groups)
+
+
+class CongestionWindow:
+    """Adapts `window`, the bytes of messages in the next frame, to how fast the server acknowledges.
+
+    Each frame costs a round trip and a disk sync, so large frames are far more efficient on a fast link. On a slow link
+    a large frame delays everything else on the connection and runs into the acknowledgement timeout.
+    """
+
+    def __init__(self) -> None:
+        self.window = INITIAL_WINDOW_BYTES
+        self._min_round_trip = inf
+
+    def record_ack(self, size: int, seconds: float) -> None:
+        """Record that a frame of `size` bytes was acknowledged after `seconds`."""
+        self._min_round_trip = min(self._min_round_trip, seconds)
+        delay = seconds - self._min_round_trip  # latency alone is no reason to send less
+        if delay >= HIGH_DELAY_SECONDS:
+            self.window = max(MAX_GROUP_BYTES, min(self.window, int(size * LOW_DELAY_SECONDS / delay)))
+        elif delay <= LOW_DELAY_SECONDS and seconds < HIGH_DELAY_SECONDS and size * 2 >= self.window:
+            self.window = min(MAX_WINDOW_BYTES, self.window + size)
+
+    def record_timeout(self) -> None:
+        """Restart from the smallest window; the next frame may take a different route."""
+        self.window = MAX_GROUP_BYTES
+        self._min_round_trip = inf

@@ -21,9 +21,8 @@ from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._nats.manager import ConnectionManager
 from unibus.client._sending.acks import read_ack, retry_delay
-from unibus.client._sending.batching import Batch, Batcher, PublishFuture
+from unibus.client._sending.batching import Batch, Batcher, CongestionWindow, PublishFuture
 from unibus.client._sending.clock import PauseAwareClock
-from unibus.client._sending.congestion import CongestionWindow
 from unibus.client._sending.sealer import SealFunction, unix_ms
 from unibus.crypto.encoding import b64u
 from unibus.errors import ForbiddenError, RateLimitedError, TooLargeError, UnavailableError, UnibusError

@@ -33,8 +33,7 @@ from unibus._errors import (
     StartupError,
     UnreachableError,
 )
-from unibus.client._admin.backup import fetch_backup
-from unibus.client._http.progress import read_progress
+from unibus.client._admin.backup import fetch_backup, read_progress
 from unibus.client.setup.bootstrap import create_bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from tests.integration.server.http.raw_server import RunningServer, serve
 from unibus._errors import UnreachableError, UnrecognizedError, UploadConflictError
-from unibus.client._http.progress import read_result
+from unibus.client._admin.backup import read_result
 from unibus.errors import UnibusError, VerificationError
 from unibus.model.api.damage import DamageReport
 from unibus.server.http.progress import ProgressStream

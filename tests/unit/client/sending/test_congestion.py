@@ -3,8 +3,13 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unibus.client._sending.batching import MAX_GROUP_BYTES, MAX_MESSAGE_BYTES
-from unibus.client._sending.congestion import INITIAL_WINDOW_BYTES, MAX_WINDOW_BYTES, CongestionWindow
+from unibus.client._sending.batching import (
+    INITIAL_WINDOW_BYTES,
+    MAX_GROUP_BYTES,
+    MAX_MESSAGE_BYTES,
+    MAX_WINDOW_BYTES,
+    CongestionWindow,
+)
 
 FRAMES = 200
 ACK_TIMEOUT = 3.0

@@ -26,10 +26,10 @@ class RoomSession:
         self.log = context.room_log(room_id)
         self.readers: set[RoomReader] = set()
         self.sealer = FrameSealer(context, self.log)
-        self.outbox = _open_outbox(context, room_id, self.sealer, send_timeout)
+        self.outbox = Outbox(context.connections, room_id, context.user, self.sealer, timeout=send_timeout)
         # Queue events get frames of their own, so they neither wait behind messages nor get deleted with them.
         self._queue_sealer = FrameSealer(context, self.log)
-        self.queue_outbox = _open_outbox(context, room_id, self._queue_sealer, send_timeout)
+        self.queue_outbox = Outbox(context.connections, room_id, context.user, self._queue_sealer, timeout=send_timeout)
         self.sent_keys = SentKeys(send_timeout)
         self._signal_sealer = FrameSealer(context, self.log)
         self._signals: RoomSignals | None = None
@@ -89,7 +89,3 @@ class RoomSession:
         self.sealer.reset_session()  # releases the room key
         self._queue_sealer.reset_session()
         self._signal_sealer.reset_session()
-
-
-def _open_outbox(context: ClientContext, room_id: str, sealer: FrameSealer, timeout: float) -> Outbox:
-    return Outbox(context.connections, room_id, context.user, sealer.prepare, sealer.reset_session, timeout=timeout)

@@ -6,7 +6,7 @@ the server deduplicates. Retries stop before its deduplication window ends: a se
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from math import inf
 
@@ -23,7 +23,7 @@ from unibus.client._nats.manager import ConnectionManager
 from unibus.client._sending.acks import read_ack, retry_delay
 from unibus.client._sending.batching import Batch, Batcher, CongestionWindow, PublishFuture
 from unibus.client._sending.clock import PauseAwareClock
-from unibus.client._sending.sealer import SealFunction, unix_ms
+from unibus.client._sending.sealer import FrameSealer, SealFunction, unix_ms
 from unibus.crypto.encoding import b64u
 from unibus.errors import ForbiddenError, RateLimitedError, TooLargeError, UnavailableError, UnibusError
 from unibus.model.subjects import room_messages
@@ -60,17 +60,9 @@ class _InFlight:
 
 
 class Outbox:
-    """The send queue of one room.
+    """The send queue of `user` in the room with the id `room`.
 
-    Args:
-        connections: Provides the NATS connection.
-        room: The room id.
-        user: The sender's public nkey.
-        prepare: Returns the function that seals frames, or raises if sending is not allowed. Its argument requests a
-            log sync, which is needed after a reconnect or a timeout.
-        reset_session: Starts a new sender session.
-        timeout: Seconds before an unacknowledged frame fails.
-        clock: Returns Unix milliseconds.
+    An unacknowledged frame fails after `timeout` seconds. `clock` returns Unix milliseconds.
     """
 
     def __init__(
@@ -78,8 +70,7 @@ class Outbox:
         connections: ConnectionManager,
         room: str,
         user: str,
-        prepare: Callable[[bool], Awaitable[SealFunction]],
-        reset_session: Callable[[], None],
+        sealer: FrameSealer,
         *,
         timeout: float = SEND_TIMEOUT,
         clock: Callable[[], int] = unix_ms,
@@ -89,8 +80,7 @@ class Outbox:
         self._timeout = timeout
         self._room = room
         self._subject = room_messages(room, user)
-        self._prepare = prepare
-        self._reset_session = reset_session
+        self._sealer = sealer
         self._loop = asyncio.get_running_loop()
         self._timers = PauseAwareClock(self._loop)
         self._in_flight: _InFlight | None = None
@@ -104,7 +94,7 @@ class Outbox:
         self._task: asyncio.Task[None] | None = None
         self._watcher: asyncio.Task[None] | None = None
         self._unavailable_backoff = backoff_delays(cap=MAX_RETRY_DELAY)
-        self._needs_sync = False
+        self._needs_sync = False  # set after a timeout or a rejection
         self._failure: UnibusError | None = None
         self._closed = False
 
@@ -189,19 +179,19 @@ class Outbox:
         while self.busy:
             if self._connection is None or self._connection.closed.is_set():
                 self._connections.start_if_writable(self._room)
-                await self._prepare(False)  # check write access, and fetch the key while connecting
+                await self._sealer.prepare(False)  # check write access, and fetch the key while connecting
             connection = await self._connections.acquire(self._room)
             needs_sync = self._needs_sync or connection is not self._connection
             # Removals and key changes may have been announced while disconnected. This is the last await before
             # sealing, so the key cannot become outdated in between.
-            seal = await self._prepare(needs_sync)
+            seal = await self._sealer.prepare(needs_sync)
             if needs_sync:
                 await self._attach(connection)
                 continue
             in_flight = self._in_flight = self._in_flight or self._seal_next(seal)
             if in_flight is None or not in_flight.due:
                 return
-            # The logs were synced after this rejection. Had they shown the reason, `_prepare` would have raised it.
+            # The logs were synced after this rejection. Had they shown the reason, `prepare` would have raised it.
             if isinstance(in_flight.rejection, ForbiddenError):
                 raise self._error_for(in_flight)
             if self._clock() - in_flight.sealed_at_ms > RETRY_WINDOW_MS:
@@ -339,7 +329,7 @@ class Outbox:
     def _finish(self, in_flight: _InFlight, outcome: int | UnibusError) -> None:
         self._in_flight = None
         if isinstance(outcome, UnibusError):
-            self._reset_session()  # readers would report the skipped counter as a missing frame
+            self._sealer.reset_session()  # readers would report the skipped counter as a missing frame
         self._settle(in_flight.batch, outcome)
         self._progress.set()
         if self._queue.size:

@@ -4,6 +4,8 @@ import asyncio
 import base64
 import json
 from collections.abc import AsyncIterator, Sequence
+from types import SimpleNamespace
+from typing import cast
 
 import pytest
 from aiohttp import web
@@ -14,7 +16,7 @@ from tests.support.internals import context_of
 from unibus import connect
 from unibus._errors import BrokerUnavailableError
 from unibus.client._sending.outbox import Outbox
-from unibus.client._sending.sealer import SealFunction
+from unibus.client._sending.sealer import FrameSealer, SealFunction
 from unibus.crypto.frames import MESSAGE_PURPOSE, Purpose, SealedFrame
 from unibus.errors import UnibusError, UnknownUserError, VerificationError
 
@@ -108,9 +110,12 @@ async def prepare(_force_sync: bool) -> SealFunction:
     return seal
 
 
+SEALER = cast(FrameSealer, SimpleNamespace(prepare=prepare, reset_session=lambda: None))
+
+
 async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:
     async with asyncio.timeout(10), connect(server.url, BOB) as client:
-        outbox = Outbox(context_of(client).connections, "a" * 26, user("bob"), prepare, lambda: None, timeout=0.3)
+        outbox = Outbox(context_of(client).connections, "a" * 26, user("bob"), SEALER, timeout=0.3)
         try:
             pending = [outbox.enqueue(b"one"), outbox.enqueue(b"two")]
             for future in pending:
@@ -128,7 +133,7 @@ async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:
 @pytest.mark.system
 async def test_each_message_has_its_own_timeout(server: FakeControlPlane) -> None:
     async with asyncio.timeout(20), connect(server.url, BOB) as client:
-        outbox = Outbox(context_of(client).connections, "a" * 26, user("bob"), prepare, lambda: None, timeout=2.0)
+        outbox = Outbox(context_of(client).connections, "a" * 26, user("bob"), SEALER, timeout=2.0)
         try:
             first = asyncio.ensure_future(outbox.enqueue(b"one"))
             await asyncio.sleep(1.5)  # stagger the two timeouts

@@ -116,9 +116,7 @@ async def test_rejections_name_the_limit_and_leave_no_gap(node: tuple[Node, BusE
     ):
         room = await ada.create_room("ops")
         sealer = new_sealer(ada, room)
-        outbox = Outbox(
-            context_of(ada).connections, room.id, ada.user_id, sealer.prepare, sealer.reset_session, timeout=3
-        )
+        outbox = Outbox(context_of(ada).connections, room.id, ada.user_id, sealer, timeout=3)
         try:
             for replies, error, message in cases:
                 actions.extend(replies)
@@ -148,9 +146,7 @@ async def test_failed_send_is_not_reported_as_a_gap(node: tuple[Node, BusEndpoin
         room = await ada.create_room("ops")
         await room.add("bob")
         sealer = new_sealer(ada, room)
-        outbox = Outbox(
-            context_of(ada).connections, room.id, ada.user_id, sealer.prepare, sealer.reset_session, timeout=0.5
-        )
+        outbox = Outbox(context_of(ada).connections, room.id, ada.user_id, sealer, timeout=0.5)
         try:
             for should_fail in (True, False, True, False):
                 drop_frames = should_fail
@@ -187,9 +183,7 @@ async def test_frame_is_not_retried_after_the_deduplication_window(node: tuple[N
     ):
         room = await ada.create_room("ops")
         sealer = new_sealer(ada, room)
-        outbox = Outbox(
-            context_of(ada).connections, room.id, ada.user_id, sealer.prepare, sealer.reset_session, clock=lambda: now
-        )
+        outbox = Outbox(context_of(ada).connections, room.id, ada.user_id, sealer, clock=lambda: now)
         try:
             with pytest.raises(BrokerUnavailableError, match="not acknowledged but may be stored"):
                 await outbox.enqueue(b"before")

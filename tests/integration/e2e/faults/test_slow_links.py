@@ -28,14 +28,7 @@ async def test_slow_upload_does_not_reconnect_or_resend(node: tuple[Node, BusEnd
     ):
         room = await ada.create_room("ops")
         sealer = new_sealer(ada, room)
-        outbox = Outbox(
-            context_of(ada).connections,
-            room.id,
-            ada.user_id,
-            sealer.prepare,
-            sealer.reset_session,
-            timeout=STALL_TIMEOUT,
-        )
+        outbox = Outbox(context_of(ada).connections, room.id, ada.user_id, sealer, timeout=STALL_TIMEOUT)
         try:
             await outbox.enqueue(b"hello")
             connections = proxy.nats.connections

@@ -129,14 +129,9 @@ class BlobDecryptor:
         self._buffered = 0
 
     def update(self, data: Buffer, output: memoryview) -> int:
-        """Decrypt every chunk that cannot be the last one.
+        """Decrypt every chunk that cannot be the last one into `output`, and return the number of bytes written.
 
-        Args:
-            data: The next encrypted bytes.
-            output: Receives the plaintext. Must fit `data` plus one chunk.
-
-        Returns:
-            The number of bytes written.
+        `output` must fit `data` plus one chunk.
 
         Raises:
             BlobInvalidError: The data fails authentication.

@@ -80,14 +80,7 @@ class IdentityKeys(Identity):
 
     @classmethod
     def from_secret(cls, secret: bytes) -> "IdentityKeys":
-        """Derive an identity from its secret.
-
-        Args:
-            secret: The 32-byte Ed25519 seed. The sealing seed is derived from it with HKDF-SHA256 (RFC 5869).
-
-        Returns:
-            The identity.
-        """
+        """Derive an identity from its 32-byte Ed25519 seed. The sealing seed comes from HKDF-SHA256 (RFC 5869)."""
         return cls(nkeys.SigningKey.from_seed(secret), SealingKey.from_seed(_derive(secret, _CARD_KEY_INFO)))
 
     @classmethod
@@ -135,12 +128,7 @@ class IdentityKeys(Identity):
     def nats_login(self, bus: str, user: str) -> NatsLogin:
         """Derive the credentials for a NATS client. They cannot sign records, requests or frames, or decrypt anything.
 
-        Args:
-            bus: The id of the bus to log in to.
-            user: The id of the user that this device belongs to.
-
-        Returns:
-            The login, whose `seed` and `token()` a stock NATS client needs.
+        `bus` and `user` are ids. A stock NATS client needs the login's `seed` and `token()`.
         """
         return NatsLogin.derive(self.signing, bus, user)
 

@@ -88,25 +88,14 @@ class DecodedToken(InviteToken):
             )
 
     def prove(self, device: nkeys.DeviceId) -> str:
-        """Sign the proof that lets a device redeem this invite.
-
-        Args:
-            device: The invitee's public key.
-
-        Returns:
-            The signature in base64url.
-        """
+        """Return the signature, in base64url, that lets `device` redeem this invite."""
         return b64u(self.key.sign(_proof_transcript(self.bus, self.key.public, device)))
 
 
 def read_token(text: str) -> DecodedToken:
     """Parse an invite or a link token.
 
-    Args:
-        text: The encoded token. Surrounding whitespace and a leading `unibus join` or `unibus device link` are ignored.
-
-    Returns:
-        The decoded token.
+    Surrounding whitespace and a leading `unibus join` or `unibus device link` are ignored.
 
     Raises:
         InvalidInputError: The token is malformed. The message never quotes it.

@@ -72,7 +72,7 @@ def decode_public(text: str, kind: str = "U") -> bytes:
 
 
 def encode_seed(kind: str, seed: bytes) -> str:
-    """Encode a 32-byte seed as text that starts with `STREAM` and `kind`."""
+    """Encode a 32-byte seed as text that starts with `S` and `kind`."""
     prefix = _PREFIXES[kind]
     return _pack(bytes([SEED | (prefix >> 5), (prefix & 31) << 3]) + seed)
 

@@ -55,16 +55,10 @@ async def fetch_health(
     *,
     load_identity: Callable[[], IdentityKeys] | None = None,
 ) -> Health:
-    """Fetch the full health report of the first node that responds.
+    """Fetch the full health report of the first node that responds, whether it is healthy or degraded.
 
-    Args:
-        url: One or more node URLs, separated by commas.
-        timeout: Seconds per request.
-        tls: The TLS context, or None to trust the system's CAs.
-        load_identity: Returns a user's identity. It is called only if the node is behind a proxy.
-
-    Returns:
-        The node's report, whether it is healthy or degraded.
+    `url` has one or more node URLs, separated by commas, and `timeout` is in seconds per request. Without `tls`, the
+    system's CAs are trusted. `load_identity` is called only if the node is behind a proxy.
 
     Raises:
         UnreachableError: No node responded.

@@ -329,11 +329,8 @@ class LogReplica:
         The records may not exist, as the sender may be lying. So each node is tried only once, and one that lacks them
         is not treated as faulty.
 
-        Args:
-            log: The log's name.
-            condition: Returns whether the required records are present.
-            received_at: The frame's arrival (`time.monotonic`). Syncs that started later are not repeated. None forces
-                a sync.
+        `condition` returns whether the records are present. Syncs that started after `received_at`, the frame's arrival
+        (`time.monotonic`), are not repeated. None forces a sync.
         """
         if condition():
             return

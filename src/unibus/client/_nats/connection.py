@@ -182,8 +182,7 @@ class BrokerConnection:
     async def wait_writable(self, timeout: int) -> None:
         """Apply backpressure after a publish that has no acknowledgement.
 
-        Args:
-            timeout: Seconds to wait for the server if the send buffer is full.
+        If the send buffer is full, this waits up to `timeout` seconds for the server.
 
         Raises:
             nats.errors.Error: The connection closed, or the server did not respond in time.

@@ -142,11 +142,7 @@ class ConnectionManager:
         await cancel_tasks(self._task, self._probe_task)
 
     async def acquire(self, room: str | None = None, *, write: bool = True) -> BrokerConnection:
-        """Wait for an open connection.
-
-        Args:
-            room: A room that the connection must cover.
-            write: Require permission to publish to `room`, not only to subscribe.
+        """Wait for an open connection that may subscribe to `room`, if given, and with `write` also publish to it.
 
         Raises:
             ForbiddenError: This identity lacks that permission.

@@ -26,11 +26,7 @@ _FINAL_ERRORS: dict[int, type[UnibusError]] = {403: ForbiddenError, 413: TooLarg
 
 
 def read_ack(data: bytes, headers: dict[str, str] | None) -> int | UnibusError | None:
-    """Interpret a publish acknowledgement.
-
-    Args:
-        data: The reply's payload. It is untrusted.
-        headers: The reply's NATS headers.
+    """Interpret the untrusted payload and NATS headers of a publish acknowledgement.
 
     Returns:
         The stream sequence if the frame is stored; `RateLimitedError` if it may be retried after `retry_delay`; another

@@ -76,11 +76,9 @@ class _State:
 
 
 class TrustStore:
-    """What one identity has verified so far.
+    """What one identity has verified so far. Without the `path` of a state file, it is kept in memory only.
 
-    Args:
-        path: The state file, or None to keep the state in memory only.
-        lock_timeout: Seconds to wait while another process is writing.
+    `lock_timeout` is the seconds to wait while another process is writing.
     """
 
     def __init__(self, path: Path | str | None = None, lock_timeout: float = LOCK_TIMEOUT) -> None:

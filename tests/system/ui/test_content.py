@@ -10,7 +10,7 @@ from tests.support.builders import identity
 from tests.support.ui import RestartableNode
 from tests.system.ui.pages import Chat, bodies, check_variants, composer, press, say, see
 from unibus import connect
-from unibus.apps.notification import MARKDOWN
+from unibus._util.text import MARKDOWN
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
 ALERT = "rm /srv/*/tmp/*.log failed in __init__.py"

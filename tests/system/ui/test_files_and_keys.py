@@ -7,7 +7,7 @@ import segno
 from playwright.async_api import Page, expect
 
 from tests.system.ui.pages import Chat, bodies, check_variants, composer, press
-from unibus.apps.notification import MARKDOWN
+from unibus._util.text import MARKDOWN
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
 

@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
+from unibus._util.alerts import Notification
 from unibus.apps.gateway.formats.alerts import from_alerts
 from unibus.apps.gateway.formats.github import summarize_github
 from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
 from unibus.apps.gateway.formats.ntfy import apply_options, fill_template, parse_json_message, parse_options
 from unibus.apps.gateway.formats.payload import parse_form
 from unibus.apps.gateway.formats.slack import from_slack
-from unibus.apps.notification import Notification
 from unibus.errors import InvalidInputError, TooLargeError
 
 Converter = Callable[[dict[str, Any]], Notification]

@@ -11,7 +11,7 @@ import segno
 from unibus import Profile, Room, connect
 from unibus._facade import create_bus, new_identity, state_of
 from unibus._util.tasks import cancel_tasks
-from unibus.apps.notification import MARKDOWN
+from unibus._util.text import MARKDOWN
 
 BOT = "opsbot"
 _OTHERS = ("bob", "carol", BOT)

@@ -12,8 +12,8 @@ from jeepney import DBusAddress, MatchRule, message_bus, new_method_call
 from jeepney.io.asyncio import DBusRouter, Proxy, open_dbus_connection
 from jeepney.wrappers import unwrap_msg
 
+from unibus._util.alerts import DEFAULT_PRIORITY, URGENT
 from unibus._util.tasks import wait_first
-from unibus.apps.notification import DEFAULT_PRIORITY, URGENT
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Notice
 from unibus.apps.ui.session import Session
 

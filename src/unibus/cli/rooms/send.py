@@ -131,11 +131,11 @@ async def _open_room(client: "Client", name: str) -> "Room":
 def _alert_headers(title: str | None, priority: str | None, tags: tuple[str, ...], link: str | None) -> dict[str, str]:
     headers = {"title": title, "tags": ",".join(tags)}
     if priority is not None:
-        from unibus.apps.notification import parse_priority
+        from unibus._util.alerts import parse_priority
 
         headers["priority"] = str(parse_priority(priority))
     if link:
-        from unibus.apps.notification import MAX_LINK_LENGTH, read_link
+        from unibus._util.alerts import MAX_LINK_LENGTH, read_link
 
         if not (checked := read_link({"click": link})):
             raise click.UsageError(

@@ -229,7 +229,8 @@ def print_message(
         getattr(message, name, None) for name in ("position", "content_type", "reply_to", "attachment", "headers")
     )
     if not as_json:
-        from unibus.apps.notification import join, read_link, read_priority
+        from unibus._util.alerts import read_link, read_priority
+        from unibus._util.text import join
 
         headers = headers or {}
         time = f"{position!s:<8}  " if with_position else ""

@@ -8,8 +8,9 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, Field
 
+from unibus._util.alerts import DEFAULT_PRIORITY, Notification
+from unibus._util.text import join
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields
-from unibus.apps.notification import DEFAULT_PRIORITY, Notification, join
 
 MAX_ALERTS = 5000
 _SEVERITY_PRIORITIES = {"critical": 5, "page": 5, "error": 4, "warning": 4}

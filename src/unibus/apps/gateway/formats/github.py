@@ -2,7 +2,8 @@
 
 from typing import Any
 
-from unibus.apps.notification import MARKDOWN, Notification, join, shorten
+from unibus._util.alerts import Notification
+from unibus._util.text import MARKDOWN, join, shorten
 
 MAX_SUMMARY_LENGTH = 4000
 _SUBJECTS = (  # the most specific first

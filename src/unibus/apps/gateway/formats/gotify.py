@@ -6,8 +6,9 @@ from typing import Any
 
 from pydantic import BaseModel
 
+from unibus._util.alerts import Notification
+from unibus._util.text import MARKDOWN, join
 from unibus.apps.gateway.formats.payload import list_fields
-from unibus.apps.notification import MARKDOWN, Notification, join
 
 _PRIORITY_STEPS = (1, 4, 8, 10)  # the lowest Gotify priorities that become 2, 3, 4 and 5
 

@@ -10,8 +10,9 @@ from typing import Annotated, Any
 
 from pydantic import BaseModel, Field
 
+from unibus._util.alerts import ACTIONS, Notification, parse_priority
+from unibus._util.text import MARKDOWN, join
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields, parse_json, parse_object
-from unibus.apps.notification import ACTIONS, MARKDOWN, Notification, join, parse_priority
 from unibus.errors import InvalidInputError, TooLargeError
 
 MAX_ACTIONS = 3

@@ -4,8 +4,9 @@ import html
 import re
 from typing import Any
 
+from unibus._util.alerts import Notification
+from unibus._util.text import MARKDOWN, join
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES
-from unibus.apps.notification import MARKDOWN, Notification, join
 from unibus.errors import InvalidInputError
 
 MAX_DEPTH = 16

@@ -16,6 +16,8 @@ from aiohttp import BodyPartReader, web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from unibus._errors import StorageUnavailableError, describe_os_error
+from unibus._util.alerts import Notification
+from unibus._util.text import MARKDOWN, shorten
 from unibus.apps.gateway import events
 from unibus.apps.gateway.access import BODY_TIMEOUT, FILE_LOAD, AccessControl, read_chunk
 from unibus.apps.gateway.formats import ntfy, payload
@@ -27,7 +29,6 @@ from unibus.apps.gateway.formats.slack import from_slack
 from unibus.apps.gateway.publisher import Draft, Publisher, PublishResult, Upload
 from unibus.apps.gateway.routes.request import files_url, read_options
 from unibus.apps.gateway.tokens import Token
-from unibus.apps.notification import MARKDOWN, Notification, shorten
 from unibus.errors import InvalidInputError, TooLargeError
 
 PREVIEW_LENGTH = 1000  # characters of a text that is attached as a file

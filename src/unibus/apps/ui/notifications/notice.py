@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from unibus import Device, Message, RoomInvitation
-from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, read_priority
+from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.views.messages import summarize
 
 Kind = Literal["urgent", "mention", "high", "normal", "low"]

@@ -9,7 +9,7 @@ from typing import get_args
 
 from unibus import Client, Message, Position, Room
 from unibus._facade import START, directory_of
-from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, read_priority
+from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind
 from unibus.apps.ui.preferences import NotificationLevel, Preferences
 from unibus.apps.ui.views.messages import is_incoming, mentions_user

@@ -7,10 +7,11 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from unibus._errors import UnreachableError
+from unibus._util.alerts import DEFAULT_PRIORITY, URGENT
 from unibus._util.backoff import backoff_delays
 from unibus._util.tasks import cancel_tasks
+from unibus._util.text import shorten
 from unibus.apps._json_file import hash_secret
-from unibus.apps.notification import DEFAULT_PRIORITY, URGENT, shorten
 from unibus.apps.ui.notifications.notice import Notice
 from unibus.apps.ui.notifications.outlet import Outlet
 from unibus.apps.ui.phones.pairing import Browser, Pairings

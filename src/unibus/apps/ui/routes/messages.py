@@ -8,7 +8,7 @@ from typing import TypeVar
 from aiohttp import web
 
 from unibus import Message, Position
-from unibus.apps.notification import MARKDOWN
+from unibus._util.text import MARKDOWN
 from unibus.apps.ui.feed import PAGE_SIZE
 from unibus.apps.ui.rendering.body import choose_content_type
 from unibus.apps.ui.routes.table import Call, Params, PositionText, RouteTable

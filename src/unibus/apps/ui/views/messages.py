@@ -5,7 +5,7 @@ from pathlib import PurePath
 
 from unibus import Attachment, Client, Message
 from unibus._facade import directory_of
-from unibus.apps.notification import read_link, read_priority
+from unibus._util.alerts import read_link, read_priority
 from unibus.apps.ui.rendering.body import EXPANDED, render_body
 from unibus.apps.ui.rendering.characters import excerpt, reveal
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions

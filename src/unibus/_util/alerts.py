@@ -1,15 +1,15 @@
 """An alert, and how it is stored as a message with headers."""
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal, Self
 
 from pydantic import BaseModel, Field, HttpUrl, TypeAdapter, ValidationError, model_validator
 
+from unibus._util.text import join, shorten
 from unibus.errors import InvalidInputError
 
-MARKDOWN = "text/markdown"
 MAX_TITLE_LENGTH = 200
 MAX_LINK_LENGTH = 700  # as JSON, so that it fits in a push message
 DEFAULT_PRIORITY, URGENT = 3, 5
@@ -129,13 +129,3 @@ def parse_priority(text: str) -> int:
     if (priority := _PRIORITIES.get(text.strip().lower())) is None:
         raise InvalidInputError(f"invalid priority {text!r:.40}: expected 1 to 5, min, low, default, high or urgent")
     return priority
-
-
-def join(parts: Iterable[str | None], separator: str = "\n") -> str:
-    """Join the parts that are not empty."""
-    return separator.join(filter(None, parts))
-
-
-def shorten(text: str, length: int) -> str:
-    """Cut `text` to `length` characters, ending in an ellipsis."""
-    return text if len(text) <= length else text[: max(0, length - 1)] + "…"

@@ -23,7 +23,7 @@ async def watch(heartbeats: unibus.Room, alerts: unibus.Room, name: str, max_sil
             try:
                 await asyncio.wait_for(beat.wait(), max_silence)
             except TimeoutError:
-                await alerts.send(f"no heartbeat from {name} for {max_silence:g} s", headers={"priority": "5"})
+                await alerts.send(unibus.Alert(f"no heartbeat from {name} for {max_silence:g} s", priority=5))
                 await beat.wait()
                 await alerts.send(f"{name} is back")
             beat.clear()

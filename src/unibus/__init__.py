@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from unibus.model.bodies import History as History
     from unibus.model.bodies import Role as Role
     from unibus.model.bodies import RoomRole as RoomRole
+    from unibus.model.headers import Alert as Alert
     from unibus.model.headers import Attachment as Attachment
 else:
     # Lazy, so that the daemon and `unibus --help` do not load the client. If type checkers saw `__getattr__`, they
@@ -64,7 +65,7 @@ else:
             "unibus.crypto.identity": "Identity",
             "unibus.errors": "UnibusError",
             "unibus.model.bodies": "History Role RoomRole",
-            "unibus.model.headers": "Attachment",
+            "unibus.model.headers": "Alert Attachment",
         },
     )
 

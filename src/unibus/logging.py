@@ -10,8 +10,10 @@ import time
 from collections import deque
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
+from dataclasses import replace
 
 import unibus
+from unibus import Alert
 from unibus._loop_thread import LoopThread
 from unibus.errors import InvalidInputError
 
@@ -30,6 +32,8 @@ class RoomHandler(logging.Handler):
     Each process connects in the background at its first record. Records wait in memory while they cannot be sent; if
     an acknowledgement is lost, one may arrive twice. What the handler's own connection logs is not sent. Errors other
     than outages are printed to standard error.
+
+    A record whose message is an `Alert` is sent as that alert, with any traceback but without the handler's format.
 
     Args:
         room: The room's name or id.
@@ -57,7 +61,7 @@ class RoomHandler(logging.Handler):
         self._room, self._profile, self._capacity, self._flush_timeout = room, profile, capacity, flush_timeout
         self._pid = os.getpid()
         self._thread: LoopThread | None = None
-        self._pending: deque[tuple[int, bytes]] = deque()  # with each record's number, so that gaps can be counted
+        self._pending: deque[tuple[int, str | Alert]] = deque()  # numbered, so that gaps can be counted
         self._accepted = self._reported = 0  # the numbers of the last record that was logged, and sent or reported
         self._is_stalled = False
 
@@ -66,8 +70,11 @@ class RoomHandler(logging.Handler):
         if _is_own_record.get():
             return
         try:
-            data = self.format(record).encode(errors="backslashreplace")[:_MAX_RECORD_BYTES]
-            data = data.decode(errors="ignore").encode()  # the cut may have split a character
+            data: str | Alert
+            if isinstance(record.msg, Alert):
+                data = replace(record.msg, text=_truncate(logging.Formatter().format(record)))
+            else:
+                data = _truncate(self.format(record))
             if self._pid != os.getpid():  # the parent sends its own records
                 self._pid, self._pending, self._reported = os.getpid(), deque(), self._accepted
             number = self._accepted + 1
@@ -130,16 +137,30 @@ class RoomHandler(logging.Handler):
             while True:
                 self._wake.clear()
                 while (accepted := self._accepted) > self._reported or self._pending:
-                    number, data = self._pending[0] if self._pending else (accepted + 1, b"")
+                    number, data = self._pending[0] if self._pending else (accepted + 1, "")
                     if (dropped := number - 1 - self._reported) > 0:
                         await room.send(f"{dropped} log records were dropped, because they could not be sent in time")
                         self._reported += dropped
                     else:
-                        await room.send(data)
+                        await self._send(room, data)
                         self._reported = self._pending.popleft()[0]
                     self._is_stalled = False
                 await self._wake.wait()
 
+    async def _send(self, room: "unibus.Room", data: str | Alert) -> None:
+        try:
+            await room.send(data)
+        except InvalidInputError as error:
+            if not isinstance(data, Alert):
+                raise
+            self._print(f"{error.message}; sending the alert's fields as text")  # a retry would block later records
+            await room.send(Alert(_truncate(repr(data)), priority=data.priority))
+
     def _print(self, text: str) -> None:
         with suppress(OSError, ValueError, AttributeError):  # closed or missing
             sys.stderr.write(f"unibus: cannot log to room {self._room}: {text}\n")
+
+
+def _truncate(text: str) -> str:
+    data = text.encode(errors="backslashreplace")[:_MAX_RECORD_BYTES]
+    return data.decode(errors="ignore")  # the cut may have split a character

@@ -1,17 +1,15 @@
-"""An alert, and how it is stored as a message with headers."""
+"""Parses the values of alert headers, which follow ntfy. Importing this builds pydantic models."""
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Literal, Self
 
 from pydantic import BaseModel, Field, HttpUrl, TypeAdapter, ValidationError, model_validator
 
-from unibus._util.text import join, shorten
 from unibus.errors import InvalidInputError
 
-MAX_TITLE_LENGTH = 200
 MAX_LINK_LENGTH = 700  # as JSON, so that it fits in a push message
+SAFE_LINK = f"an http or https URL without a user name, under {MAX_LINK_LENGTH} characters"
 DEFAULT_PRIORITY, URGENT = 3, 5
 _PRIORITIES = {"min": 1, "low": 2, "default": 3, "high": 4, "max": 5, "urgent": 5} | {str(n): n for n in range(1, 6)}
 
@@ -41,58 +39,6 @@ class Action(BaseModel, extra="forbid", coerce_numbers_to_str=True):
 ACTIONS = TypeAdapter(list[Action])
 
 
-@dataclass(frozen=True, slots=True)
-class Notification:
-    """A message to send. `attach` is the URL of a file called `filename`, and `actions` is JSON."""
-
-    text: str
-    title: str = ""
-    priority: int | None = None
-    tags: str = ""
-    click: str = ""
-    icon: str = ""
-    actions: str = ""
-    attach: str = ""
-    filename: str = ""
-    sequence_id: str = ""
-    content_type: str | None = None
-
-    @property
-    def headers(self) -> dict[str, str]:
-        """The message headers, without empty ones."""
-        fields = {
-            "title": shorten(self.title, MAX_TITLE_LENGTH),
-            "priority": str(self.priority or ""),
-            "tags": self.tags,
-            "click": self.click,
-            "icon": self.icon,
-            "actions": self.actions,
-            "attach": self.attach,
-            "filename": self.filename,
-            "sequence-id": self.sequence_id,
-        }
-        return {name: value for name, value in fields.items() if value}
-
-    @property
-    def body(self) -> str:
-        """The payload. It ends with the links, for readers that show no headers, and repeats a shortened title."""
-        long_title = self.title if len(self.title) > MAX_TITLE_LENGTH else ""
-        return join((long_title, self.text, _list_links(self.headers)), "\n\n")
-
-
-def strip_links(body: str, headers: Mapping[str, str]) -> str:
-    """Remove the links that `Notification.body` appended, for readers that show the headers."""
-    links = _list_links(headers)
-    return body.removesuffix(f"\n\n{links}") if links else body
-
-
-def _list_links(headers: Mapping[str, str]) -> str:
-    if headers.keys().isdisjoint(("click", "attach", "actions")):
-        return ""
-    views = (f"{action.label}: {action.url}" for action in read_actions(headers) if action.action == "view")
-    return join((headers.get("click"), join((headers.get("filename"), headers.get("attach")), ": "), *views))
-
-
 def read_actions(headers: Mapping[str, str]) -> list[Action]:
     """Return a message's actions, or none if the header is invalid: any member can set it."""
     try:
@@ -105,10 +51,10 @@ def read_link(headers: Mapping[str, str]) -> str:
     """Return the link that a click on the notification opens, or nothing if the message has none that is safe."""
     views = (action.url for action in read_actions(headers) if action.action == "view")
     links = filter(None, (headers.get("click"), *views, headers.get("attach")))
-    return next(filter(None, map(_check_link, links)), "")
+    return next(filter(None, map(check_link, links)), "")
 
 
-def _check_link(text: str) -> str:
+def check_link(text: str) -> str:
     """Return an HTTP or HTTPS link in its encoded form, or nothing."""
     try:
         url = HttpUrl(text)  # unlike yarl, this follows the URL standard that browsers use

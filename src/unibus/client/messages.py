@@ -15,12 +15,12 @@ from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import FrameMissingError, InvalidInputError, LimitReachedError, UnibusError
-from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, Attachment, HeaderBlock, add_headers, split_headers
+from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, Alert, Attachment, HeaderBlock, add_headers, split_headers
 from unibus.model.numbering import MAX_NUMBER
 from unibus.model.room.deletions import Deletions
 
-Payload = str | bytes | dict[str, Any] | list[Any] | BaseModel
-"""What `Room.send` accepts. Text is sent as UTF-8; a dict, a list or a pydantic model as JSON."""
+Payload = str | bytes | dict[str, Any] | list[Any] | BaseModel | Alert
+"""What `Room.send` accepts: an `Alert`, bytes, text (as UTF-8), or a dict, a list or a pydantic model (as JSON)."""
 
 log = logging.getLogger("unibus.client")
 _MAX_PAYLOAD_DEPTH = 256  # generous, but well within Python's recursion limit
@@ -163,6 +163,9 @@ def encode_message(
         except (TypeError, ValueError, RecursionError) as error:
             raise InvalidInputError(f"cannot serialize the message as JSON: {error}") from error
         content_type = content_type or "application/json"
+    elif isinstance(data, Alert):
+        headers = data._encode() | dict(headers or {})  # noqa: SLF001 - not public
+        content_type, data = content_type or data.content_type, data.text
     fields: dict[str, object] = {
         "content_type": content_type or None,
         **({} if reply_to is None else _reply_fields(reply_to)),
@@ -276,6 +279,14 @@ class Message:
     def headers(self) -> dict[str, str]:
         """The application's own headers."""
         return dict(self._block.headers or {}) if self._block else {}
+
+    @property
+    def alert(self) -> Alert | None:
+        """The alert, or None if the message has no title, priority, tags or link.
+
+        Its URLs are empty unless they are valid for an `Alert`, an invalid priority reads as 3, and `actions` is empty.
+        """
+        return Alert._decode(self.data, self._block) if self._block else None  # noqa: SLF001 - not public
 
     @property
     def idempotency_key(self) -> str | None:

@@ -119,6 +119,7 @@ class Room:
 
         Args:
             data: The payload. Text is encoded as UTF-8; a dict, a list or a pydantic model as `application/json`.
+                An `Alert` is sent as its text with headers, which `options` can add to or override.
             idempotency_key: 1 to 64 ASCII characters without spaces. If this user stored a message with the same key
                 in this room within the last hour, its receipt is returned and nothing is sent, whatever the payload.
                 To know that after a restart, a client's first use of a key reads the last hour of the room. Clients

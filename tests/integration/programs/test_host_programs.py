@@ -243,6 +243,25 @@ def test_room_handler_reports_dropped_records(bus: TemporaryBus, room: sync.Room
     assert notice.startswith("2 log records were dropped")
 
 
+def test_room_handler_sends_alerts(
+    bus: TemporaryBus, room: sync.Room, handle: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    handler, log = RoomHandler(room.name, profile=bus.profile(handle), flush_timeout=30), logging.getLogger("app")
+    handler.setFormatter(logging.Formatter("%(levelname)s %(message)s"))
+    alert = unibus.Alert("100% full", title="db-1", priority=5)
+    with installed(handler):
+        log.error(alert)
+        log.error(alert, exc_info=OSError("no space"))
+        log.error(unibus.Alert("bad link", priority=5, link="ftp://db-1"))
+        log.error(unibus.Alert("long title", title="x" * 20_000))
+        log.error("plain")
+    first, failure, bad, long, plain = room.history()
+    assert (first.alert, failure.text) == (alert, "100% full\nOSError: no space")
+    assert ("ftp://db-1" in bad.text, bad.headers, "long title" in long.text) == (True, {"priority": "5"}, True)
+    assert (plain.text, plain.alert) == ("ERROR plain", None)
+    assert "invalid URL 'ftp://db-1'" in capsys.readouterr().err
+
+
 def test_room_handler_gives_up_at_exit(bus: TemporaryBus, capsys: pytest.CaptureFixture[str]) -> None:
     unreachable = unibus.Profile("down", "http://127.0.0.1:1", bus.profile("bob").identity)
     with installed(RoomHandler("ops", profile=unreachable, flush_timeout=0.05)):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus import sync
+from unibus import Alert, sync
 from unibus.errors import InvalidInputError, KeyStoreError, RequestError
 from unibus.testing import TemporaryBus
 
@@ -74,3 +74,13 @@ def test_backup_calls_a_blocking_check(room: sync.Room, tmp_path: Path) -> None:
     sizes: list[int] = []
     size = room.client.admin.backup(tmp_path / "backup", check=lambda path: sizes.append(path.stat().st_size))
     assert sizes == [size]
+
+
+def test_alerts(room: sync.Room) -> None:
+    alert = Alert("Disk is full", title="db-1", priority=5, tags=["warning"], link="https://status.example/1")
+    room.send(alert)
+    room.send_nowait(alert)
+    room.flush()
+    room.history()[0].reply(alert, idempotency_key="once")
+    room.send("plain")
+    assert [message.alert for message in room.history()] == [alert, alert, alert, None]

@@ -10,31 +10,31 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from unibus._util.alerts import Notification
+from unibus import Alert
 from unibus.apps.gateway.formats.alerts import from_alerts
 from unibus.apps.gateway.formats.github import summarize_github
 from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
-from unibus.apps.gateway.formats.ntfy import apply_options, fill_template, parse_json_message, parse_options
+from unibus.apps.gateway.formats.ntfy import apply_options, fill_template, parse_json_message, parse_options, to_message
 from unibus.apps.gateway.formats.payload import parse_form
 from unibus.apps.gateway.formats.slack import from_slack
 from unibus.errors import InvalidInputError, TooLargeError
 
-Converter = Callable[[dict[str, Any]], Notification]
-EMPTY = Notification("")
+Converter = Callable[[dict[str, Any]], Alert]
+EMPTY = Alert("")
 
 
-def from_ntfy_json(payload: dict[str, Any]) -> Notification:
+def from_ntfy_json(payload: dict[str, Any]) -> Alert:
     return apply_options(parse_json_message(json.dumps({"topic": "ops"} | payload).encode())[1], EMPTY)
 
 
-def from_gotify_json(payload: dict[str, Any]) -> Notification:
+def from_gotify_json(payload: dict[str, Any]) -> Alert:
     return from_gotify(GotifyMessage.model_validate({"message": "x"} | payload))
 
 
 def test_ntfy_aliases_and_encoded_words() -> None:
     fields = {"t": "=?UTF-8?B?w6k=?=", "p": "URGENT", "Priority": "u=1, i", "m": r"a\nb", "X-Markdown": "yes"}
     fields["ta"] = "a,=?UTF-8?Q?=C3=84pfel?=,\udce9"
-    expected = Notification("a\nb", "é", 5, "a,Äpfel,é", content_type="text/markdown")
+    expected = Alert("a\nb", title="é", priority=5, tags=["a", "Äpfel", "é"], content_type="text/markdown")
     assert apply_options(parse_options(fields.items()), EMPTY) == expected
 
 
@@ -42,8 +42,8 @@ def test_repeated_options_lose_no_text_or_link() -> None:
     fields = [("m", "one"), ("Message", "two"), ("t", "old"), ("Title", "new"), ("X-Title", "new"), ("ta", "a")]
     fields += [("Tags", "b"), ("Actions", "view, A, https://a.example"), ("Actions", "view, B, https://b.example")]
     notification = apply_options(parse_options(fields), EMPTY)
-    assert (notification.title, notification.tags) == ("new", "a,b")
-    assert notification.body == "one\ntwo\nold\n\nA: https://a.example\nB: https://b.example"
+    assert (notification.title, notification.tags) == ("new", ("a", "b"))
+    assert to_message(notification)[0] == "one\ntwo\nold\n\nA: https://a.example\nB: https://b.example"
     with pytest.raises(InvalidInputError, match="repeats a field"):
         parse_form(b"message=one&message=two")
 
@@ -79,9 +79,11 @@ def test_slack(payload: dict[str, Any], text: str) -> None:
     assert from_slack(payload).text == text
 
 
-@pytest.mark.parametrize(("gotify", "ntfy"), [(0, 1), (1, 2), (3, 2), (5, 3), (8, 4), (10, 5), (None, None)])
-def test_gotify_priorities(gotify: int | None, ntfy: int | None) -> None:
-    assert from_gotify_json({"priority": gotify}).priority == ntfy
+@pytest.mark.parametrize(
+    ("gotify", "ntfy"), [(0, "1"), (1, "2"), (3, "2"), (5, "3"), (8, "4"), (10, "5"), (None, None)]
+)
+def test_gotify_priorities(gotify: int | None, ntfy: str | None) -> None:
+    assert from_gotify_json({"priority": gotify}).headers.get("priority") == ntfy
 
 
 def test_firing_alerts_come_first() -> None:
@@ -90,7 +92,7 @@ def test_firing_alerts_come_first() -> None:
     notification = from_alerts({"alerts": [*resolved, firing], "truncatedAlerts": 5})
     assert notification.text.startswith("firing: New")
     assert notification.text.endswith("resolved: Old98 (severity=critical)\n\nand 5 more")
-    assert (notification.priority, len(notification.headers["title"])) == (4, 200)
+    assert (notification.priority, len(to_message(notification)[1]["title"])) == (4, 200)
 
 
 def test_grafana_message_is_not_repeated() -> None:
@@ -134,8 +136,8 @@ ATTACHMENT = {
 def test_no_text_or_link_is_dropped(convert: Converter, payload: object) -> None:
     """Each @ becomes a distinct marker, which a reader of the title and the text must see."""
     text = re.sub("@", lambda match: f"[{match.start()}]", json.dumps(payload))
-    notification = convert(json.loads(text))
-    shown = notification.headers.get("title", "") + notification.body
+    body, headers = to_message(convert(json.loads(text)))
+    shown = headers.get("title", "") + body
     assert [marker for marker in re.findall(r"\[\d+\]", text) if marker not in shown] == []
 
 
@@ -154,7 +156,7 @@ def test_any_input_is_converted_or_rejected(payload: dict[str, Any], actions: st
     converters += [lambda fields: summarize_github(fields, ""), lambda _: apply_options({"actions": actions}, EMPTY)]
     for convert in converters:
         try:
-            body = convert(json.loads(json.dumps(payload))).body
+            body, _ = to_message(convert(json.loads(json.dumps(payload))))
         except (InvalidInputError, ValidationError):
             continue
         assert isinstance(body, str)

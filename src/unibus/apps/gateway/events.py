@@ -13,9 +13,9 @@ from yarl import URL
 
 from unibus import Attachment, Blob, Message, Position
 from unibus._facade import START, parse_position
-from unibus._util.alerts import DEFAULT_PRIORITY, parse_priority, read_actions, read_priority, strip_links
+from unibus._util.alerts import DEFAULT_PRIORITY, parse_priority, read_actions, read_priority
 from unibus._util.text import shorten
-from unibus.apps.gateway.formats.ntfy import split_list
+from unibus.apps.gateway.formats.ntfy import split_list, strip_links
 from unibus.errors import InvalidInputError
 
 Event = dict[str, Any]

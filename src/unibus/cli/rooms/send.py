@@ -12,12 +12,14 @@ import threading
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import Future
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 
 import click
 
+from unibus import Alert
 from unibus._facade import MESSAGE_ID, context_of
 from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX, WINDOWS
@@ -129,21 +131,18 @@ async def _open_room(client: "Client", name: str) -> "Room":
 
 
 def _alert_headers(title: str | None, priority: str | None, tags: tuple[str, ...], link: str | None) -> dict[str, str]:
-    headers = {"title": title, "tags": ",".join(tags)}
+    alert = Alert("", title=title or "", tags=",".join(tags).split(","))  # one --tag can hold several
     if priority is not None:
         from unibus._util.alerts import parse_priority
 
-        headers["priority"] = str(parse_priority(priority))
+        alert = replace(alert, priority=parse_priority(priority))
     if link:
-        from unibus._util.alerts import MAX_LINK_LENGTH, read_link
+        from unibus._util.alerts import SAFE_LINK, check_link
 
-        if not (checked := read_link({"click": link})):
-            raise click.UsageError(
-                f"--link needs an http or https URL without a user name, under {MAX_LINK_LENGTH} characters: "
-                f"{link!r:.80}"
-            )
-        headers["click"] = checked
-    return {name: value for name, value in headers.items() if value}
+        if not (checked := check_link(link)):
+            raise click.UsageError(f"--link needs {SAFE_LINK}: {link!r:.80}")
+        alert = replace(alert, link=checked)
+    return alert.headers
 
 
 async def upload_file(cli: CliContext, room: "Room", path: Path) -> "Blob":

@@ -14,6 +14,7 @@ import click
 import unibus
 from unibus._facade import format_size, state_of
 from unibus._util.tasks import cancel_tasks
+from unibus._util.text import join
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
 from unibus.cli.output import (
     examples,
@@ -229,21 +230,18 @@ def print_message(
         getattr(message, name, None) for name in ("position", "content_type", "reply_to", "attachment", "headers")
     )
     if not as_json:
-        from unibus._util.alerts import read_link, read_priority
-        from unibus._util.text import join
-
-        headers = headers or {}
+        alert: unibus.Alert | None = getattr(message, "alert", None)
+        title, link, priority = (alert.title, alert.link, alert.priority) if alert else ("", "", 3)
         time = f"{position!s:<8}  " if with_position else ""
         time += f"{local_time(message.sent_at.timestamp()):%H:%M:%S}"
         sender = f"{message.handle} (revoked device)" if revoked else message.handle
-        title = headers.get("title", "")
         parts = [
             message.text,
-            "" if headers.get("click", "") in message.text else read_link(headers),  # the gateway puts it in the text
+            "" if (headers or {}).get("click", "") in message.text else link,  # the gateway puts it in the text
             attachment and f"[file: {attachment.name}, {format_size(attachment.size)}]",
         ]
         if sys.stdout.isatty():
-            print_columns(time, read_priority(headers), sender, title, join(parts))
+            print_columns(time, priority, sender, title, join(parts))
         else:
             print_line(f"{time}  {sender}  {sanitize(join([title and f'{title}:', *parts], ' '))}")
         return

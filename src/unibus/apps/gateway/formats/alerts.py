@@ -8,7 +8,8 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, Field
 
-from unibus._util.alerts import DEFAULT_PRIORITY, Notification
+from unibus import Alert
+from unibus._util.alerts import DEFAULT_PRIORITY
 from unibus._util.text import join
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields
 
@@ -62,12 +63,12 @@ class _AlertGroup(BaseModel, extra="allow"):
         return omitted + list_fields(missing) + list_fields(self.model_extra or {}, _GROUP_METADATA)
 
 
-def from_alerts(payload: dict[str, Any]) -> Notification:
+def from_alerts(payload: dict[str, Any]) -> Alert:
     """Convert a group of alerts to one notification, so that a retry never repeats half a group."""
     group = _AlertGroup.model_validate(payload)
     alerts = sorted(group.alerts, key=lambda alert: alert.status != "firing")
     others = group.list_other_fields()
-    notification = Notification(join((*(alert.render() for alert in alerts), join(others)), "\n\n"))
+    notification = Alert(join((*(alert.render() for alert in alerts), join(others)), "\n\n"))
     if alerts:
         firing = [alert for alert in alerts if alert.status == "firing"]
         names = ", ".join(dict.fromkeys(alert.name for alert in alerts))
@@ -75,7 +76,7 @@ def from_alerts(payload: dict[str, Any]) -> Notification:
             notification,
             title=f"[FIRING:{len(firing)}] {names}" if firing else f"[RESOLVED] {names}",
             priority=max((alert.priority for alert in firing), default=_RESOLVED_PRIORITY),
-            tags="firing" if firing else "resolved",
+            tags=["firing" if firing else "resolved"],
         )
     if not (group.title or group.message):
         return notification

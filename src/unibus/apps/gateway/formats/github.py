@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from unibus._util.alerts import Notification
+from unibus import Alert
 from unibus._util.text import MARKDOWN, join, shorten
 
 MAX_SUMMARY_LENGTH = 4000
@@ -12,7 +12,7 @@ _SUBJECTS = (  # the most specific first
 )
 
 
-def summarize_github(payload: dict[str, Any], event: str) -> Notification:
+def summarize_github(payload: dict[str, Any], event: str) -> Alert:
     """Summarize an event named by `X-GitHub-Event`. Payloads have hundreds of links, so attach the original too."""
     subjects = [name for name in _SUBJECTS if isinstance(payload.get(name), dict)]
     first, last = (payload[subjects[0]], payload[subjects[-1]]) if subjects else ({}, {})
@@ -24,10 +24,10 @@ def summarize_github(payload: dict[str, Any], event: str) -> Notification:
     sender, repository = _get(payload.get("sender"), "login"), payload.get("repository")
     messages = ("- " + _get(commit, "message").partition("\n")[0] for commit in commits)
     text = join((sender and f"by {sender}", _get(first, "body"), join(messages), _get(payload, "zen")), "\n\n")
-    return Notification(
+    return Alert(
         text=shorten(text, MAX_SUMMARY_LENGTH),
         title=shorten(join((_get(repository, "full_name"), what), ": "), MAX_SUMMARY_LENGTH),
-        click=_get(first, "html_url") or _get(payload, "compare") or _get(repository, "html_url"),
+        link=_get(first, "html_url") or _get(payload, "compare") or _get(repository, "html_url"),
         content_type=MARKDOWN,
     )
 

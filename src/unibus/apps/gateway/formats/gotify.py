@@ -2,11 +2,12 @@
 
 from bisect import bisect
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from pydantic import BaseModel
 
-from unibus._util.alerts import Notification
+from unibus import Alert
 from unibus._util.text import MARKDOWN, join
 from unibus.apps.gateway.formats.payload import list_fields
 
@@ -22,18 +23,18 @@ class GotifyMessage(BaseModel, extra="allow", coerce_numbers_to_str=True):
     extras: dict[str, Any] | None = None
 
 
-def from_gotify(request: GotifyMessage) -> Notification:
+def from_gotify(request: GotifyMessage) -> Alert:
     """Convert a message. Extras other than its content type and click URL are appended to the text."""
     extras = request.extras or {}
     content_type = _take(extras, "client::display", "contentType")
     click = _take(extras, "client::notification", "click", "url")
-    return Notification(
+    alert = Alert(
         text=join((request.message, *list_fields(extras), *list_fields(request.model_extra or {}))),
         title=request.title or "",
-        priority=None if request.priority is None else 1 + bisect(_PRIORITY_STEPS, request.priority),
-        click=click,
+        link=click,
         content_type=MARKDOWN if content_type == MARKDOWN else None,
     )
+    return alert if request.priority is None else replace(alert, priority=1 + bisect(_PRIORITY_STEPS, request.priority))
 
 
 def _take(extras: Mapping[str, Any], *path: str) -> str:

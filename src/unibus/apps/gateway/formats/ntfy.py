@@ -10,11 +10,13 @@ from typing import Annotated, Any
 
 from pydantic import BaseModel, Field
 
-from unibus._util.alerts import ACTIONS, Notification, parse_priority
-from unibus._util.text import MARKDOWN, join
+from unibus import Alert
+from unibus._util.alerts import ACTIONS, parse_priority, read_actions
+from unibus._util.text import MARKDOWN, join, shorten
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields, parse_json, parse_object
 from unibus.errors import InvalidInputError, TooLargeError
 
+MAX_TITLE_LENGTH = 200
 MAX_ACTIONS = 3
 MAX_ACTIONS_LENGTH = 8192
 _OPTIONS = {
@@ -131,8 +133,8 @@ def parse_json_message(body: bytes) -> tuple[str, dict[str, str]]:
     return request.topic, {name: str(value) for name, value in fields.items() if value}
 
 
-def apply_options(options: Mapping[str, str], base: Notification) -> Notification:
-    """Add ntfy's options to the notification that the request's body describes."""
+def apply_options(options: Mapping[str, str], base: Alert) -> Alert:
+    """Add ntfy's options to the alert that the request's body describes."""
     if not options:
         return base
     for name, alternative in _UNSUPPORTED.items():
@@ -143,11 +145,11 @@ def apply_options(options: Mapping[str, str], base: Notification) -> Notificatio
     title, click = options.get("title"), options.get("click")
     return replace(
         base,
-        text=join((title and base.title, base.text, options.get("message"), click and base.click)),
+        text=join((title and base.title, base.text, options.get("message"), click and base.link)),
         title=title or base.title,
         priority=parse_priority(options["priority"]) if options.get("priority") else base.priority,
-        tags=",".join(split_list(f"{base.tags},{options.get('tags', '')}")),
-        click=click or base.click,
+        tags=[*base.tags, *split_list(options.get("tags", ""))],
+        link=click or base.link,
         icon=options.get("icon") or base.icon,
         actions=_parse_actions(options["actions"]) if options.get("actions") else "",
         attach=options.get("attach", ""),
@@ -155,6 +157,27 @@ def apply_options(options: Mapping[str, str], base: Notification) -> Notificatio
         sequence_id=options.get("sequence_id", ""),
         content_type=MARKDOWN if is_true(options.get("markdown", "")) else base.content_type,
     )
+
+
+def to_message(alert: Alert) -> tuple[str, dict[str, str]]:
+    """Return the payload and headers. The payload repeats a shortened title and the links, for readers of text only."""
+    headers, long_title = alert.headers, ""
+    if len(alert.title) > MAX_TITLE_LENGTH:
+        headers["title"], long_title = shorten(alert.title, MAX_TITLE_LENGTH), alert.title
+    return join((long_title, alert.text, _list_links(headers)), "\n\n"), headers
+
+
+def strip_links(body: str, headers: Mapping[str, str]) -> str:
+    """Remove the links that `to_message` appended, for readers that show the headers."""
+    links = _list_links(headers)
+    return body.removesuffix(f"\n\n{links}") if links else body
+
+
+def _list_links(headers: Mapping[str, str]) -> str:
+    if headers.keys().isdisjoint(("click", "attach", "actions")):
+        return ""
+    views = (f"{action.label}: {action.url}" for action in read_actions(headers) if action.action == "view")
+    return join((headers.get("click"), join((headers.get("filename"), headers.get("attach")), ": "), *views))
 
 
 def _parse_actions(text: str) -> str:

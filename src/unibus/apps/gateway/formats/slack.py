@@ -4,7 +4,7 @@ import html
 import re
 from typing import Any
 
-from unibus._util.alerts import Notification
+from unibus import Alert
 from unibus._util.text import MARKDOWN, join
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES
 from unibus.errors import InvalidInputError
@@ -18,7 +18,7 @@ _LAYOUT_FIELDS = frozenset(
 )
 
 
-def from_slack(payload: dict[str, Any]) -> Notification:
+def from_slack(payload: dict[str, Any]) -> Alert:
     """Convert a webhook to Markdown. All fields are shown but those for layout, so new kinds of block need no code."""
     title, icon = (payload.pop(name) if isinstance(payload.get(name), str) else "" for name in ("username", "icon_url"))
     text = _render(payload, 0)
@@ -27,7 +27,7 @@ def from_slack(payload: dict[str, Any]) -> Notification:
     if len(text) <= MAX_TEXT_BYTES:  # longer text becomes a file
         text = _BOLD.sub(lambda match: match[1] or f"**{match[2]}**", _LINK.sub(r"[\2](\1)", text))
         text = re.sub("&(amp|lt|gt);", lambda match: html.unescape(match[0]), text)
-    return Notification(text, title, icon=icon, content_type=MARKDOWN)
+    return Alert(text, title=title, icon=icon, content_type=MARKDOWN)
 
 
 def _render(node: object, depth: int, separator: str = "\n") -> str:

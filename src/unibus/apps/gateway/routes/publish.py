@@ -15,8 +15,8 @@ from typing import Any
 from aiohttp import BodyPartReader, web
 from aiohttp.http_exceptions import HttpProcessingError
 
+from unibus import Alert
 from unibus._errors import StorageUnavailableError, describe_os_error
-from unibus._util.alerts import Notification
 from unibus._util.text import MARKDOWN, shorten
 from unibus.apps.gateway import events
 from unibus.apps.gateway.access import BODY_TIMEOUT, FILE_LOAD, AccessControl, read_chunk
@@ -76,10 +76,10 @@ class PublishRoutes:
         text = None if is_file else _decode_text(head, request.charset)
         if text is not None:
             content_type = request.content_type if request.content_type in {MARKDOWN, _JSON} else None
-            notification = ntfy.apply_options(options, Notification(text, content_type=content_type))
-            return await self._respond(request, token, topic, notification)
+            alert = ntfy.apply_options(options, Alert(text, content_type=content_type))
+            return await self._respond(request, token, topic, alert)
         name = options.get("filename") or f"attachment{mimetypes.guess_extension(request.content_type) or ''}"
-        notification = ntfy.apply_options({"message": name} | options, Notification(""))  # validate before uploading
+        alert = ntfy.apply_options({"message": name} | options, Alert(""))  # validate before uploading
         await self._access.authorize(request, token, "write", [room_id])
         try:
             with self._access.reserve(token, FILE_LOAD), tempfile.TemporaryFile() as file:
@@ -93,7 +93,7 @@ class PublishRoutes:
                     await asyncio.to_thread(file.write, chunk)
                     chunk = await read_chunk(request)
                 file.seek(0)
-                return await self._respond(request, token, topic, notification, Upload(name, file, digest.hexdigest()))
+                return await self._respond(request, token, topic, alert, Upload(name, file, digest.hexdigest()))
         except OSError as error:
             raise StorageUnavailableError(f"cannot buffer the upload: {describe_os_error(error)}") from error
 
@@ -106,28 +106,28 @@ class PublishRoutes:
         body = await self._read_json(request, token)
         fields = payload.parse_object(body)
         if template == "github":
-            notification = summarize_github(fields, request.headers.get("X-GitHub-Event", ""))
+            alert = summarize_github(fields, request.headers.get("X-GitHub-Event", ""))
             upload = _upload_bytes("github.txt" if body.startswith(b"payload=") else "github.json", body)
         elif ntfy.is_true(template):
             for name in options.keys() & {"title", "message", "priority"}:
                 options[name] = ntfy.fill_template(options[name], fields)
-            notification = Notification("" if options.get("message") else "\n".join(payload.list_fields(fields)))
+            alert = Alert("" if options.get("message") else "\n".join(payload.list_fields(fields)))
         else:
-            notification = from_alerts(fields)
-            if not (notification.text or notification.title):
+            alert = from_alerts(fields)
+            if not (alert.text or alert.title):
                 raise InvalidInputError("the webhook has no alerts: send the payload of Alertmanager or Grafana")
-        return await self._respond(request, token, topic, ntfy.apply_options(options, notification), upload)
+        return await self._respond(request, token, topic, ntfy.apply_options(options, alert), upload)
 
     async def _publish_json(self, request: web.Request, token: Token) -> web.Response:
         topic, fields = ntfy.parse_json_message(await self._read_json(request, token))
         options = ntfy.merge_options((*read_options(request).items(), *fields.items()))
-        return await self._respond(request, token, topic, ntfy.apply_options(options, Notification("")))
+        return await self._respond(request, token, topic, ntfy.apply_options(options, Alert("")))
 
     async def _publish_slack(self, request: web.Request, token: Token) -> web.Response:
         topic = request.match_info["topic"]
         token.authorize("write", topic)
-        notification = from_slack(payload.parse_object(await self._read_json(request, token)))
-        await self._send(request, token, topic, ntfy.apply_options(read_options(request), notification))
+        alert = from_slack(payload.parse_object(await self._read_json(request, token)))
+        await self._send(request, token, topic, ntfy.apply_options(read_options(request), alert))
         return web.Response(text="ok")  # Slack clients check for this body
 
     async def _publish_gotify(self, request: web.Request, token: Token) -> web.Response:
@@ -163,9 +163,9 @@ class PublishRoutes:
         )
 
     async def _respond(
-        self, request: web.Request, token: Token, topic: str, notification: Notification, upload: Upload | None = None
+        self, request: web.Request, token: Token, topic: str, alert: Alert, upload: Upload | None = None
     ) -> web.Response:
-        draft, result = await self._send(request, token, topic, notification, upload)
+        draft, result = await self._send(request, token, topic, alert, upload)
         event = events.describe_event("message", topic, result.position, time.time())
         event |= events.describe_content(draft.body, draft.headers, draft.content_type)
         files = partial(files_url, request, draft.room_id)
@@ -174,20 +174,21 @@ class PublishRoutes:
         return web.Response(body=events.encode_event(event, MAX_RECEIPT_BYTES, files), content_type=_JSON)
 
     async def _send(
-        self, request: web.Request, token: Token, topic: str, notification: Notification, upload: Upload | None = None
+        self, request: web.Request, token: Token, topic: str, alert: Alert, upload: Upload | None = None
     ) -> tuple[Draft, PublishResult]:
-        room_id, body = token.authorize("write", topic), notification.body
-        if upload is None and len(notification.text) + len(notification.title) > MAX_TEXT_BYTES:
+        room_id = token.authorize("write", topic)
+        body, headers = ntfy.to_message(alert)
+        if upload is None and len(alert.text) + len(alert.title) > MAX_TEXT_BYTES:
             upload = _upload_bytes("message.txt", body.encode())
-            text, title = shorten(notification.text, PREVIEW_LENGTH), notification.headers.get("title", "")
-            body = replace(notification, text=text, title=title).body
-        content_type = notification.content_type
-        if content_type == _JSON and body != notification.text:
+            text, title = shorten(alert.text, PREVIEW_LENGTH), headers.get("title", "")
+            body, _ = ntfy.to_message(replace(alert, text=text, title=title))
+        content_type = alert.content_type
+        if content_type == _JSON and body != alert.text:
             content_type = None
-        if not (body or notification.title):
+        if not (body or alert.title):
             body = "triggered"  # as in ntfy, for webhooks that send nothing
         key = request.headers.get("Idempotency-Key", "")
-        draft = Draft(token.name, key, room_id, body, content_type, notification.headers, upload)
+        draft = Draft(token.name, key, room_id, body, content_type, headers, upload)
         # A caller can hold back the body until after a revocation.
         check_access = await self._access.authorize(request, token, "write", [room_id])
         return draft, await self._publisher.publish(draft, check_access)

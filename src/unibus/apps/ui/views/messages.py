@@ -5,7 +5,6 @@ from pathlib import PurePath
 
 from unibus import Attachment, Client, Message
 from unibus._facade import directory_of
-from unibus._util.alerts import read_link, read_priority
 from unibus.apps.ui.rendering.body import EXPANDED, render_body
 from unibus.apps.ui.rendering.characters import excerpt, reveal
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
@@ -17,7 +16,6 @@ MAX_SUMMARY_CHARS = 140
 MAX_TITLE_CHARS = 250
 MAX_TAG_CHARS = 40
 MAX_TAGS = 20
-_ALERT_HEADERS = frozenset({"title", "priority", "tags", "click"})
 # Raster formats only: SVG can contain scripts.
 _PREVIEW_TYPES = {
     ".gif": "image/gif",
@@ -140,7 +138,7 @@ def source_view(message: Message) -> SourceView:
 
 def is_incoming(message: Message, user: str) -> bool:
     """Return whether a message is news to `user`. Of their own messages, only alerts and those of bots are."""
-    return message.sender_id != user or message.bot or not _ALERT_HEADERS.isdisjoint(message.headers)
+    return message.sender_id != user or message.bot or message.alert is not None
 
 
 def mentions_user(message: Message, handle: str) -> bool:
@@ -175,7 +173,7 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
         complete=body.complete,
         summary=summarize(message),
         reply_to=_quote_view(message),
-        alert=_alert_view(message.headers),
+        alert=_alert_view(message),
         attachment=_attachment_view(message.attachment) if message.attachment else None,
     )
 
@@ -192,13 +190,13 @@ def _attachment_view(file: Attachment) -> AttachmentView:
     return AttachmentView(id=file.id, name=name, size=file.size, preview=preview_type(file.name, file.size))
 
 
-def _alert_view(headers: dict[str, str]) -> AlertView | None:
-    if _ALERT_HEADERS.isdisjoint(headers):
+def _alert_view(message: Message) -> AlertView | None:
+    if (alert := message.alert) is None:
         return None
-    tags = [tag for tag in headers.get("tags", "").split(",") if tag]
+    tags = alert.tags
     return AlertView(
-        title=excerpt(headers.get("title", "Notification"), MAX_TITLE_CHARS),
-        priority=read_priority(headers),
-        link=read_link(headers) or None,
+        title=excerpt(alert.title if "title" in message.headers else "Notification", MAX_TITLE_CHARS),
+        priority=alert.priority,
+        link=alert.link or None,
         tags=[excerpt(tag, MAX_TAG_CHARS) for tag in tags[:MAX_TAGS]] + (["…"] if len(tags) > MAX_TAGS else []),
     )

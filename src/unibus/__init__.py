@@ -36,10 +36,10 @@ if TYPE_CHECKING:
     from unibus.client.values import User as User
     from unibus.crypto.identity import Identity as Identity
     from unibus.errors import UnibusError as UnibusError
+    from unibus.model.alerts import Alert as Alert
     from unibus.model.bodies import History as History
     from unibus.model.bodies import Role as Role
     from unibus.model.bodies import RoomRole as RoomRole
-    from unibus.model.headers import Alert as Alert
     from unibus.model.headers import Attachment as Attachment
 else:
     # Lazy, so that the daemon and `unibus --help` do not load the client. If type checkers saw `__getattr__`, they
@@ -64,8 +64,9 @@ else:
             "unibus.client.values": "Device Retention User",
             "unibus.crypto.identity": "Identity",
             "unibus.errors": "UnibusError",
+            "unibus.model.alerts": "Alert",
             "unibus.model.bodies": "History Role RoomRole",
-            "unibus.model.headers": "Alert Attachment",
+            "unibus.model.headers": "Attachment",
         },
     )
 

@@ -15,7 +15,8 @@ from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import FrameMissingError, InvalidInputError, LimitReachedError, UnibusError
-from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, Alert, Attachment, HeaderBlock, add_headers, split_headers
+from unibus.model.alerts import Alert
+from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, Attachment, HeaderBlock, add_headers, split_headers
 from unibus.model.numbering import MAX_NUMBER
 from unibus.model.room.deletions import Deletions
 

@@ -12,11 +12,13 @@ if TYPE_CHECKING:
     from unibus import queues as queues
     from unibus import sync as sync
     from unibus.client._blobs.manifests import Blob as Blob
+    from unibus.client._bots.chains import BotChains as BotChains
     from unibus.client._config.profiles import Profile as Profile
     from unibus.client._logs.history import RoomChange as RoomChange
     from unibus.client._logs.invitations import RoomInvitation as RoomInvitation
     from unibus.client._membership.events import Event as Event
     from unibus.client._sending.batching import PublishFuture as PublishFuture
+    from unibus.client._sending.idempotency import IdempotentSender as IdempotentSender
     from unibus.client._signals.requests import Request as Request
     from unibus.client._signals.rules import Signal as Signal
     from unibus.client.bot import Bot as Bot
@@ -49,11 +51,13 @@ else:
         {
             "unibus": "admin errors profiles queues sync",
             "unibus.client._blobs.manifests": "Blob",
+            "unibus.client._bots.chains": "BotChains",
             "unibus.client._config.profiles": "Profile",
             "unibus.client._logs.history": "RoomChange",
             "unibus.client._logs.invitations": "RoomInvitation",
             "unibus.client._membership.events": "Event",
             "unibus.client._sending.batching": "PublishFuture",
+            "unibus.client._sending.idempotency": "IdempotentSender",
             "unibus.client._signals.requests": "Request",
             "unibus.client._signals.rules": "Signal",
             "unibus.client.bot": "Bot",

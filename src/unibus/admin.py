@@ -1,6 +1,6 @@
 """The types of `Client.admin` and `Client.devices`. Provisional: they may change in a minor release."""
 
-from unibus.client._admin.admin import Admin
+from unibus.client._admin.admin import Admin, DirectorySnapshot
 from unibus.client._http.health import NodeHealth
 from unibus.client._membership.devices import Devices
 from unibus.client._membership.review import Change
@@ -36,6 +36,7 @@ __all__ = [
     "Damage",
     "DamageReport",
     "Devices",
+    "DirectorySnapshot",
     "Health",
     "HeartbeatStatus",
     "HeavyUser",

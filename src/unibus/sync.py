@@ -14,6 +14,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequ
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import copy_context
 from dataclasses import dataclass, field, fields
+from datetime import datetime
 from functools import wraps
 from operator import attrgetter
 from pathlib import Path
@@ -33,6 +34,7 @@ __all__ = [
     "Admin",
     "Client",
     "Devices",
+    "IdempotentSender",
     "Job",
     "Message",
     "PublishFuture",
@@ -183,6 +185,15 @@ class PublishFuture(_Wrapper[unibus.PublishFuture]):
         return self._thread.run(wait())
 
 
+class IdempotentSender(_Wrapper[unibus.IdempotentSender]):
+    """A `unibus.IdempotentSender` whose methods block. Provisional."""
+
+    load = _blocking(unibus.IdempotentSender.load)
+    find = _blocking(unibus.IdempotentSender.find)
+    send = _blocking(unibus.IdempotentSender.send)
+    forget = _blocking(_in_loop(unibus.IdempotentSender.forget))
+
+
 class WorkOptions(TypedDict, total=False):
     """The options that `Queue.work` passes on to `unibus.queues.Queue.work`."""
 
@@ -289,11 +300,23 @@ class Room(_Wrapper[unibus.Room]):
     name: str = _attribute()
     is_direct: bool = _attribute()
     archived: bool = _attribute()
+    role: unibus.RoomRole | None = _attribute()
+    writable: bool = _attribute()
+    history_policy: unibus.History = _attribute()
+    epoch: int = _attribute()
+    change_count: int = _attribute()
     retention: unibus.Retention = _attribute()
     members: dict[str, unibus.RoomRole] = _attribute()
     invited: dict[str, unibus.RoomRole] = _attribute()
+    revoked_members: dict[str, datetime] = _attribute()
     signals_dropped: int = _attribute()
 
+    may_read = _blocking(_in_loop(unibus.Room.may_read))
+    may_write = _blocking(_in_loop(unibus.Room.may_write))
+    history_allows = _blocking(_in_loop(unibus.Room.history_allows))
+    idempotent_sender = _converted(
+        _in_loop(unibus.Room.idempotent_sender), lambda room, sender: IdempotentSender(room._thread, sender)
+    )
     send_nowait = _converted(_in_loop(unibus.Room.send_nowait), lambda room, it: PublishFuture(room._thread, it))
     queue = _converted(_in_loop(unibus.Room.queue), lambda room, queue: Queue(room._thread, queue))
     queues = _blocking(unibus.Room.queues)
@@ -361,6 +384,8 @@ class Room(_Wrapper[unibus.Room]):
 class Admin(_Wrapper[admin.Admin]):
     """A `unibus.admin.Admin` whose methods block. Provisional."""
 
+    directory: admin.DirectorySnapshot = _attribute()
+
     add_user = _blocking(admin.Admin.add_user)
     revoke_user = _blocking(admin.Admin.revoke_user)
     set_role = _blocking(admin.Admin.set_role)
@@ -393,9 +418,12 @@ class Devices(_Wrapper[admin.Devices]):
     """A `unibus.admin.Devices` whose methods block. Provisional."""
 
     current: unibus.Device = _attribute()
+    recovery_key: unibus.Device | None = _attribute()
     unconfirmed: Sequence[unibus.Device] = _attribute()
 
     plan_revocation = _blocking(_in_loop(admin.Devices.plan_revocation))
+    suspect_recovery_key = _blocking(_in_loop(admin.Devices.suspect_recovery_key))
+    is_locked = _blocking(_in_loop(admin.Devices.is_locked))
     is_recovery_code = _blocking(_in_loop(admin.Devices.is_recovery_code))
     list = _blocking(admin.Devices.list)
     confirm = _blocking(admin.Devices.confirm)
@@ -432,6 +460,7 @@ class Client(_Wrapper[unibus.Client]):
 
     id: str = _attribute()
     user_id: str = _attribute()
+    user: unibus.User = _attribute()
     connection_error: str | None = _attribute()
 
     room = _converted(unibus.Client.room, Room)

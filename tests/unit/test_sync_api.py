@@ -16,6 +16,7 @@ PAIRS: list[tuple[Any, Any]] = [
     (unibus.Message, sync.Message),
     (unibus.Request, sync.Request),
     (unibus.PublishFuture, sync.PublishFuture),
+    (unibus.IdempotentSender, sync.IdempotentSender),
     (admin.Admin, sync.Admin),
     (admin.Devices, sync.Devices),
     (queues.Queue, sync.Queue),

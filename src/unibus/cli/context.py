@@ -148,7 +148,7 @@ class CliContext:
 
         async def with_client() -> T:
             async with self.connect() as client:
-                _facade.context_of(client).replica.max_age = MAX_LOG_AGE
+                _facade.reuse_logs(client, MAX_LOG_AGE)
                 return await operation(client)
 
         return run(with_client())

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus._facade import state_of
 from unibus._util.platforms import require_server_support
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run
@@ -157,7 +156,7 @@ async def _remove_member(reporter: StepReporter, room: "Room", bob_room: "Room",
     try:
         await asyncio.sleep(0.1)
         await room.remove("carol")
-        reporter.step("alice removes carol: the room has a new key", ok=state_of(room).epoch.number == 2)
+        reporter.step("alice removes carol: the room has a new key", ok=room.epoch == 2)
         reader_error = await _catch_not_found(asyncio.wait_for(reader, 5))
         reporter.step("carol is disconnected from the room immediately", ok=reader_error is not None)
     finally:

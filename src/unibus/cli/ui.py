@@ -158,7 +158,7 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
     origin = str(_parse_origin(text))
 
     async def check_recovery_code(client: "Client") -> None:
-        if _facade.directory_of(client).recovery_key(client.user_id) is None:
+        if client.devices.recovery_key is None:
             raise ConstraintError("whoever breaks into this machine could take over your user: run unibus recovery new")
 
     with suppress(UnavailableError):  # it must start before the bus does, so the listener checks this too

@@ -31,8 +31,8 @@ from unibus.client._bots.policy import (
     explain_refusal,
 )
 from unibus.client._config.profiles import Profile, ProfileSettings, resolve_profile
-from unibus.client._internals import directory_of, state_of
 from unibus.client._logs.invitations import RoomInvitation
+from unibus.client._logs.replica import LogReplica
 from unibus.client._queues.queue import check_queue_name, screen_jobs
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
@@ -160,6 +160,10 @@ class Bot:
             raise InvalidInputError("the bot is not connected: use bot.client inside a handler")
         return self._client
 
+    @property
+    def _replica(self) -> LogReplica:
+        return self.client._context.replica  # noqa: SLF001 - same package
+
     def on_message(self, handler: M) -> M:
         """Register `async def handler(message)` for every message that is not a registered command."""
         self._message_handlers.append(_check_async(handler))
@@ -248,7 +252,7 @@ class Bot:
                 async with connect(profile=settings, bot=True) as self._client:
                     has_connected = True
                     for allow in (self._allow, *(allow for _, allow in self._commands.values())):
-                        allow.check_handles(directory_of(self._client))
+                        allow.check_handles(self._replica.directory)
                     self._first_run = await asyncio.to_thread(
                         _record_first_run, settings.state_path, self._name, started
                     )
@@ -268,7 +272,7 @@ class Bot:
         if self._request_handler is not None:
             # The workers report their own errors.
             await asyncio.gather(*(room.listen() for room in rooms), return_exceptions=True)
-        handle = directory_of(self.client).handle_of(self.client.user_id)
+        handle = self.client.user.handle
         log.info("running as %s in %s", handle, ", ".join(room.name for room in rooms) or "no rooms yet")
         on_ready()
         invited = asyncio.Event()
@@ -314,9 +318,7 @@ class Bot:
         for room in rooms:
             if self._message_handlers or self._commands:
                 self._workers.ensure(self._read_messages, room)
-            if self._request_handler is not None and state_of(room).may_write(
-                self.client.user_id, directory_of(self.client)
-            ):
+            if self._request_handler is not None and room.writable:
                 self._workers.ensure(self._read_requests, room)
         return rooms
 
@@ -355,7 +357,7 @@ class Bot:
 
     async def _read_messages(self, room: Room) -> None:
         # Everything in a direct room is meant for the bot, and nobody joins one twice.
-        added_at = 0 if room.is_direct else state_of(room).added_at[self.client.user_id]
+        added_at = 0 if room.is_direct else self._replica.rooms[room.id].added_at[self.client.user_id]
         joined = datetime.fromtimestamp(min(added_at, time.time()), UTC)
         if self._queue is not None:
             await self._work(room, self._queue, joined)
@@ -436,8 +438,8 @@ class Bot:
         await message.reply("\n".join(lines) or "you may not run any of this bot's commands")
 
     def _explain_refusal(self, room: Room, item: Message | Request, *allow_lists: AllowList) -> str | None:
-        directory = directory_of(self.client)
-        return explain_refusal(item, state_of(room), directory, *allow_lists, include_removed=self._include_removed)
+        state, directory = self._replica.rooms[room.id], self._replica.directory
+        return explain_refusal(item, state, directory, *allow_lists, include_removed=self._include_removed)
 
     async def _read_requests(self, room: Room) -> None:
         source = room if self._queue is None else room.queue(self._queue, workers=self._queue_workers)

@@ -82,6 +82,11 @@ class Client:
         return Admin(self._context, self._ca)
 
     @property
+    def user(self) -> User:
+        """The user that this client acts as, from the local copy of the directory."""
+        return to_user(self._context.directory.users[self.user_id])
+
+    @property
     def connection_error(self) -> str | None:
         """While attempts to connect to NATS fail, their addresses and causes. Otherwise None."""
         return self._context.connections.last_error
@@ -359,3 +364,13 @@ async def _close(context: ClientContext, sessions: dict[str, RoomSession]) -> No
         await session.close()
     context.keyring.clear()
     await context.flusher.close()
+
+
+def reuse_logs(client: Client, seconds: float) -> None:
+    """Let the calls of one command share a sync of a log for this long."""
+    client._context.replica.max_age = seconds  # noqa: SLF001 - a method would be public API
+
+
+def connect_early(client: Client, room: str) -> None:
+    """Log in to NATS while a room is being opened. The client may then send only one message, which it already has."""
+    client._context.connect_early(room)  # noqa: SLF001 - as above

@@ -30,6 +30,8 @@ _MAX_PAYLOAD_DEPTH = 256  # generous, but well within Python's recursion limit
 class Position(NamedTuple):
     """A sortable position in a room's history. Save it with `str`, which methods accept in its place.
 
+    `Position(0, 0)` is before every message.
+
     Attributes:
         sequence: The frame's number.
         offset: The message's index within the frame.
@@ -40,6 +42,26 @@ class Position(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.sequence}.{self.offset}"
+
+    @staticmethod
+    def parse(text: str) -> "Position":
+        """Parse the string form of a position.
+
+        Args:
+            text: A position such as "17.0".
+
+        Returns:
+            The position.
+
+        Raises:
+            InvalidInputError: `text` is not a valid position.
+        """
+        if not isinstance(text, str):  # a JSON round trip turns a Position into a list
+            raise InvalidInputError(f"invalid position {text!r}: expected a string such as 17.0")
+        sequence, _, offset = text.strip().partition(".")
+        if _NUMBER.fullmatch(sequence) and _NUMBER.fullmatch(offset) and int(sequence) <= MAX_NUMBER:
+            return Position(int(sequence), int(offset))
+        raise InvalidInputError(f"invalid position {text!r}: expected a value such as 17.0 (or read from start or now)")
 
 
 class Receipt(Position):
@@ -71,26 +93,6 @@ class Bookmark(NamedTuple):
 
     position: Position
     checkpoint: Checkpoint = NO_CHECKPOINT
-
-
-def parse_position(text: str) -> Position:
-    """Parse the string form of a position.
-
-    Args:
-        text: A position such as "17.0".
-
-    Returns:
-        The position.
-
-    Raises:
-        InvalidInputError: `text` is not a valid position.
-    """
-    if not isinstance(text, str):  # a JSON round trip turns a Position into a list
-        raise InvalidInputError(f"invalid position {text!r}: expected a string such as 17.0")
-    sequence, _, offset = text.strip().partition(".")
-    if _NUMBER.fullmatch(sequence) and _NUMBER.fullmatch(offset) and int(sequence) <= MAX_NUMBER:
-        return Position(int(sequence), int(offset))
-    raise InvalidInputError(f"invalid position {text!r}: expected a value such as 17.0 (or read from start or now)")
 
 
 def to_bytes(data: str | bytes) -> bytes:
@@ -143,7 +145,7 @@ class BotMark(NamedTuple):
 
 def to_position(value: Position | str) -> Position:
     """Return `value`, parsed if it is a string."""
-    return value if isinstance(value, Position) else parse_position(value)
+    return value if isinstance(value, Position) else Position.parse(value)
 
 
 def encode_message(

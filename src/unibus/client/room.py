@@ -29,6 +29,7 @@ from unibus.client.messages import (
     bookmark_after,
     encode_message,
     frame_of,
+    from_unix_ms,
     log_rejection,
     parse_start,
     to_bytes,
@@ -37,7 +38,7 @@ from unibus.client.messages import (
 from unibus.client.values import Retention, TransferProgress, ignore_progress
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError, NotFoundError, RollbackError, VerificationError
-from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
+from unibus.model.bodies import History, RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.room.rules import check_may_delete
 
 if TYPE_CHECKING:  # imported on first use, so that a program that only sends starts quickly
@@ -94,6 +95,31 @@ class Room:
         return bool(self._log.state.archived)
 
     @property
+    def role(self) -> RoomRole | None:
+        """This identity's role, or None once it is no longer a member."""
+        return self._log.state.role(self._context.user, self._context.directory)
+
+    @property
+    def writable(self) -> bool:
+        """Whether this identity may send: it is an owner or a member, and the room is not archived."""
+        return self.may_write(self._context.user)
+
+    @property
+    def history_policy(self) -> History:
+        """Whether new members can read earlier messages ("shared") or not ("since-join"). It is permanent."""
+        return self._log.state.history
+
+    @property
+    def epoch(self) -> int:
+        """The number of the room's current key, from 1."""
+        return self._log.state.epoch.number
+
+    @property
+    def change_count(self) -> int:
+        """The number of changes that this client has verified, which is the latest `RoomChange.sequence`."""
+        return self._log.state.head.sequence
+
+    @property
     def retention(self) -> Retention:
         """The limits from `set_retention`."""
         limits = self._log.state.retention
@@ -111,6 +137,29 @@ class Room:
         directory = self._context.directory
         invitations = self._log.state.open_invitations(directory).items()
         return {directory.handle_of(user): item.role for user, item in invitations if directory.is_active(user)}
+
+    @property
+    def revoked_members(self) -> dict[str, datetime]:
+        """When each member who was revoked from the bus, but not removed, was revoked, by handle. Provisional."""
+        directory, roles = self._context.directory, self._log.state.roles
+        revoked = directory.revoked.items()
+        return {directory.handle_of(user): from_unix_ms(at * 1000) for user, at in revoked if user in roles}
+
+    def may_read(self, user_id: str) -> bool:
+        """Return whether the user with this id is in `members`, as of the last sync or announcement. Provisional."""
+        return self._log.state.role(user_id, self._context.directory) is not None
+
+    def may_write(self, user_id: str) -> bool:
+        """Return whether the user with this id may send, as of the last sync or announcement. Provisional."""
+        return self._log.state.may_write(user_id, self._context.directory)
+
+    def history_allows(self, user_id: str, message: Message) -> bool:
+        """Return whether `history_policy` lets a member read a message of this room. Provisional.
+
+        A program that passes messages on to a user must check both this and `may_read`.
+        """
+        state = self._log.state
+        return state.history == "shared" or state.has_key(user_id, frame_of(message).envelope.epoch)
 
     async def send(
         self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[SendOptions]
@@ -141,7 +190,7 @@ class Room:
         await self._outbox.wait_writable()
         if idempotency_key is not None:
             check_key(idempotency_key)
-            sender = idempotent_sender(self)
+            sender = self.idempotent_sender()
             await sender.load()
             return await sender.send(idempotency_key, data, **options)
         future = self.send_nowait(data, **options)
@@ -172,6 +221,10 @@ class Room:
             if type(data) is str:
                 return self._outbox.enqueue(to_bytes(data))
         return self._enqueue(data, options)
+
+    def idempotent_sender(self) -> IdempotentSender:
+        """Return the steps behind `idempotency_key`, for a program that must act between them. Provisional."""
+        return IdempotentSender(self, self._context.user, self._session.sent_keys, self._enqueue)
 
     def _enqueue(self, data: Payload, options: SendOptions, key: str | None = None) -> PublishFuture:
         mark = next_mark(options.get("reply_to")) if self._bot else None
@@ -373,7 +426,7 @@ class Room:
 
         # Unmarked replies would loop with a bot that reacts to every message, and could pass as a person's.
         marked = Room(self._context, self._session, bot=True)
-        return Queue(self._context, self._session, marked, self, idempotent_sender(marked), name, workers)
+        return Queue(self._context, self._session, marked, self, marked.idempotent_sender(), name, workers)
 
     async def queues(self) -> dict[str, list[str]]:
         """Find the room's queue groups, which reads the whole room.
@@ -726,7 +779,11 @@ class Room:
         await self._blobs.delete(blob)
 
 
-def idempotent_sender(room: Room) -> IdempotentSender:
-    """Return the steps behind `idempotency_key`, for callers that must act between them."""
-    # A function, because a method would be public API.
-    return IdempotentSender(room, room._context.user, room._session.sent_keys, room._enqueue)  # noqa: SLF001
+def check_deletable(room: Room, message: Message) -> None:
+    """Raise `ForbiddenError` unless this identity may delete the message."""
+    check_may_delete(room._log.state, room._context.user, message.sender_id)  # noqa: SLF001 - not public API
+
+
+def is_deleted(room: Room, sender_id: str, message_id: str) -> bool:
+    """Return `Message.deleted`, for a reader that does not keep the messages."""
+    return room._is_deleted(sender_id, message_id)  # noqa: SLF001 - not public API

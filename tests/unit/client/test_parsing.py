@@ -10,7 +10,7 @@ from unibus._errors import UnrecognizedError
 from unibus.client._checkpoint import Checkpoint
 from unibus.client._reading.reader import parse_delivery_reply
 from unibus.client._sending.acks import read_ack
-from unibus.client.messages import FrameInfo, Message, Position, from_unix_ms, iter_frame_messages, parse_position
+from unibus.client.messages import FrameInfo, Message, Position, from_unix_ms, iter_frame_messages
 from unibus.errors import InvalidInputError, LimitReachedError, NotFoundError, UnibusError, VerificationError
 from unibus.model.numbering import CONTINUOUS, MAX_NUMBER
 
@@ -46,7 +46,7 @@ def test_final_rejection_includes_description() -> None:
 
 @given(st.integers(0, MAX_NUMBER), st.integers(0, 4095))
 def test_position_round_trip(sequence: int, offset: int) -> None:
-    assert parse_position(str(Position(sequence, offset))) == Position(sequence, offset)
+    assert Position.parse(str(Position(sequence, offset))) == Position(sequence, offset)
 
 
 def test_positions_sort_in_stream_order() -> None:
@@ -68,7 +68,7 @@ def test_frame_messages_start_at_offset(data: list[bytes], first: int) -> None:
 @pytest.mark.parametrize("text", ["", "17", "17.", ".0", "-1.0", "1.0.0", "1 .0", "²." + "0", "9" * 16 + ".0", "start"])
 def test_invalid_position_is_rejected(text: str) -> None:
     with pytest.raises(InvalidInputError, match=r"invalid position .* such as 17\.0"):
-        parse_position(text)
+        Position.parse(text)
 
 
 def test_out_of_range_timestamp_becomes_unix_epoch() -> None:

@@ -5,7 +5,6 @@ from contextlib import suppress
 from dataclasses import replace
 
 from unibus import Client, Profile, Room, connect, profiles
-from unibus._facade import directory_of, load_identity, new_identity
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
 
@@ -17,21 +16,21 @@ async def enroll(client: Client, own: Profile, name: str, rooms: Iterable[str]) 
     profile = replace(own, name=name, identity=own.identity.with_name(f"{name}.nk"), state=None, bus=client.id)
     with suppress(NotFoundError):
         profile = profiles.load_profile(name)
-    identity = load_identity(profile.identity) if profile.identity.exists() else None
+    identity = profiles.load_identity(profile.identity) if profile.identity.exists() else None
     expected = next((user.id for user in await client.users() if user.handle == name), None)
-    device = directory_of(client).devices.get(identity.device) if identity else None
-    actual = device.user if device else None
+    device = client.admin.directory.devices.get(identity.device_id) if identity else None
+    actual = device.user_id if device else None
     bus = profile.bus or profile.pinned_bus() or client.id
     if actual != expected or actual == client.user_id or bus != client.id:
         raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
-    if expected is None and client.find_user(client.user_id).role != "admin":
+    if expected is None and client.user.role != "admin":
         raise ForbiddenError(
             "only an admin can create the gateway's user: "
             f"ask for an invite, and run unibus --profile {name} join TOKEN"
         )
     existing = {room: await _find_room(client, room, name) for room in rooms}
     opened = {room: target or await client.create_room(room) for room, target in existing.items()}
-    identity = identity or new_identity(profile.identity)
+    identity = identity or profiles.new_identity(profile.identity)
     profiles.save_profile(profile, select=False)
     if expected is None:
         await client.admin.add_user(name, identity.card())
@@ -56,6 +55,6 @@ async def _find_room(client: Client, name: str, handle: str) -> Room | None:
         if any(other.name == name for other in await client.rooms()):
             raise
         return None
-    if handle not in room.members and room.members[directory_of(client).handle_of(client.user_id)] != "owner":
+    if handle not in room.members and room.role != "owner":
         raise ForbiddenError(f"only an owner of {name} can add the gateway to it: ask one, or choose another room")
     return room

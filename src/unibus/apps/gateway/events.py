@@ -12,7 +12,6 @@ from typing import Any, Literal
 from yarl import URL
 
 from unibus import Attachment, Blob, Message, Position
-from unibus._facade import START, parse_position
 from unibus._util.alerts import DEFAULT_PRIORITY, parse_priority, read_actions, read_priority
 from unibus._util.text import shorten
 from unibus.apps.gateway.formats.ntfy import split_list, strip_links
@@ -20,6 +19,7 @@ from unibus.errors import InvalidInputError
 
 Event = dict[str, Any]
 Since = Position | datetime | Literal["none", "latest"]
+START = Position(0, 0)
 _NAMED_STARTS: dict[str, Since] = {"none": "none", "now": "none", "latest": "latest", "all": START}
 _DURATION_PART = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?(ms|[smhd])[a-z]*+")
 _FOREIGN_ID = re.compile(r"[-_A-Za-z0-9]{10,12}")  # from an ntfy server that had this address before
@@ -36,7 +36,7 @@ def format_id(position: Position) -> str:
 def parse_id(text: str) -> Position | None:
     """Return the position of an ntfy id, or None if `text` is not one."""
     try:
-        return parse_position(text)
+        return Position.parse(text)
     except InvalidInputError:
         return None
 

@@ -11,9 +11,8 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from unibus import Message, Position, RejectedFrame, Room
-from unibus._facade import START
 from unibus._util.tasks import cancel_tasks
-from unibus.apps.gateway.events import Since
+from unibus.apps.gateway.events import START, Since
 from unibus.errors import BusRestoredError
 
 PASS_INTERVAL = 0.2  # seconds per room between passes; the server limits how often a user may start reading

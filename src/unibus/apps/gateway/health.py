@@ -5,7 +5,6 @@ import logging
 
 from aiohttp import web
 
-from unibus._facade import directory_of, state_of
 from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.tokens import TokenStore
 from unibus.errors import NotFoundError, UnavailableError, UnibusError, UnknownUserError
@@ -64,7 +63,7 @@ class HealthMonitor:
             except NotFoundError:
                 lost.append(name)
                 continue
-            if room_id in written and not state_of(room).may_write(client.user_id, directory_of(client)):
+            if room_id in written and not room.writable:
                 lost.append(name)
         if room is not None:
             await self._bus.call(room.history(1, on_rejected=lambda _: None))  # everything above avoids NATS

@@ -18,7 +18,6 @@ from cachetools import FIFOCache
 
 from unibus import Attachment, Blob, Position, Room
 from unibus._errors import UnreachableError
-from unibus._facade import idempotent_sender
 from unibus.apps.gateway.bus import Bus
 from unibus.errors import ConstraintError
 
@@ -87,7 +86,7 @@ class Publisher:
             digest = _digest(draft.upload.name, draft.upload.digest)
             draft = replace(draft, headers={**draft.headers, "attachment-digest": digest})
         key = _digest(draft.caller, room.id, draft.key)
-        await self._bus.call(idempotent_sender(room).load())
+        await self._bus.call(room.idempotent_sender().load())
         lock = self._locks.setdefault(key, asyncio.Lock())  # concurrent repeats must be compared, and not upload
         await self._bus.call(lock.acquire())
         try:
@@ -96,7 +95,7 @@ class Publisher:
             lock.release()
 
     async def _publish(self, room: Room, draft: Draft, key: str, check_access: Callable[[], object]) -> PublishResult:
-        sender, upload = idempotent_sender(room), draft.upload
+        sender, upload = room.idempotent_sender(), draft.upload
         request = _digest(replace(draft, upload=None), upload and (upload.name, upload.digest))
         attempt = self._failed.get(request)
         if attempt is None or time.time() - attempt.failed_at > RETRY_WINDOW:

@@ -8,7 +8,6 @@ from typing import Literal
 from pydantic import BaseModel
 
 from unibus import Client, Message, Room
-from unibus._facade import directory_of, frame_of, state_of
 from unibus._util.versions import FileFormat
 from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
@@ -43,10 +42,9 @@ class Token(BaseModel, frozen=True, extra="allow"):
 
     def check_user(self, access: Access, client: Client, room: Room) -> None:
         """Raise ForbiddenError if the token's user lacks this access, as of the last sync or announcement."""
-        state, directory = state_of(room), directory_of(client)
-        if self.user in directory.exposed:  # the token may be on the stolen device
+        if self.user and client.devices.is_locked(self.user):  # the token may be on the stolen device
             raise ForbiddenError(f"token {self.name!r} is for {self.handle}, who is locked: ask an admin")
-        if self.user and not (state.role if access == "read" else state.may_write)(self.user, directory):
+        if self.user and not (room.may_read if access == "read" else room.may_write)(self.user):
             raise ForbiddenError(
                 f"token {self.name!r} is for {self.handle}, who has no {access} access to {room.name!r}: "
                 "ask an owner of the room"
@@ -54,8 +52,7 @@ class Token(BaseModel, frozen=True, extra="allow"):
 
     def may_see(self, room: Room, message: Message) -> bool:
         """Return False for a message that the token's user could not decrypt, because they joined after it."""
-        state = state_of(room)
-        return not self.user or state.history == "shared" or state.has_key(self.user, frame_of(message).envelope.epoch)
+        return not self.user or room.history_allows(self.user, message)
 
 
 async def build_token(

@@ -15,8 +15,7 @@ from typing import Annotated, Literal
 from cachetools import FIFOCache
 from pydantic import Field
 
-from unibus import Client, Message, RejectedFrame, Room
-from unibus._facade import START, BotChains, directory_of, format_size, parse_position, state_of
+from unibus import BotChains, Client, Message, Position, RejectedFrame, Room
 from unibus.apps.mcp import results
 from unibus.apps.mcp.results import Content, Excerpt, MessageList, Reply, RoomInfo, RoomList, SentMessage
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, RequestDeclinedError, TooLargeError
@@ -76,7 +75,7 @@ class Tools:
             for name, room in session.rooms.items()
             if room.id in joined
         ]
-        return results.room_page(directory_of(client).handle_of(client.user_id), rooms, offset)
+        return results.room_page(client.user.handle, rooms, offset)
 
     async def read_history(
         self, room: str, limit: Annotated[int, Field(ge=1, le=100)] = 20, before: str | None = None
@@ -96,7 +95,7 @@ class Tools:
         """
         session, warnings = await self._session(), list[str]()
         target = session.find(room)
-        start = parse_position(after) if after else session.cursors.get(target.id, START)
+        start = Position.parse(after) if after else session.cursors.get(target.id, "start")
         stream = target.messages(start, on_rejected=partial(_warn, warnings))
         with suppress(TimeoutError):
             async with aclosing(stream) as messages, asyncio.timeout(timeout):
@@ -131,7 +130,7 @@ class Tools:
             raise NotFoundError(f"message {position} has no attachment")
         blob = await target.blob(attachment.id)  # unlike the attachment, it has the true size
         if blob.size > MAX_ATTACHMENT_BYTES:
-            raise TooLargeError(f"the file has {format_size(blob.size)}, above {format_size(MAX_ATTACHMENT_BYTES)}")
+            raise TooLargeError(f"the file has {blob.size:,} bytes, above {MAX_ATTACHMENT_BYTES // 2**20} MiB")
         if self._attachment[0] != blob.id:
             with TemporaryDirectory(prefix="unibus-mcp-") as directory:
                 await target.get_blob(blob, path := Path(directory, "attachment"))
@@ -181,7 +180,7 @@ def _warn(warnings: list[str], rejection: RejectedFrame) -> None:
 
 
 async def _fetch_message(room: Room, position: str) -> Message:
-    wanted = parse_position(position)
+    wanted = Position.parse(position)
     for message in await room.frame_messages(wanted):
         if message.position == wanted:
             return message
@@ -189,9 +188,9 @@ async def _fetch_message(room: Room, position: str) -> Message:
 
 
 async def _fetch_topic(client: Client, room: Room) -> Content | None:
-    sequence = state_of(room).head.sequence
+    sequence = room.change_count
     if not (text := await room.topic()):
         return None
     *_, change = (item for item in await room.changes() if item.kind == "topic" and item.sequence <= sequence)
-    author = directory_of(client).owner_of(change.actor)
-    return None if author is None else Content(handle=author.handle, sender=author.user, text=text)
+    author = next((user for user in client.admin.directory.users.values() if user.handle == change.actor), None)
+    return None if author is None else Content(handle=author.handle, sender=author.id, text=text)

@@ -9,7 +9,7 @@ from pathlib import Path
 import segno
 
 from unibus import Profile, Room, connect
-from unibus._facade import create_bus, new_identity, state_of
+from unibus._facade import create_bus, new_identity
 from unibus._util.tasks import cancel_tasks
 from unibus._util.text import MARKDOWN
 
@@ -42,7 +42,7 @@ async def _answer(room: Room, since: str) -> None:
     async with aclosing(room.messages(since)) as messages:
         async for message in messages:
             if message.text.strip() == "/status":
-                await message.reply({"room": room.name, "members": room.members, "epoch": state_of(room).epoch.number})
+                await message.reply({"room": room.name, "members": room.members, "epoch": room.epoch})
             elif message.handle != BOT:
                 await message.reply(f"Got it, {message.handle}. The server saw only ciphertext. Try /status")
 

@@ -9,11 +9,10 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
 
-from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, RoomRole, UnibusError
-from unibus._facade import START, directory_of, idempotent_sender, state_of
+from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.notifications.unread import Unread
-from unibus.apps.ui.preferences import Preferences
+from unibus.apps.ui.preferences import START, Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.messages import is_incoming, plain_text
 from unibus.apps.ui.views.state import DeletionView, RoomView
@@ -56,11 +55,6 @@ class RoomFeed:
         await cancel_tasks(*self._tasks, *self._sends)
 
     @property
-    def role(self) -> RoomRole | None:
-        """This user's role, or None after a removal."""
-        return state_of(self.room).role(self._client.user_id, directory_of(self._client))
-
-    @property
     def last(self) -> Position:
         """The position of the latest message."""
         return self._recent[-1].position if self._recent else START
@@ -68,13 +62,13 @@ class RoomFeed:
     async def _run(self) -> None:
         while True:
             try:
-                if self.role:
+                if self.room.role:
                     await self._follow()
             except UnknownUserError:
                 return  # a revocation is permanent
             except UnibusError as error:
                 self._warnings.report(error, self.room.name)
-                self.error = error.message if self.role else None
+                self.error = error.message if self.room.role else None
                 self._on_change()
             await asyncio.sleep(RETRY_INTERVAL)
 
@@ -98,7 +92,7 @@ class RoomFeed:
     async def _scan(self, end: Position) -> None:
         """Read the unread history up to `end`, to find mentions and urgent alerts. Pages go first."""
         older, position = Unread(self._client, self.room, self._preferences), START
-        while (position := max(position, self.unread.read)) < end and self.role:
+        while (position := max(position, self.unread.read)) < end and self.room.role:
             await asyncio.sleep(RETRY_INTERVAL)
             if self.unread.level == "none":
                 continue
@@ -144,19 +138,19 @@ class RoomFeed:
 
     def view(self) -> RoomView:
         """Describe the room."""
-        state, user = state_of(self.room), self._client.user_id
+        user = self._client.user_id
         read, important = self.unread.read, self.unread.count_important()
         unread = sum(message.position > read and is_incoming(message, user) for message in self._recent)
         return RoomView(
-            id=state.id,
+            id=self.room.id,
             name=self.room.name,
             label=self.unread.label,
-            direct=state.is_direct,
-            role=self.role,
-            archived=bool(state.archived),
-            head=state.head.sequence,
-            members=len(state.members(directory_of(self._client))),
-            loaded=self._loaded or not self.role,
+            direct=self.room.is_direct,
+            role=self.room.role,
+            archived=self.room.archived,
+            head=self.room.change_count,
+            members=len(self.room.members),
+            loaded=self._loaded or not self.room.role,
             error=self.error,
             timeline=self._timeline,
             deleted=self._deleted,
@@ -169,7 +163,7 @@ class RoomFeed:
 
     def is_recent(self, position: Position) -> bool:
         """Return whether all messages after `position` are in memory. A former member can read no others."""
-        return position >= self._recent_after or not self.role
+        return position >= self._recent_after or not self.room.role
 
     async def older(self, before: Position | None) -> list[Message]:
         """Return the page before a position, or the latest one. It is short only if nothing is older."""
@@ -250,7 +244,7 @@ class RoomFeed:
 
         `attempted` means that the page has submitted it before, possibly to an earlier launch.
         """
-        sender, upload = idempotent_sender(self.room), self.last_upload
+        sender, upload = self.room.idempotent_sender(), self.last_upload
 
         async def attempt() -> Position:
             if attempted:  # otherwise the id is new, and the first message need not wait for the room to be read

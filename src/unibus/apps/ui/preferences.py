@@ -7,10 +7,10 @@ from typing import Literal, Self
 from pydantic import BaseModel
 
 from unibus import Message, Position
-from unibus._facade import START
 from unibus._util.versions import FileFormat
 from unibus.errors import UnibusError
 
+START = Position(0, 0)
 Theme = Literal["system", "light", "dark"]
 NotificationLevel = Literal["all", "mentions", "none"]
 LOCAL_OUTLET = "local"

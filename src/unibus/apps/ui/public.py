@@ -15,7 +15,6 @@ from aiohttp.typedefs import Handler
 from yarl import URL
 
 from unibus._errors import UnreachableError
-from unibus._facade import directory_of
 from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.apps._json_file import hash_secret
 from unibus.apps._web import mark_authenticated
@@ -143,7 +142,7 @@ class PublicAccess:
             client = self._session.client
         except UnreachableError:
             return
-        if directory_of(client).recovery_key(client.user_id) is None:
+        if client.devices.recovery_key is None:
             raise UnreachableError("phones are served only for a user with a recovery code: run unibus recovery new")
 
     def _charge(self, key: str) -> None:

@@ -11,7 +11,6 @@ from pathlib import Path
 
 from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
-from unibus._facade import context_of, directory_of, state_of
 from unibus._util.tasks import cancel_tasks
 from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
@@ -149,7 +148,7 @@ class Session:
             if not request.done():
                 self._error = UnreachableError("the bus is not responding")
             await request
-            problem = context_of(self.client).connections.last_error  # messages take another port than requests
+            problem = self.client.connection_error  # messages take another port than requests
             self._error = UnreachableError(problem) if problem else None
             if self.warnings.rolled_back:
                 await self._check_rollback()
@@ -158,21 +157,21 @@ class Session:
 
     async def _add_invited(self) -> None:
         """Add those who have joined to the rooms that were chosen for their invites. `_probe` updates the directory."""
-        directory, pending = directory_of(self.client), self.preferences.invite_rooms
+        directory, pending = self.client.admin.directory, self.preferences.invite_rooms
         for invite in [directory.invites[key] for key in pending if key in directory.invites]:
-            rooms = pending[invite.invite]
-            while invite.used_by and rooms:
-                feed, handle = self.feeds.get(rooms[0]), directory.handle_of(invite.used_by)
+            rooms = pending[invite.id]
+            while invite.state == "used" and rooms:
+                feed, handle = self.feeds.get(rooms[0]), str(invite.handle)
                 try:
-                    if feed and invite.used_by not in state_of(feed.room).members(directory):
-                        await feed.room.add(invite.used_by)
+                    if feed and handle not in feed.room.members:
+                        await feed.room.add(handle)
                 except UnavailableError:
                     raise
                 except UnibusError as error:
                     self.warnings.add(f"{handle} was not added to a room", "Add them under Room details.", error)
                 rooms.pop(0)
-            if not rooms or invite.withdrawn:
-                del pending[invite.invite]
+            if not rooms or invite.state == "withdrawn":
+                del pending[invite.id]
 
     async def _check_rollback(self) -> None:
         """Start again with the server's current rooms once a rollback is accepted."""
@@ -274,21 +273,21 @@ class Session:
         if self._client is None:
             return state
         state.phase = "ready"
-        directory, user = directory_of(self._client), self._client.user_id
+        directory, user = self._client.admin.directory, self._client.user
         url = self.account.profile.url if self.account.profile else ""
         return ReadyView(
             **dict(state),
             bus=self._client.id,
             me=AccountView(
-                handle=directory.handle_of(user),
-                admin=directory.is_admin(user),
-                has_recovery_code=directory.recovery_key(user) is not None,
-                only_admin=directory.is_admin(user) and not directory.has_other_admin(user),
+                handle=user.handle,
+                admin=user.id in directory.admins,
+                has_recovery_code=self._client.devices.recovery_key is not None,
+                only_admin=directory.admins == {user.id},
                 url=url,
                 local_url=if_local(url),
             ),
             last_room=self.preferences.last_room,
-            directory=directory.head.sequence,
+            directory=directory.sequence,
             verified=len(self.preferences.verified),
             transfers=self._transfers,
             rooms=sorted(

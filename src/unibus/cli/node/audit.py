@@ -5,15 +5,12 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
-from unibus import _facade
-from unibus._facade import directory_of
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
 from unibus.cli.output import examples, local_time, sanitize
 
 if TYPE_CHECKING:
     from unibus import Client
-    from unibus._facade import DirectoryState
-    from unibus.model.api.schemas import AuditEntry
+    from unibus.admin import AuditEntry, DirectorySnapshot
 
 LONG_POLL_TIMEOUT = 3  # seconds
 
@@ -37,7 +34,7 @@ def command(cli: CliContext, since: int, follow: bool) -> None:
             while (entries := await fetch(client)) or follow:
                 for entry in entries:
                     after = entry.number
-                    cli.print_result(entry.model_dump(), format_entry(entry, directory_of(client)))
+                    cli.print_result(entry.model_dump(), format_entry(entry, client.admin.directory))
 
     async def fetch(client: "Client") -> "list[AuditEntry]":
         if not follow:
@@ -48,7 +45,7 @@ def command(cli: CliContext, since: int, follow: bool) -> None:
     run(run_until_stdout_closes(lambda: unibus.retry_outages(print_entries) if follow else print_entries()))
 
 
-def format_entry(entry: "AuditEntry", directory: "DirectoryState") -> str:
+def format_entry(entry: "AuditEntry", directory: "DirectorySnapshot") -> str:
     """Format an entry as one line, with handles in place of known user keys, and devices as `handle/name`."""
     timestamp, fields = local_time(entry.at), dict(entry.details)
     actor = _name(directory, entry.actor, fields.pop("by", None)) if entry.actor != "-" else "-"
@@ -59,7 +56,8 @@ def format_entry(entry: "AuditEntry", directory: "DirectoryState") -> str:
     return sanitize(f"{text}  {entry.action}{target}  {details}  from {entry.origin}")
 
 
-def _name(directory: "DirectoryState", key: str, device_name: object) -> str:
-    if key not in directory.users and (device := directory.devices.get(_facade.DeviceId(key))):
-        key, device_name = device.user, device.name
-    return directory.handle_of(key) + (f"/{device_name}" if device_name else "")
+def _name(directory: "DirectorySnapshot", key: str, device_name: object) -> str:
+    if key not in directory.users and (device := directory.devices.get(key)):
+        key, device_name = device.user_id, device.name
+    handle = directory.users[key].handle if key in directory.users else key[:12] + "…"
+    return handle + (f"/{device_name}" if device_name else "")

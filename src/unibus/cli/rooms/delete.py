@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+import unibus
+from unibus import _facade
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_line, print_note, with_global_options
@@ -35,15 +37,13 @@ def command(cli: CliContext, room: str, positions: tuple[str, ...], *, whole_fra
     Messages that were sent together share a frame: 17.0 and 17.1 are both in frame 17. The server erases a frame once
     all its messages are deleted. Earlier backups and members' own copies remain, so change a secret that has leaked.
     """
-    from unibus._facade import parse_position
-
-    wanted = list(dict.fromkeys(map(parse_position, positions)))
+    wanted = list(dict.fromkeys(map(unibus.Position.parse, positions)))
     if not yes and (cli.json or not sys.stdin.isatty()):
         raise InvalidInputError("nothing was deleted: pass --yes, or run this in a terminal")
 
     async def delete(client: "Client") -> "tuple[list[Message], int]":
         target, whole = await client.room(room), whole_frame
-        frames = await _fetch_frames(client, target, room, wanted, whole_frame=whole)
+        frames = await _fetch_frames(target, room, wanted, whole_frame=whole)
         chosen = [message for message in frames if whole or message.position in wanted]
         if not cli.json:
             _show(chosen)
@@ -75,12 +75,8 @@ def _confirm(chosen: "list[Message]", others: "list[Message]") -> bool:
     return bool(others) and click.confirm("Delete all of it, so that the server erases it?", err=True)
 
 
-async def _fetch_frames(
-    client: "Client", target: "Room", room: str, wanted: "list[Position]", *, whole_frame: bool
-) -> "list[Message]":
+async def _fetch_frames(target: "Room", room: str, wanted: "list[Position]", *, whole_frame: bool) -> "list[Message]":
     """Return the messages in the frames at `wanted`, or raise if any position cannot be deleted."""
-    from unibus._facade import check_may_delete, state_of
-
     frames: dict[int, list[Message]] = {}
     for position in wanted:
         if position.sequence not in frames:
@@ -92,7 +88,7 @@ async def _fetch_frames(
                 f"`unibus tail {shell_quote(room)} --no-follow --positions` shows positions"
             )
         try:
-            check_may_delete(state_of(target), client.user_id, chosen[0].sender_id)
+            _facade.check_deletable(target, chosen[0])
         except ForbiddenError as error:
             raise ForbiddenError(f"nothing was deleted: {position} is from {chosen[0].handle}: {error}") from error
     return [message for frame in frames.values() for message in frame]

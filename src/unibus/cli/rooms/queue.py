@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
+import unibus
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import (
     examples,
@@ -108,12 +109,10 @@ def submit(
 @pass_cli
 def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
     """List the queues in ROOM. Jobs are counted for those that you, or the users in --worker, have worked on."""
-    from unibus._facade import directory_of
-
     values, rows = list[object](), list[tuple[str, ...]]()
 
     async def count_jobs(client: "Client") -> None:
-        target, trusted = await client.room(room), workers or [directory_of(client).handle_of(client.user_id)]
+        target, trusted = await client.room(room), workers or [client.user.handle]
         for name, handles in (await target.queues()).items():
             counts: dict[str, int | None] = dict.fromkeys(STATES)
             with suppress(NotFoundError):
@@ -217,9 +216,7 @@ async def _find_jobs(
     room: "Room", queue: str, workers: tuple[str, ...], positions: tuple[str, ...], state: str
 ) -> "tuple[Queue, list[Job]]":
     """Return the queue and its "failed" or "unfinished" jobs at `positions`, or all of them if none are given."""
-    from unibus._facade import parse_position
-
-    group, wanted = room.queue(queue, workers=workers), set(map(parse_position, positions))
+    group, wanted = room.queue(queue, workers=workers), set(map(unibus.Position.parse, positions))
     jobs = [
         job
         async for job in group.jobs()

@@ -4,7 +4,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus._facade import state_of
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_table, print_note, sanitize, with_global_options
@@ -35,15 +34,14 @@ def command() -> None:
 
 
 def _to_json(room: "Room") -> dict[str, object]:
-    state = state_of(room)
     return {
         "room": room.id,
         "name": room.name,
-        "history": state.history,
-        "epoch": state.epoch.number,
-        "records": state.head.sequence,
-        "state": "archived" if state.archived else "open",
-        "retention": {"seconds": state.retention.seconds, "bytes": state.retention.bytes},
+        "history": room.history_policy,
+        "epoch": room.epoch,
+        "records": room.change_count,
+        "state": "archived" if room.archived else "open",
+        "retention": {"seconds": room.retention.max_age, "bytes": room.retention.max_bytes},
         "members": room.members,
         "invited": room.invited,
     }
@@ -80,7 +78,7 @@ def list_rooms(cli: CliContext) -> None:
         return await client.rooms(), len(await client.invitations())
 
     rooms, invited = cli.run_with_client(fetch)
-    rows = ([r.name, str(len(r.members)), state_of(r).history, str(_to_json(r)["state"]), r.id] for r in rooms)
+    rows = ([r.name, str(len(r.members)), r.history_policy, str(_to_json(r)["state"]), r.id] for r in rooms)
     cli.print_table([_to_json(room) for room in rooms], ["name", "members", "history", "state", "id"], rows)
     if invited and not cli.json:
         print_note(with_global_options(f"unanswered invitations: {invited} (see unibus room invitations)"))
@@ -106,7 +104,7 @@ def show(cli: CliContext, room: str) -> None:
     info = _to_json(target) | {"topic": text}
     keys = ("name", "topic", "room", "state", "history", "epoch", "records")
     lines = (f"{key:8} {sanitize(str(info[key]))}" for key in keys if info[key] != "")
-    retention = f"retains  {describe_retention(state_of(target).retention.seconds, state_of(target).retention.bytes)}"
+    retention = f"retains  {describe_retention(target.retention.max_age, target.retention.max_bytes)}"
     members = target.members | {handle: f"{role} (invited)" for handle, role in target.invited.items()}
     cli.print_result(info, *lines, retention, "", *format_table(["member", "role"], sorted(members.items())))
 

@@ -19,8 +19,7 @@ from typing import TYPE_CHECKING, Unpack
 
 import click
 
-from unibus import Alert
-from unibus._facade import MESSAGE_ID, context_of
+from unibus import Alert, _facade
 from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus._util.tasks import cancel_tasks
@@ -86,7 +85,7 @@ def command(
     """
     if whole and text:
         raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
-    if reply_to is not None and not re.fullmatch(MESSAGE_ID, reply_to):
+    if reply_to is not None and not re.fullmatch(_facade.MESSAGE_ID, reply_to):
         tail = with_global_options(f"unibus tail {shell_quote(room)} --no-follow --json")
         raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `{tail}` shows ids")
     options: SendOptions = {
@@ -101,7 +100,7 @@ def command(
 
     async def send(client: "Client") -> "tuple[int, Receipt | None]":
         if text and file is None:
-            context_of(client).connect_early(room)
+            _facade.connect_early(client, room)
         target = await _open_room(client, room)
         if whole:
             messages = _single_message(await read_whole(sys.stdin.fileno()))
@@ -234,10 +233,8 @@ async def _report_stalls(pending: "deque[PublishFuture]", diagnose: Callable[[],
 
 async def _diagnose_stall(cli: CliContext, client: "Client") -> str:
     """Return the problems that the node's health endpoint reports, or else why NATS is unreachable."""
-    from unibus._facade import fetch_health
-
     try:
-        health = await fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity)
+        health = await _facade.fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity)
     except UnibusError as error:
         return sanitize(error.message)
     if client.connection_error and health.broker.ready:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
-from unibus._facade import format_size, state_of
+from unibus import _facade
 from unibus._util.tasks import cancel_tasks
 from unibus._util.text import join
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
@@ -164,12 +164,10 @@ def parse_since(text: str, now: datetime) -> "StartPosition":
     Raises:
         InvalidInputError: It is not a position, an age or an ISO 8601 date.
     """
-    from unibus._facade import parse_position
-
     if text in {"start", "now"}:
         return text
     with suppress(InvalidInputError):
-        return parse_position(text)
+        return unibus.Position.parse(text)
     if time := parse_time(text, now):
         return time
     raise InvalidInputError(f"invalid position or time {text!r}: use start, now, 17.0, 30m, 1h, 7d or 2026-01-31")
@@ -210,12 +208,12 @@ class _DeletionWatcher:
 
     async def run(self, room: "Room") -> None:
         """Poll the local state, which announcements keep current. `Client.events` would fetch every room's log."""
-        head = state_of(room).head
+        seen = room.change_count
         while True:
             await asyncio.sleep(_WATCH_INTERVAL)
-            if head == state_of(room).head:
+            if seen == room.change_count:
                 continue
-            head, hides = state_of(room).head, state_of(room).deletions.hides
+            seen, hides = room.change_count, partial(_facade.is_deleted, room)
             for sender, message_id, position in self._printed:
                 if hides(sender, message_id):
                     print_note(f"message {position} was deleted")
@@ -238,7 +236,7 @@ def print_message(
         parts = [
             message.text,
             "" if (headers or {}).get("click", "") in message.text else link,  # the gateway puts it in the text
-            attachment and f"[file: {attachment.name}, {format_size(attachment.size)}]",
+            attachment and f"[file: {attachment.name}, {_facade.format_size(attachment.size)}]",
         ]
         if sys.stdout.isatty():
             print_columns(time, priority, sender, title, join(parts))

@@ -11,7 +11,6 @@ import click
 
 import unibus
 from unibus._errors import InviteExpiredError, InviteRevokedError
-from unibus._facade import suspect_recovery_key
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_table, local_time, print_json, print_note
@@ -238,7 +237,7 @@ def revoke(
                 "name each as lost or with --keep, or pass --yes to revoke them all"
             )
         result = await client.devices.revoke(*names, keep=kept)
-        code = suspect_recovery_key(client, result.devices)
+        code = client.devices.suspect_recovery_key(result)
         if not cli.json:
             warning = ["", *_format_code_warning(code, result.handle)] if code else []
             rooms = format_rooms(result, of_devices=True)

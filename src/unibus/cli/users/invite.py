@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus._facade import read_token, state_of
+from unibus._facade import read_token
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_json, print_line, print_note, print_qr, sanitize, with_global_options
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
@@ -126,7 +126,7 @@ def invite(
 
 async def _open_own_room(client: "Client", name: str) -> "Room":
     room = await client.room(name)
-    if state_of(room).roles[client.user_id] != "owner" or room.archived or room.is_direct:
+    if room.role != "owner" or room.archived or room.is_direct:
         raise ForbiddenError(f"cannot add members to {name!r}: choose a room that you own, not archived or direct")
     return room
 

@@ -7,7 +7,6 @@ import click
 
 import unibus
 from unibus._errors import describe_os_error
-from unibus._facade import directory_of
 from unibus._util.files import write_new
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_note, with_global_options
@@ -55,7 +54,7 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
 
     async def check_existing(client: "unibus.Client") -> tuple[bool, bool]:
         _refuse_backup_user(client)  # before a code that would not work is shown or saved
-        has_code = directory_of(client).recovery_key(client.user_id) is not None
+        has_code = client.devices.recovery_key is not None
         _advise_only_admin(client)
         return has_code, saved is not None and client.devices.is_recovery_code(saved)
 
@@ -99,11 +98,11 @@ def check(cli: CliContext, recovery_file: Path | None) -> None:
     code = read_code(recovery_file or STDIN)
 
     async def check_code(client: "unibus.Client") -> None:
-        if (key := directory_of(client).recovery_key(client.user_id)) is None:
+        if (key := client.devices.recovery_key) is None:
             raise InvalidInputError("you have no recovery code on this bus: unibus recovery new creates one")
         if not client.devices.is_recovery_code(code):
             raise InvalidInputError(_WRONG_CODE)
-        await client.devices.confirm(key.id.nkey)
+        await client.devices.confirm(key.id)
 
     cli.run_with_client(check_code)
     cli.print_result({"recovery_code": "valid"}, "this is your current recovery code")
@@ -113,9 +112,7 @@ def offer_code(cli: CliContext) -> None:
     """On a terminal, offer to create a recovery code if the user has none."""
 
     async def needs_code(client: "unibus.Client") -> bool:
-        return not (
-            directory_of(client).recovery_key(client.user_id) or directory_of(client).is_backup_user(client.user_id)
-        )
+        return client.devices.recovery_key is None and client.user.role != "backup"
 
     if sys.stdin.isatty() and sys.stdout.isatty() and not cli.json and cli.run_with_client(needs_code):
         print_note("you have no recovery code, so whoever steals one of your devices can take over your user")
@@ -124,13 +121,12 @@ def offer_code(cli: CliContext) -> None:
 
 
 def _advise_only_admin(client: "unibus.Client") -> None:
-    directory, user = directory_of(client), client.user_id
-    if directory.is_admin(user) and not directory.has_other_admin(user) and not directory.recovery_key(user):
+    if client.admin.directory.admins == {client.user_id} and client.devices.recovery_key is None:
         print_note(with_global_options(_ONLY_ADMIN))
 
 
 def _refuse_backup_user(client: "unibus.Client") -> None:
-    if directory_of(client).is_backup_user(client.user_id):
+    if client.user.role == "backup":
         raise ForbiddenError("a backup user cannot have a recovery code: if its key is lost, invite a new one")
 
 

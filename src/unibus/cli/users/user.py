@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus._facade import directory_of
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
 from unibus.cli.users.invite import invite, invites, role_option, withdraw
@@ -71,9 +70,9 @@ def list_users(cli: CliContext) -> None:
     """
 
     async def fetch_users(client: "Client") -> list[dict[str, object]]:
-        users, exposed = await client.users(), directory_of(client).exposed
         return [
-            {"handle": user.handle, "role": user.role, "user": user.id, "exposed": user.id in exposed} for user in users
+            {"handle": user.handle, "role": user.role, "user": user.id, "exposed": client.devices.is_locked(user.id)}
+            for user in await client.users()
         ]
 
     users, header = cli.run_with_client(fetch_users), ["handle", "role", "user"]

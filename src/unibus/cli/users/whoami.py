@@ -3,7 +3,6 @@
 import click
 
 import unibus
-from unibus._facade import directory_of
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import sanitize
 
@@ -14,8 +13,8 @@ def command(cli: CliContext) -> None:
     """Show who you are, and on which bus."""
 
     async def describe(client: "unibus.Client") -> dict[str, str | None]:
-        user = client.find_user(client.user_id)
-        has_several = sum(not device.is_recovery for device in directory_of(client).devices_of(client.user_id)) > 1
+        user = client.user
+        has_several = sum(not device.is_recovery for device in await client.devices.list()) > 1
         device = {"device": client.devices.current.name} if has_several else {}
         return {"handle": user.handle, **device, "role": user.role, "user": user.id, "bus": client.id}
 

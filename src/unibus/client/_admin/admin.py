@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from pathlib import Path
+from types import MappingProxyType
 from typing import get_args
 
 from yarl import URL
@@ -16,7 +18,8 @@ from unibus.client._http.health import NodeHealth, check_node
 from unibus.client._logs.naming import find_user
 from unibus.client._membership.invites import new_token, wait_until_used
 from unibus.client._membership.revocation import Revocation, review, update_rooms
-from unibus.client.values import Invite, User, list_invites, to_user
+from unibus.client.values import Device, Invite, User, list_invites, to_device, to_user
+from unibus.crypto.heads import Head
 from unibus.crypto.identity import check_card_version, read_card
 from unibus.crypto.invites import InviteToken
 from unibus.errors import InvalidInputError
@@ -30,9 +33,50 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
+from unibus.model.directory.state import DirectoryState
 from unibus.model.names import check_handle, check_room_id
 
 DEFAULT_INVITE_TTL = 3600
+
+
+@dataclass(frozen=True, slots=True)
+class DirectorySnapshot:
+    """All users, devices and invites that the bus has had. Get it from `Admin.directory`. Keys and sets are of ids.
+
+    Attributes:
+        sequence: The number of the last record that it includes.
+        users: The users, including revoked ones.
+        admins: The active admins.
+        revoked_users: The users who were revoked.
+        devices: All users' devices and recovery keys, including revoked ones, oldest first.
+        revoked_devices: The devices that were revoked without their user.
+        invites: The invites for new users. An "open" one may have expired since.
+        device_invites: For each token from `Devices.invite`, the handle of its user.
+    """
+
+    sequence: int
+    users: Mapping[str, User]
+    admins: frozenset[str]
+    revoked_users: frozenset[str]
+    devices: Mapping[str, Device]
+    revoked_devices: frozenset[str]
+    invites: Mapping[str, Invite]
+    device_invites: Mapping[str, str]
+
+
+def _take_snapshot(directory: DirectoryState) -> DirectorySnapshot:
+    """Copy the directory's public fields."""
+    device_invites = [entry for entry in directory.invites.values() if entry.role == "device"]
+    return DirectorySnapshot(
+        sequence=directory.head.sequence,
+        users=MappingProxyType({user: to_user(entry) for user, entry in directory.users.items()}),
+        admins=frozenset(filter(directory.is_admin, directory.users)),
+        revoked_users=frozenset(directory.revoked),
+        devices=MappingProxyType({key.nkey: to_device(directory, entry) for key, entry in directory.devices.items()}),
+        revoked_devices=frozenset(device.nkey for device in directory.revoked_devices),
+        invites=MappingProxyType({invite.id: invite for invite in list_invites(directory)}),
+        device_invites=MappingProxyType({item.invite: directory.handle_of(item.inviter) for item in device_invites}),
+    )
 
 
 class Admin:
@@ -45,6 +89,15 @@ class Admin:
         self._context = context
         self._ca = ca
         self._append = context.writer.append_directory
+        self._snapshot: tuple[Head, DirectorySnapshot] | None = None
+
+    @property
+    def directory(self) -> DirectorySnapshot:
+        """The directory as of the last sync or announcement. No role is needed. It is copied only after a change."""
+        directory = self._context.directory
+        if self._snapshot is None or self._snapshot[0] != directory.head:  # a number can recur after a rollback
+            self._snapshot = directory.head, _take_snapshot(directory)
+        return self._snapshot[1]
 
     async def add_user(
         self, handle: str, card: str, role: Role = "member", *, recovery_code: str | None = None

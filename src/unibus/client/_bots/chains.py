@@ -16,7 +16,7 @@ _RESULT_DEPTH = 2  # a person asks, a bot hands out tasks, and other bots send t
 
 
 class BotChains:
-    """Decides which messages one bot should leave unanswered. `Bot` and `unibus mcp` use it.
+    """Decides which messages one bot should leave unanswered, for a program that does not use `Bot`. Provisional.
 
     A chain ends at `max_depth`. It also cannot branch without limit: beyond depth 2, a message is cut off if the bot
     has answered `max_depth / 2`, rounded up, of that sender's messages in that chain. Messages without the bot mark

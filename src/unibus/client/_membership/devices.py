@@ -45,6 +45,12 @@ class Devices:
         """The device that this client acts as."""
         return to_device(self._context.directory, self._entry)
 
+    @property
+    def recovery_key(self) -> Device | None:
+        """The key of the user's current recovery code as of the last sync, or None if they have no code."""
+        entry = self._context.directory.recovery_key(self._context.user)
+        return None if entry is None else to_device(self._context.directory, entry)
+
     def _describe(self, entries: Iterable[DeviceEntry]) -> Sequence[Device]:
         return [to_device(self._context.directory, entry) for entry in entries]
 
@@ -265,6 +271,15 @@ class Devices:
         await review(self._context, result, devices, since.timestamp() if since else 0)
         return result
 
+    def suspect_recovery_key(self, revocation: Revocation) -> Device | None:
+        """Return the user's first recovery key if one of the devices in the result of `revoke` created it.
+
+        Whoever had that code chose all later ones. If the user never had it, a thief controls the user.
+        """
+        devices = self._describe(self._context.directory.devices_of(self._context.user))
+        first = next((device for device in devices if device.is_recovery), None)
+        return first if first and first.added_by in revocation.devices else None
+
     def is_recovery_code(self, code: str) -> bool:
         """Return whether `code` is the user's current one, as of the last sync.
 
@@ -341,6 +356,10 @@ class Devices:
 
         await context.writer.append_directory(body, recovery_code)
         return self._describe(context.directory.devices[device.id] for device in locked)
+
+    def is_locked(self, user_id: str) -> bool:
+        """Return whether the user with this id has yet to return after `lock`, as of the last sync or announcement."""
+        return user_id in self._context.directory.exposed
 
 
 async def recover(context: ClientContext, name: str, identity: IdentityKeys) -> Revocation:

@@ -50,7 +50,10 @@ class SentKeys:
 
 
 class IdempotentSender:
-    """Implements the `idempotency_key` of `Room.send`. `enqueue` queues a message with its options and key."""
+    """The steps of `Room.send` with an `idempotency_key`. Get it from `Room.idempotent_sender`. Provisional.
+
+    Keys, payloads, options and errors are those of `Room.send`. A room's senders share what they know about keys.
+    """
 
     def __init__(
         self, room: _Room, user: str, keys: SentKeys, enqueue: Callable[[Payload, SendOptions, str], PublishFuture]

@@ -29,7 +29,6 @@ from unibus.client._config.profiles import (
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import claimed_bus_id
 from unibus.client._http.tls import create_tls_context
-from unibus.client._internals import context_of, directory_of
 from unibus.client._membership.devices import recover
 from unibus.client._membership.revocation import Revocation
 from unibus.client.client import connect
@@ -238,7 +237,8 @@ async def recover_profile(
     # Only the code can sign a card for this bus id, so finding its device in the directory authenticates the bus.
     try:
         async with connect(None, key, profile=profile, state=profile.state_path, timeout=timeout) as client:
-            user, directory = client.user_id, directory_of(client)
+            context = client._context  # noqa: SLF001 - same package
+            user, directory = context.user, context.directory
             device = _free_device_name(directory, user) if device is None else check_device_name(device)
             if existing := directory.devices.get(identity.device):
                 if existing.user != user:
@@ -248,7 +248,7 @@ async def recover_profile(
                     )
                 require_new_name(directory, user, device)
                 identity = await asyncio.to_thread(replace_identity, profile.identity)
-            revocation = await recover(context_of(client), device, identity)
+            revocation = await recover(context, device, identity)
     except UnknownUserError:
         raise UnknownUserError(
             f"the bus at {profile.url} does not accept this recovery code: "
@@ -257,9 +257,7 @@ async def recover_profile(
     except RollbackError as error:
         advice = f"a device that is newer than the restored backup cannot continue: {NEW_IDENTITY_ADVICE}"
         raise type(error)(f"{error.message}; {advice}") from error
-    result = await asyncio.to_thread(
-        _save, replace(profile, bus=bus_id), revocation.handle, user, (), directory_of(client)
-    )
+    result = await asyncio.to_thread(_save, replace(profile, bus=bus_id), revocation.handle, user, (), directory)
     return replace(result, revocation=revocation)
 
 

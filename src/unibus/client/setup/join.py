@@ -14,7 +14,6 @@ from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUsedErr
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.nodes import format_url
 from unibus.client._http.tls import create_tls_context
-from unibus.client._internals import directory_of
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._membership.invites import POLL_INTERVAL
@@ -86,7 +85,7 @@ async def redeem_token(
     address = ",".join(map(format_url, api.nodes))
     try:
         async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=tls_context) as client:
-            user, directory = client.user_id, directory_of(client)
+            user, directory = client.user_id, client._context.directory  # noqa: SLF001 - same package
     except UnknownUserError:
         raise invite_error or UnknownUserError(
             "the server acknowledged the join, but does not list you as a user; tell the person who invited you"

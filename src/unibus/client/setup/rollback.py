@@ -13,7 +13,6 @@ from unibus._util.tasks import for_each
 from unibus.client._config.identity_file import load_identity
 from unibus.client._config.profiles import Profile, resolve_profile, tls_context_for
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
-from unibus.client._internals import directory_of, state_of
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
 from unibus.client._logs.replica import LogReplica
 from unibus.client._state.log_cache import discard_cache
@@ -159,7 +158,7 @@ async def _rotate(client: Client, log: RolledBackLog, revoked: Sequence[UndoneCh
     removed = [*revoked, *(change for change in log.undone if change.previous_role is None)]
     try:
         room = await client.room(str(log.room_id))
-        recipients = state_of(room).key_recipients(directory_of(client))
+        recipients = {client.find_user(handle).id for handle in room.members | room.invited}
         if names := {
             f"{it.handle}/{it.device_name}" if it.device_name else it.handle
             for it in removed

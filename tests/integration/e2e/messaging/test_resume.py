@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, state_of
-from unibus.client.messages import Position, parse_position
+from unibus.client.messages import Position
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ async def test_resumes_after_any_message(conversation: tuple[BusEndpoint, list[P
             last = first.positions[last_index]
         assert last == positions[last_index]
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("bob") as bob, endpoint.connect_as("ada") as ada:
-        async with tail(await bob.room("ops"), parse_position(str(last))) as second:
+        async with tail(await bob.room("ops"), Position.parse(str(last))) as second:
             await (await ada.room("ops")).send("6")
             assert await second.wait_for(6 - last_index) == [str(number) for number in range(last_index + 1, 7)]
         assert second.rejected == []

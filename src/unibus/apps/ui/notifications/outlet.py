@@ -11,10 +11,9 @@ from contextlib import aclosing
 from typing import NamedTuple, Protocol
 
 from unibus import Message, Position
-from unibus._facade import START
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind, Notice, choose_lines, describe
 from unibus.apps.ui.notifications.unread import KINDS, Entry, Unread
-from unibus.apps.ui.preferences import Preferences
+from unibus.apps.ui.preferences import START, Preferences
 
 MAX_SINGLE = 10  # in `RATE_PERIOD`, for each room and kind
 RATE_PERIOD = 60.0  # seconds

@@ -8,10 +8,9 @@ from itertools import chain, takewhile
 from typing import get_args
 
 from unibus import Client, Message, Position, Room
-from unibus._facade import START, directory_of
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind
-from unibus.apps.ui.preferences import NotificationLevel, Preferences
+from unibus.apps.ui.preferences import START, NotificationLevel, Preferences
 from unibus.apps.ui.views.messages import is_incoming, mentions_user
 
 KINDS: tuple[Kind, ...] = get_args(Kind)
@@ -70,7 +69,7 @@ class Unread:
         self.complete = False
         self.watched_until = 0.0  # on the monotonic clock
         self._user = client.user_id
-        self._handle = directory_of(client).handle_of(client.user_id)
+        self._handle = client.user.handle
         self._preferences = preferences
         self._is_new = room.id not in preferences.notify_after
         self._history_before = datetime.now(UTC) - MAX_HISTORY_AGE

@@ -3,7 +3,6 @@
 from collections import deque
 
 from unibus import Role
-from unibus._facade import DeviceId, directory_of
 from unibus.admin import Revocation
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.devices import DeviceTokenView, device_token_view
@@ -111,15 +110,18 @@ async def _search_audit_log(call: Call, params: _AuditFilter) -> AuditView:
 
 def _label(call: Call, value: str) -> str:
     """Replace a known user key, device key, invite key or room id with a short name."""
-    directory = directory_of(call.client)
+    directory = call.client.admin.directory
     if feed := call.session.feeds.get(value.removeprefix("room/")):
         return feed.room.name
-    if value not in directory.users and (device := directory.devices.get(DeviceId(value))):
-        return f"{directory.handle_of(device.user)}/{device.name}"
+    if user := directory.users.get(value):
+        return user.handle
+    if device := directory.devices.get(value):
+        return f"{directory.users[device.user_id].handle}/{device.name}"
     if invite := directory.invites.get(value):
-        kind = "device token" if invite.role == "device" else "invite"
-        return f"{kind} {value[:8]}… by {directory.handle_of(invite.inviter)}"
-    return directory.handle_of(value) if value in directory.users else value
+        return f"invite {value[:8]}… by {invite.inviter}"
+    if handle := directory.device_invites.get(value):
+        return f"device token {value[:8]}… by {handle}"
+    return value
 
 
 @routes.get("/api/nodes")

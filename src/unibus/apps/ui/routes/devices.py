@@ -3,7 +3,7 @@
 import asyncio
 from datetime import datetime
 
-from unibus._facade import directory_of, read_recovery_code, read_token, suspect_recovery_key
+from unibus._facade import read_recovery_code, read_token
 from unibus.admin import Revocation, new_recovery_code
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.devices import (
@@ -30,8 +30,8 @@ async def _list_devices(call: Call, params: _Owner) -> list[DeviceView]:
 
 @routes.get("/api/devices/revoked")
 async def _name_revoked_devices(call: Call) -> dict[str, str]:
-    directory = directory_of(call.client)
-    return {device.nkey: directory.devices[device].name for device in directory.revoked_devices}
+    directory = call.client.admin.directory
+    return {device: directory.devices[device].name for device in directory.revoked_devices}
 
 
 class _Notice(Params):
@@ -101,7 +101,7 @@ class _Revocation(Params):
 async def _revoke(call: Call, params: _Revocation) -> DeviceRevocationView:
     client = call.client
     revocation = await client.devices.revoke(*params.names, keep=params.keep)
-    suspect = suspect_recovery_key(client, revocation.devices)
+    suspect = client.devices.suspect_recovery_key(revocation)
     return DeviceRevocationView(
         revocation=revocation, suspect_code_at=suspect.added_at.timestamp() if suspect else None
     )

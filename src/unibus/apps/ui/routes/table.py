@@ -9,7 +9,6 @@ from pydantic import BaseModel, PlainValidator
 from pydantic_core import to_json
 
 from unibus import Client, Position, Room
-from unibus._facade import parse_position
 from unibus.apps.ui.feed import RoomFeed
 from unibus.apps.ui.launch import Launch
 from unibus.apps.ui.phones.pairing import Browser
@@ -21,7 +20,7 @@ LAUNCH = web.AppKey("launch", Launch)
 ON_STOP: web.AppKey[Callable[[], None]] = web.AppKey("on_stop")
 PUBLIC_ORIGIN = web.AppKey("public_origin", str)
 SESSION = web.AppKey("session", Session)
-PositionText = Annotated[Position, PlainValidator(parse_position)]
+PositionText = Annotated[Position, PlainValidator(Position.parse)]
 _Function = TypeVar("_Function", bound=Callable[..., Awaitable[object]])
 
 

@@ -4,7 +4,6 @@ import time
 from pathlib import PurePath
 
 from unibus import Attachment, Client, Message
-from unibus._facade import directory_of
 from unibus.apps.ui.rendering.body import EXPANDED, render_body
 from unibus.apps.ui.rendering.characters import excerpt, reveal
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
@@ -149,13 +148,14 @@ def mentions_user(message: Message, handle: str) -> bool:
 def message_views(messages: list[Message], client: Client) -> list[MessageView]:
     """Describe messages, without formatting once that has taken too long."""
     deadline = time.thread_time() + MAX_RENDER_CPU_SECONDS
-    handles = {user.handle for user in directory_of(client).users.values()}
+    handles = {user.handle for user in client.admin.directory.users.values()}
     return [_message_view(message, client, handles, literal=time.thread_time() > deadline) for message in messages]
 
 
 def _message_view(message: Message, client: Client, handles: set[str], *, literal: bool) -> MessageView:
     mine, incoming = message.sender_id == client.user_id, is_incoming(message, client.user_id)
     body = render_body(message.data, message.content_type, literal=literal)
+    directory = client.admin.directory
     return MessageView(
         id=message.id,
         position=str(message.position),
@@ -165,8 +165,8 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
         handle=message.handle,
         mine=mine,
         incoming=incoming,
-        mentions_me=incoming and mentions_user(message, directory_of(client).handle_of(client.user_id)),
-        revoked=not directory_of(client).is_active(message.sender_id),
+        mentions_me=incoming and mentions_user(message, directory.users[client.user_id].handle),
+        revoked=message.sender_id in directory.revoked_users,
         bot=message.bot,
         at=message.sent_at.timestamp(),
         html=mark_mentions(body.html, handles),

@@ -1,7 +1,6 @@
 """Users and invites."""
 
 from unibus import Client, Role
-from unibus._facade import directory_of
 from unibus.admin import Invite
 from unibus.apps.ui.views import View
 
@@ -39,17 +38,22 @@ class InviteView(View):
 
 def user_views(client: Client, verified: set[str]) -> list[UserView]:
     """Describe all users, revoked ones last. `verified` holds the fingerprints that have been compared."""
-    users = sorted(directory_of(client).users.values(), key=lambda user: (user.revoked is not None, user.handle))
+    directory = client.admin.directory
+    users = sorted(directory.users.values(), key=lambda user: (user.id in directory.revoked_users, user.handle))
+    devices: dict[str, list[str]] = {user.id: [] for user in users}
+    for device in directory.devices.values():
+        if device.revoked_at is None:
+            devices[device.user_id].append(device.name)
     return [
         UserView(
-            user=user.user,
+            user=user.id,
             handle=user.handle,
             role=user.role,
-            me=user.user == client.user_id,
-            revoked=user.revoked is not None,
-            exposed=user.revoked is None and user.user in directory_of(client).exposed,
+            me=user.id == client.user_id,
+            revoked=user.id in directory.revoked_users,
+            exposed=client.devices.is_locked(user.id),
             fingerprint=user.fingerprint,
-            devices=[device.name for device in directory_of(client).devices_of(user.user) if device.revoked is None],
+            devices=devices[user.id],
             verified=user.fingerprint in verified,
         )
         for user in users

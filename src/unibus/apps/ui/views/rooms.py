@@ -1,7 +1,6 @@
 """A room's members, settings and changes."""
 
-from unibus import Client, History, Room, RoomChange, RoomRole
-from unibus._facade import directory_of, state_of
+from unibus import History, Room, RoomChange, RoomRole
 from unibus.apps.ui.views import View
 from unibus.apps.ui.views.people import UserView
 
@@ -49,20 +48,20 @@ class ChangeView(View):
 
 def retention_view(room: Room) -> RetentionView:
     """Describe a room's retention."""
-    return RetentionView(seconds=state_of(room).retention.seconds, bytes=state_of(room).retention.bytes)
+    return RetentionView(seconds=room.retention.max_age, bytes=room.retention.max_bytes)
 
 
 def room_details_view(room: Room, users: list[UserView]) -> RoomDetailsView:
     """Describe a room, given all users of the bus."""
-    roles, invited = state_of(room).roles, room.invited
+    roles, invited = room.members, room.invited
     active = [user for user in users if not user.revoked and user.role != "backup"]
     return RoomDetailsView(
-        members=[_with_role(user, roles[user.user]) for user in active if user.user in roles],
+        members=[_with_role(user, roles[user.handle]) for user in active if user.handle in roles],
         invited=[_with_role(user, invited[user.handle]) for user in active if user.handle in invited],
-        candidates=[user for user in active if user.user not in roles and user.handle not in invited],
+        candidates=[user for user in active if user.handle not in roles and user.handle not in invited],
         retention=retention_view(room),
-        history=state_of(room).history,
-        epoch=state_of(room).epoch.number,
+        history=room.history_policy,
+        epoch=room.epoch,
     )
 
 
@@ -70,16 +69,11 @@ def _with_role(user: UserView, role: RoomRole) -> UserView:
     return user.model_copy(update={"role": role})
 
 
-def change_views(room: Room, changes: list[RoomChange], client: Client) -> list[ChangeView]:
+def change_views(room: Room, changes: list[RoomChange]) -> list[ChangeView]:
     """Describe a room's changes and the revocations of its members, by time."""
-    directory = directory_of(client)
     entries = [
         (change.at.timestamp(), _CHANGES[change.kind].format(change)) for change in changes if change.kind in _CHANGES
     ]
-    entries += [
-        (at, f"{directory.handle_of(user)} was revoked from the bus")
-        for user, at in directory.revoked.items()
-        if user in state_of(room).roles
-    ]
+    entries += [(at.timestamp(), f"{handle} was revoked from the bus") for handle, at in room.revoked_members.items()]
     entries.sort(key=lambda entry: entry[0])
     return [ChangeView(sequence=number, at=at, text=text) for number, (at, text) in enumerate(entries)]

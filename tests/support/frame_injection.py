@@ -6,7 +6,7 @@ from unibus.server.daemon.node import Node
 
 async def inject_frame(node: Node, room: str, sender: str, frame: bytes) -> int:
     """Publish `frame` directly to JetStream and return its sequence."""
-    core = await node.broker.connect_core()
+    core = await node.broker.supervisor.connect()
     try:
         return (await core.jetstream().publish(room_messages(room, sender), frame)).seq
     finally:

@@ -7,11 +7,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import timedelta
 from pathlib import Path
 
-from tests.support.broker.harness import BrokerHarness, LogRecorder, TablePolicy
+from tests.support.broker.harness import BrokerHarness, LogRecorder, TablePolicy, build_broker
 from tests.support.pki import LocalCA
 from tests.support.processes import nats_server_pids
 from unibus.deploy.ports import free_ports
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.daemon.tls.files import RouteTlsFiles
@@ -59,7 +58,7 @@ class BrokerCluster:
         data.mkdir(exist_ok=True)
         log = LogRecorder()
         options = BrokerOptions(data, port=0, node=name, cluster=self.options(name, secret))
-        broker = Broker(options, self.policy, log.logger)
+        broker = build_broker(options, self.policy, log.logger)
         await broker.start()
         self._stack.push_async_callback(broker.stop)
         self.nodes[name] = BrokerHarness(broker, self.policy, log)

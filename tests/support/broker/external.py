@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.support.broker.harness import BrokerHarness, LogRecorder, TablePolicy
+from tests.support.broker.harness import BrokerHarness, LogRecorder, TablePolicy, build_broker
 from tests.support.nats_server import NatsServer, nats_server
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.external.config import build_settings, render
@@ -46,7 +46,7 @@ def create_broker(
 ) -> Broker:
     """Create a broker for `server` without starting it."""
     external = ExternalOptions("127.0.0.1", server.port, keys, **options)
-    return Broker(BrokerOptions(tmp_path, mode=mode, external=external), policy, log.logger)
+    return build_broker(BrokerOptions(tmp_path, mode=mode, external=external), policy, log.logger)
 
 
 @asynccontextmanager

@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
 from hashlib import sha256
+from typing import Any
 
 import nats.errors
 import structlog
@@ -25,6 +26,8 @@ from unibus.crypto.nkeys import DeviceId, SigningKey, encode_public
 from unibus.errors import NotFoundError, UnknownUserError
 from unibus.model import subjects
 from unibus.server.broker.broker import Broker
+from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.services.interfaces import Grants
 
 Login = Callable[[str], Mapping[str, object]]
@@ -263,6 +266,18 @@ class DeliveryReader:
     @property
     def pending(self) -> int:
         return self._frames.qsize()
+
+
+def build_broker(
+    options: BrokerOptions,
+    policy: TablePolicy,
+    log: structlog.typing.FilteringBoundLogger,
+    *,
+    random: Callable[[int], bytes] = os.urandom,
+    **arguments: Any,
+) -> Broker:
+    """Create a broker with its supervisor. `random` generates the daemon's keys."""
+    return Broker(ServerSupervisor(options, log, random), policy, log, **arguments)
 
 
 @dataclass

@@ -10,10 +10,9 @@ from pathlib import Path
 
 from nats.aio.msg import Msg
 
-from tests.support.broker.harness import BrokerHarness, LogRecorder, TablePolicy
+from tests.support.broker.harness import BrokerHarness, LogRecorder, TablePolicy, build_broker
 from unibus._nats_compat import HardenedClient
 from unibus.crypto.nkeys import SigningKey
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.keys import BrokerKeys, nonce_signer
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import BrokerTls
@@ -87,7 +86,7 @@ async def privileged_harness(
 ) -> AsyncIterator[PrivilegedHarness]:
     """Run a broker in enforce mode. With `tls`, clients connect with `client_tls`."""
     random, log, policy = RecordingRandom(), LogRecorder(), TablePolicy()
-    broker = Broker(BrokerOptions(data_dir, port=0, tls=tls), policy, log.logger, random=random)
+    broker = build_broker(BrokerOptions(data_dir, port=0, tls=tls), policy, log.logger, random=random)
     await broker.start()
     try:
         yield PrivilegedHarness(BrokerHarness(broker, policy, log, client_tls), random.keys())

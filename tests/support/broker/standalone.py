@@ -4,14 +4,13 @@ import asyncio
 import sys
 from pathlib import Path
 
-from tests.support.broker.harness import LogRecorder, TablePolicy
-from unibus.server.broker.broker import Broker
+from tests.support.broker.harness import LogRecorder, TablePolicy, build_broker
 from unibus.server.broker.settings.options import BrokerOptions
 
 
 async def main() -> None:
     """Start the broker, report readiness and wait forever."""
-    broker = Broker(BrokerOptions(Path(sys.argv[1]), port=0), TablePolicy(), LogRecorder().logger)
+    broker = build_broker(BrokerOptions(Path(sys.argv[1]), port=0), TablePolicy(), LogRecorder().logger)
     await broker.start()
     print("ready", flush=True)  # noqa: T201 - the test waits for this word
     await asyncio.Event().wait()

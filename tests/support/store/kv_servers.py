@@ -16,7 +16,6 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
-from urllib.request import urlopen
 
 import nats.errors
 import structlog
@@ -62,14 +61,21 @@ class JetStreamServer:
         """Connect with reconnects disabled."""
         return await connect(self.port)
 
-    async def durable(self) -> bool:
-        """Return whether the server reports that it syncs before acknowledging."""
 
-        def fetch() -> bool:
-            with urlopen(f"http://127.0.0.1:{self.monitor}/varz") as response:
-                return bool(json.load(response)["jetstream"]["config"]["sync_always"])
+@dataclass
+class StorageLink:
+    """A `StorageServer` for the servers above, which always sync."""
 
-        return await asyncio.to_thread(fetch)
+    dial: Callable[[], Awaitable[Client]]
+    is_damaged: Callable[[], bool] = lambda: False
+    durable = True
+
+    async def connect(self) -> Client:
+        return await self.dial()
+
+    @property
+    def records_damaged(self) -> bool:
+        return self.is_damaged()
 
 
 async def connect(port: int) -> Client:
@@ -164,14 +170,12 @@ async def open_kv_store(
     """Open a store on `server` and, if `wait_current` is set, wait until it can serve."""
     store = await KvStore.open(
         replica,
-        dial or server.dial,
+        StorageLink(dial or server.dial, is_damaged),
         node=name or server.name,
         replicas=replicas,
         log=log or null_logger(),
         clock=clock,
         heartbeat=lambda: b"heartbeat of " + server.name.encode(),
-        durable=server.durable,
-        is_damaged=is_damaged,
         lease=lease,
         bucket=bucket,
         monotonic=monotonic,

@@ -20,6 +20,7 @@ from tests.support.broker.harness import (
     DeliveryReader,
     LogRecorder,
     MemberConnection,
+    build_broker,
     can_connect,
     eventually,
 )
@@ -36,7 +37,7 @@ from unibus.server.broker.settings.options import BrokerOptions
 
 async def call_api(broker: Broker, call: str, body: object = None) -> dict[str, object]:
     """Call the JetStream API over a separate connection."""
-    client = await broker.connect_core()
+    client = await broker.supervisor.connect()
     try:
         reply = await client.request(f"$JS.API.{call}", json.dumps(body).encode() if body else b"", timeout=10)
         return dict(json.loads(reply.data))
@@ -218,7 +219,7 @@ async def test_duplicate_node_name_stops_newcomer(tmp_path: Path) -> None:
         settings = replace(cluster.options("one"), port=free_ports(1)[0])
         (tmp_path / "impostor").mkdir()
         options = BrokerOptions(tmp_path / "impostor", port=0, node="one", cluster=settings)
-        second = Broker(options, cluster.policy, LogRecorder().logger)
+        second = build_broker(options, cluster.policy, LogRecorder().logger)
         await second.start()
         try:
             with pytest.raises(StartupError, match="a node called one already: choose another name with --node-name"):

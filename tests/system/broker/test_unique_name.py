@@ -10,10 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.broker.cluster import BrokerCluster
-from tests.support.broker.harness import LogRecorder
+from tests.support.broker.harness import LogRecorder, build_broker
 from tests.support.processes import freeze
 from unibus.deploy.ports import free_ports
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.unique_name import POLL_INTERVAL
 from unibus.server.broker.settings.options import BrokerOptions
 
@@ -28,7 +27,7 @@ async def test_dead_routes_left_by_a_power_failure_are_not_a_duplicate(tmp_path:
         settings = replace(cluster.options("one"), port=free_ports(1)[0])
         (tmp_path / "rebooted").mkdir()
         options = BrokerOptions(tmp_path / "rebooted", port=0, node="one", cluster=settings)
-        rebooted = Broker(options, cluster.policy, LogRecorder().logger)
+        rebooted = build_broker(options, cluster.policy, LogRecorder().logger)
         await rebooted.start()
         stack.push_async_callback(rebooted.stop)
         stack.callback(os.kill, cluster.pid("one"), signal.SIGKILL)

@@ -274,19 +274,14 @@ async def _open_kv(
     data_dir: Path, server: TemporaryServer, stack: AsyncExitStack, clock: Callable[[], float]
 ) -> tuple[Store, BlobStore]:
     """Open a single node's KV store, and wait for its local replica to catch up with the server."""
-
-    async def durable() -> bool:
-        return False
-
     store = await KvStore.open(
         data_dir / REPLICA_FILE,
-        server.connect,
+        server,
         node=NODE_NAME,
         replicas=1,
         log=NULL_LOGGER,
         clock=clock,
         heartbeat=lambda: b"{}",
-        durable=durable,
     )
 
     async def close() -> None:

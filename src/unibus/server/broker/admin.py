@@ -10,20 +10,19 @@ from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import scaling
 from unibus.server.broker.process.temporary import trial_restore
 from unibus.server.broker.session.supervisor import ServerSupervisor
-from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import retention, rooms_stream, snapshot, stream_import
 from unibus.server.broker.stream.jsz import fetch_jsz
-from unibus.server.broker.stream.loss import LossDetector, describe_unreadable
+from unibus.server.broker.stream.loss import describe_unreadable
 from unibus.server.services.interfaces import Capacity, StreamState
 
 
 class StreamAdmin:
     """Purges, exports and imports stored messages."""
 
-    def __init__(self, supervisor: ServerSupervisor, options: BrokerOptions, loss_detector: LossDetector) -> None:
+    def __init__(self, supervisor: ServerSupervisor) -> None:
         self._supervisor = supervisor
-        self._options = options
-        self._loss_detector = loss_detector
+        self._options = supervisor.options
+        self._loss_detector = supervisor.loss_detector
 
     async def purge_room(self, room: str) -> int:
         """Purge a room's frames and return how many there were."""
@@ -80,9 +79,9 @@ class StreamAdmin:
 class ClusterAdmin:
     """Changes replica counts and cluster membership."""
 
-    def __init__(self, supervisor: ServerSupervisor, options: BrokerOptions) -> None:
+    def __init__(self, supervisor: ServerSupervisor) -> None:
         self._supervisor = supervisor
-        self._options = options
+        self._options = supervisor.options
 
     async def set_replicas(self, replicas: int) -> None:
         """Raise the replica count of all streams."""

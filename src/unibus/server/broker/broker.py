@@ -1,13 +1,11 @@
 """The data plane as the daemon sees it: assembles this package, applies membership changes and reports status."""
 
 import contextlib
-import os
 import time
 from collections.abc import Callable, Collection, Mapping, Set
 from typing import Any
 
 import nats.errors
-from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
@@ -20,18 +18,11 @@ from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.connections.announcements import build_announcements
 from unibus.server.broker.connections.relay import open_relay
 from unibus.server.broker.context import BrokerHooks, SessionContext
-from unibus.server.broker.external.server import ExternalServer
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
-from unibus.server.broker.process.embedded import EmbeddedServer
-from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.process.status import ServerStatus
 from unibus.server.broker.session.services import ServerSession
 from unibus.server.broker.session.supervisor import ServerSupervisor
-from unibus.server.broker.settings.keys import BrokerKeys
-from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import erasure, rooms_stream
-from unibus.server.broker.stream.loss import LossDetector
-from unibus.server.broker.system_connections import connect_core
 from unibus.server.services.interfaces import (
     AccessPolicy,
     RelayedConnection,
@@ -44,64 +35,46 @@ _SERVER_SETTINGS = ("version", "listen", "jetstream", "durable", "sync_interval"
 
 
 class Broker:
-    """The daemon's interface to nats-server.
+    """The daemon's interface to a supervised nats-server, which admits members according to `policy`.
 
     Args:
-        options: The node's settings.
-        policy: The source of users' current rights.
-        log: The daemon's logger.
-        hooks: Report what happens.
         clock: Returns the Unix time, in seconds.
-        random: Returns the given number of secret random bytes.
         monotonic: A monotonic clock, in seconds.
         stale_reason: Returns why this node's state may be stale, or None if it is current.
         peers: Confirms removals with the other nodes; None for a single node.
         reserve: Refuses frames when the disk is nearly full.
 
     Attributes:
-        supervisor: Starts, restarts and stops nats-server.
         messages: Purges, exports and imports stored messages.
         cluster: Changes replica counts and cluster membership.
     """
 
     def __init__(
         self,
-        options: BrokerOptions,
+        supervisor: ServerSupervisor,
         policy: AccessPolicy,
         log: FilteringBoundLogger,
         *,
         hooks: BrokerHooks | None = None,
         clock: Callable[[], float] = time.time,
-        random: Callable[[int], bytes] = os.urandom,
         monotonic: Callable[[], float] = time.monotonic,
         stale_reason: Callable[[], str | None] = lambda: None,
         peers: PeerConfirmations | None = None,
         reserve: SpaceReserve | None = None,
     ) -> None:
-        self._options = options
+        self.supervisor = supervisor
+        self._options = options = supervisor.options
         self._log = log
+        self._server = supervisor.server
+        self._loss_detector = supervisor.loss_detector
         self._peers = peers
-        external = options.external
-        keys = external.keys if external else BrokerKeys.generate(random)
-        self._server: ServerBackend
-        if external:
-            self._server = ExternalServer(options, external, log, clock=clock, random=random)
-        else:
-            self._server = EmbeddedServer(options, keys, log)
-        self._loss_detector = LossDetector(
-            options.data_dir,
-            log,
-            clustered=options.cluster is not None,
-            superseded=options.external is not None and options.store_dir.exists(),
-        )
-        context = SessionContext(
+        self._context = SessionContext(
             options=options,
             server=self._server,
-            keys=keys,
+            keys=supervisor.keys,
             loss_detector=self._loss_detector,
             policy=policy,
             clock=clock,
-            random=random,
             log=log,
             hooks=hooks or BrokerHooks(),
             monotonic=monotonic,
@@ -109,9 +82,8 @@ class Broker:
             peers=peers,
             reserve=reserve or SpaceReserve(),
         )
-        self.supervisor = ServerSupervisor(context)
-        self.messages = StreamAdmin(self.supervisor, options, self._loss_detector)
-        self.cluster = ClusterAdmin(self.supervisor, options)
+        self.messages = StreamAdmin(supervisor)
+        self.cluster = ClusterAdmin(supervisor)
 
     async def start(self) -> None:
         """Start nats-server and wait until it accepts logins.
@@ -119,7 +91,7 @@ class Broker:
         Raises:
             StartupError: The server cannot start. The message says what to change.
         """
-        await self.supervisor.start()
+        await self.supervisor.start(self._context)
 
     async def stop(self) -> None:
         """Shut down. An embedded server has exited when this returns."""
@@ -175,30 +147,6 @@ class Broker:
         if session and session.quota and session.quota.exceeded:
             problems.append(QUOTA_EXCEEDED)
         return [problem for problem in problems if problem]
-
-    @property
-    def blobs_full(self) -> bool:
-        """Whether blobs have used their share of the store."""
-        session = self.supervisor.session
-        return session is not None and session.limits is not None and session.limits.blobs_full
-
-    @property
-    def records_damaged(self) -> bool:
-        """Whether this server's replica of the records was found damaged and is not repaired yet."""
-        session = self.supervisor.session
-        return session is not None and session.scrubber.records_damaged
-
-    async def connect_core(self) -> Client:
-        """Open a connection to the JetStream account of this node's server.
-
-        Returns:
-            A connection that does not reconnect. The caller closes it.
-
-        Raises:
-            BrokerUnavailableError: The server is down or rejects the login.
-        """
-        session = self.supervisor.running()
-        return await connect_core(session.endpoint.address, session.context.keys, self._log, session.endpoint.tls)
 
     def open_relay(self, client_address: str) -> contextlib.AbstractAsyncContextManager[RelayedConnection]:
         """Connect to nats-server for a WebSocket client of the HTTP port.

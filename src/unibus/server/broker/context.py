@@ -51,7 +51,6 @@ class SessionContext:
     policy: AccessPolicy
     clock: Callable[[], float]
     monotonic: Callable[[], float]
-    random: Callable[[int], bytes]
     log: FilteringBoundLogger
     hooks: BrokerHooks
     stale_reason: Callable[[], str | None]

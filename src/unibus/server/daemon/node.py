@@ -16,13 +16,14 @@ from unibus.server.backup.export import BackupService
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.context import BrokerHooks
-from unibus.server.broker.deferred import DeferredBroker
+from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.daemon.background import start_maintenance, start_replication
 from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.health import HealthChecker
 from unibus.server.daemon.http_setup import HttpDependencies, serve
 from unibus.server.daemon.state import NodeState, open_state
+from unibus.server.daemon.stores import check_data_dir
 from unibus.server.daemon.tls.auto import ensure_certificate
 from unibus.server.daemon.tls.certificates import NodeCertificates
 from unibus.server.data_dir import BACKUP_DIR, DataDir, backup_space, commit_migrations
@@ -82,11 +83,14 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
         with DataDir(options.data_dir):
             ensure_certificate(options.data_dir, options.named_hosts, time.time())
     certificates = NodeCertificates(options.tls, options.cluster.tls if options.cluster else None, stack, log)
-    deferred_broker = DeferredBroker()
-    state = await open_state(options, deferred_broker, stack, log)
+    data_dir = stack.enter_context(DataDir(options.data_dir))
+    check_data_dir(
+        options.data_dir, options.store, in_cluster=options.cluster is not None, external=options.nats_url is not None
+    )
+    server = ServerSupervisor(broker_options(options, certificates), log)
+    state = await open_state(options, data_dir, server, stack, log)
 
-    broker = _create_broker(state, certificates, metrics)
-    deferred_broker.bind(broker)
+    broker = _create_broker(server, state, metrics)
     await broker.start()
     stack.push_async_callback(broker.stop)
 
@@ -98,7 +102,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     stack.callback(failed.cancel)
     tasks = BackgroundTasks(lambda _, error: resolve_future(failed, error))
     stack.push_async_callback(tasks.close)
-    tasks.spawn(broker.supervisor.wait_failed(), "broker", endless=True)
+    tasks.spawn(server.wait_failed(), "broker", endless=True)
 
     commit_migrations(options.data_dir)
     http_port = await serve(services, stack, rate_clock)
@@ -109,7 +113,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     return Node(state, broker, certificates, health, metrics, tasks, failed, http_port)
 
 
-def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Metrics) -> Broker:
+def _create_broker(server: ServerSupervisor, state: NodeState, metrics: Metrics) -> Broker:
     options = state.options
     auditor = BrokerAuditor(state.audit, metrics, state.cache, options.bus_auth)
     peers = None
@@ -125,7 +129,7 @@ def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Me
         on_frame_rejected=metrics.count_rejected_frame,
     )
     return Broker(
-        broker_options(options, certificates),
+        server,
         state.authorizer,
         log,
         hooks=hooks,

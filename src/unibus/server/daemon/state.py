@@ -8,7 +8,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus._errors import ConfigurationError, NodeOutdatedError, StartupError, StorageUnavailableError
 from unibus.crypto.nkeys import DeviceId
 from unibus.server.backup.restore_log import read_replay_cutoff
-from unibus.server.broker.deferred import DeferredBroker
+from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.daemon.cluster_join import PeerTracker
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.stores import Stores, open_stores
@@ -90,30 +90,18 @@ class NodeState:
 
 
 async def open_state(
-    options: Options, broker: DeferredBroker, stack: AsyncExitStack, log: FilteringBoundLogger
+    options: Options, data_dir: DataDir, server: ServerSupervisor, stack: AsyncExitStack, log: FilteringBoundLogger
 ) -> NodeState:
-    """Lock the data directory and open the stores, until `stack` closes.
+    """Open the stores until `stack` closes.
 
     SQLite state is loaded here. KV state needs the broker, and is loaded when the node joins its cluster.
 
     Raises:
-        StartupError: The data directory or a store cannot be used.
+        StartupError: A store cannot be used.
     """
-    data_dir = stack.enter_context(DataDir(options.data_dir))
     damage = DamageTracker(options.data_dir / DAMAGE_FILE)
     peers = PeerTracker(options, log)
-    stores = await open_stores(
-        options,
-        stack,
-        log,
-        dial=broker.dial,
-        heartbeat=peers.heartbeat,
-        is_durable=broker.is_durable,
-        is_full=broker.is_full,
-        is_damaged=broker.has_damaged_records,
-        has_space=lambda size: peers.reserve.fits(size, keep=0),
-        damage=damage,
-    )
+    stores = await open_stores(options, server, peers, damage, stack, log)
     peers.kv = stores.kv
     state = NodeState(options, data_dir, stores, damage, peers)
     stack.push_async_callback(state.audit.close)

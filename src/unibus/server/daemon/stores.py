@@ -4,7 +4,6 @@ One kind of store must never be opened on the other's data: the bus would look e
 """
 
 import time
-from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +14,8 @@ from unibus._errors import ConfigurationError, StartupError, StorageUnavailableE
 from unibus._util.files import shell_quote
 from unibus.server.backup.migration_marker import EMBEDDED, check_not_migrated, read_marker
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
+from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.daemon.cluster_join import PeerTracker
 from unibus.server.daemon.config.options import Options
 from unibus.server.data_dir import (
     COMMITTED_BLOBS,
@@ -32,7 +33,6 @@ from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Store
 from unibus.server.store.kv.engine import KvStore
-from unibus.server.store.kv.node import Dial
 
 _DEPENDENT_PATHS = (Path(MESSAGES_DIR) / "jetstream" / "CORE" / "streams" / "ROOMS", COMMITTED_BLOBS)
 """Created after the SQLite store, so they exist without it only if it was lost."""
@@ -50,52 +50,40 @@ class Stores:
 
 async def open_stores(
     options: Options,
+    server: ServerSupervisor,
+    peers: PeerTracker,
+    damage: DamageTracker,
     stack: AsyncExitStack,
     log: FilteringBoundLogger,
-    *,
-    dial: Dial,
-    heartbeat: Callable[[], bytes],
-    is_durable: Callable[[], Awaitable[bool]],
-    is_full: Callable[[], bool],
-    is_damaged: Callable[[], bool],
-    has_space: Callable[[int], bool],
-    damage: DamageTracker,
 ) -> Stores:
-    """Open the configured stores until `stack` closes.
-
-    `is_full` and `has_space` are passed to the object store, and the other callbacks to the KV store.
+    """Open the configured stores until `stack` closes. Call `check_data_dir` first.
 
     Raises:
-        StartupError: The data directory does not match the options, or a store cannot be opened.
+        StartupError: A store cannot be opened.
     """
-    check_data_dir(
-        options.data_dir, options.store, in_cluster=options.cluster is not None, external=options.nats_url is not None
-    )
     try:
         if options.store == "sqlite":
             return Stores(*await open_sqlite(options.data_dir, stack, damage))
         kv = await KvStore.open(
             options.data_dir / REPLICA_FILE,
-            dial,
+            server,
             node=options.node_name,
             replicas=options.replicas,
             log=log,
             clock=time.time,
-            heartbeat=heartbeat,
-            durable=is_durable,
-            is_damaged=is_damaged,
+            heartbeat=peers.heartbeat,
         )
     except StorageUnavailableError as error:
         raise StartupError(error.message) from error
     stack.push_async_callback(kv.close)
-    blob_connection = BlobConnection(dial)
+    blob_connection = BlobConnection(server.connect)
     blobs = ObjectBlobStore(
         blob_connection.client,
         replicas=options.replicas,
         clock=time.time,
         replicas_from=RECORDS_STREAM,
-        is_full=is_full,
-        has_space=has_space,
+        is_full=lambda: server.blobs_full,
+        has_space=lambda size: peers.reserve.fits(size, keep=0),
     )
     return Stores(kv, blobs, kv, blob_connection)
 

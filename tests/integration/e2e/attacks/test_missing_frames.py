@@ -33,7 +33,7 @@ class Scenario:
     room: Room
 
     async def delete(self, position: Position) -> None:
-        core = await self.node.broker.connect_core()
+        core = await self.node.broker.supervisor.connect()
         try:
             request = json.dumps({"seq": position.sequence}).encode()
             response = json.loads((await core.request(f"$JS.API.STREAM.MSG.DELETE.{STREAM}", request)).data)

@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.harness import BrokerHarness, LogRecorder, SettableClock, TablePolicy
+from tests.support.broker.harness import BrokerHarness, LogRecorder, SettableClock, TablePolicy, build_broker
 from unibus.deploy.ports import free_ports
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 
 StartHarness = Callable[[BusAuth], Awaitable[BrokerHarness]]
@@ -28,7 +27,7 @@ async def start_harness(tmp_path: Path, clock: SettableClock) -> AsyncIterator[S
         async def start(mode: BusAuth) -> BrokerHarness:
             log, policy = LogRecorder(), TablePolicy()
             (port,) = free_ports(1)
-            broker = Broker(BrokerOptions(tmp_path, port=port, mode=mode), policy, log.logger, clock=clock)
+            broker = build_broker(BrokerOptions(tmp_path, port=port, mode=mode), policy, log.logger, clock=clock)
             await broker.start()
             stack.push_async_callback(broker.stop)
             return BrokerHarness(broker, policy, log)

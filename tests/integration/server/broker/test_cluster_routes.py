@@ -91,7 +91,7 @@ async def test_node_waits_for_peers(cluster: BrokerCluster) -> None:
     harness = cluster.nodes["one"]
     pid = cluster.pid("one")
     await wait_until(lambda: harness.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
-    client = await harness.broker.connect_core()
+    client = await harness.broker.supervisor.connect()
     assert client.is_connected
     await client.close()
     await harness.broker.apply_retention("a" * 26, 3600, None)

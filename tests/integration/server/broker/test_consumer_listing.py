@@ -16,7 +16,7 @@ from unibus.server.broker.system_connections import SystemConnections
 @pytest.mark.system
 async def test_concurrent_deletions_hide_no_name(harness: BrokerHarness) -> None:
     names = [f"c{number:04}" for number in range(1500)]
-    client = await harness.broker.connect_core()
+    client = await harness.broker.supervisor.connect()
     assert isinstance(client, HardenedClient)
     async with client:
         conns = SystemConnections(client, client, client, asyncio.get_running_loop().create_future(), ())

@@ -244,7 +244,7 @@ async def test_stale_deletion_advisory_deletes_consumer(harness: BrokerHarness) 
     """A late advisory about an earlier consumer with the same token must not leave an untracked one."""
     async with harness.connect(harness.member(ROOM)) as alice_conn:
         delivery = await alice_conn.read()
-        daemon = await harness.broker.connect_core()
+        daemon = await harness.broker.supervisor.connect()
         await daemon.publish(f"$JS.EVENT.ADVISORY.CONSUMER.DELETED.{STREAM}.{delivery.token}", b"{}")
         await daemon.flush()
         await daemon.close()

@@ -25,6 +25,7 @@ from tests.support.broker.harness import (
     Member,
     MemberConnection,
     TablePolicy,
+    build_broker,
     can_connect,
     eventually,
     login_of,
@@ -34,7 +35,6 @@ from tests.support.nats_server import nats_server
 from tests.support.processes import freeze
 from unibus._errors import StartupError
 from unibus.model.subjects import STREAM
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth, ExternalOptions
 
@@ -49,7 +49,7 @@ async def startup_error(
 ) -> str:
     """Return the error with which the broker fails to start."""
     external = ExternalOptions("127.0.0.1", port, keys, **options)  # type: ignore[arg-type]  # untyped overrides
-    broker = Broker(BrokerOptions(tmp_path, mode=mode, external=external), TablePolicy(), LogRecorder().logger)
+    broker = build_broker(BrokerOptions(tmp_path, mode=mode, external=external), TablePolicy(), LogRecorder().logger)
     with pytest.raises(StartupError) as excinfo:
         await broker.start()
     await broker.stop()
@@ -91,7 +91,7 @@ async def test_operator_stream_limit_is_preserved(tmp_path: Path) -> None:
     keys = BrokerKeys.generate(os.urandom)
     async with external_harness(tmp_path, keys) as (harness, server):
         assert harness.broker.status().reserve is False
-        core = await harness.broker.connect_core()
+        core = await harness.broker.supervisor.connect()
         try:
             config = (await core.jetstream().stream_info(STREAM)).config
             await core.jetstream().update_stream(config.evolve(max_bytes=1 << 30))
@@ -102,7 +102,7 @@ async def test_operator_stream_limit_is_preserved(tmp_path: Path) -> None:
         restarted = create_broker(tmp_path, server, keys, policy, log)
         await restarted.start()
         try:
-            core = await restarted.connect_core()
+            core = await restarted.supervisor.connect()
             try:
                 assert (await core.jetstream().stream_info(STREAM)).config.max_bytes == 1 << 30
             finally:

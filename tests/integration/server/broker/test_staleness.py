@@ -2,8 +2,7 @@
 
 from pathlib import Path
 
-from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy, can_connect
-from unibus.server.broker.broker import Broker
+from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy, build_broker, can_connect
 from unibus.server.broker.connections.staleness import STALE_TIMEOUT
 from unibus.server.broker.settings.options import BrokerOptions
 
@@ -15,7 +14,7 @@ async def test_stale_node_disconnects_members(tmp_path: Path) -> None:
     def stale_reason() -> str | None:
         return reason
 
-    broker = Broker(
+    broker = build_broker(
         BrokerOptions(tmp_path, port=0), policy, log.logger, monotonic=lambda: now, stale_reason=stale_reason
     )
     await broker.start()

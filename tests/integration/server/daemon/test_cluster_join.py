@@ -10,7 +10,15 @@ import pytest
 import structlog
 
 from tests.support.node_options import node_options
-from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, null_logger, open_kv_store, put_raw, run_servers
+from tests.support.store.kv_servers import (
+    TIMEOUT,
+    JetStreamServer,
+    StorageLink,
+    null_logger,
+    open_kv_store,
+    put_raw,
+    run_servers,
+)
 from unibus._errors import StorageUnavailableError
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.server.daemon.cluster_join import PeerTracker
@@ -41,14 +49,13 @@ async def open_tracker(
     tracker = PeerTracker(node_options(directory), structlog.get_logger("unibus"))
     tracker.kv = store = await KvStore.open(
         directory / "replica",
-        server.dial,
+        StorageLink(server.dial),
         node="here",
         replicas=1,
         log=null_logger(),
         clock=clock,
         monotonic=monotonic,
         heartbeat=tracker.heartbeat,
-        durable=server.durable,
     )
     try:
         await asyncio.wait_for(store.wait_current(), TIMEOUT)

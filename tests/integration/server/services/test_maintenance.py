@@ -11,13 +11,20 @@ import pytest
 from structlog.testing import capture_logs
 
 from tests.integration.server.services.harness import RecordingEffects, ServiceHarness
-from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, LogRecorder, TablePolicy, eventually
+from tests.support.broker.harness import (
+    OTHER_ROOM,
+    ROOM,
+    BrokerHarness,
+    LogRecorder,
+    TablePolicy,
+    build_broker,
+    eventually,
+)
 from tests.support.store import kv_servers
 from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import b64u
 from unibus.model.bodies import RoomRetention
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 from unibus.server.services.blobs import GRACE_PERIOD, BlobService
 from unibus.server.services.claims import ClaimService
@@ -74,7 +81,7 @@ async def test_retention_deletes_old_messages(node: ServiceHarness, tmp_path: Pa
     clock_offset = [0.0]
     options = BrokerOptions(tmp_path, port=0, mode=BusAuth.ENFORCE)
     policy, log = TablePolicy(), LogRecorder()
-    broker = Broker(options, policy, log.logger, clock=lambda: time.time() + clock_offset[0])
+    broker = build_broker(options, policy, log.logger, clock=lambda: time.time() + clock_offset[0])
     await broker.start()
     try:
         stage = BrokerHarness(broker, policy, log)

@@ -35,7 +35,10 @@ STOP_TIMEOUT = 60.0
 
 
 class TemporaryServer:
-    """A running temporary server."""
+    """A running temporary server. It is also a `StorageServer`."""
+
+    durable = False
+    records_damaged = False  # nothing scrubs it
 
     def __init__(self, conns: SystemConnections, address: str, keys: BrokerKeys) -> None:
         self._address = address

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 from dataclasses import dataclass
 
 from unibus._errors import BrokerUnavailableError
@@ -73,7 +74,7 @@ class ServerSession:
             monotonic,
         )
         codec = CalloutCodec(
-            context.keys, self.monitor.status.server_id, context.server.lease, context.clock, context.random
+            context.keys, self.monitor.status.server_id, context.server.lease, context.clock, os.urandom
         )
         callout = CalloutService(codec, authorizer, logins, monotonic)
         self.scope.on_close(callout.close)

@@ -1,14 +1,28 @@
 """Keeps nats-server running: starts a session, and replaces it with backoff whenever it fails."""
 
 import asyncio
+import os
+import random
 import time
+from collections.abc import Callable
 
-from unibus._errors import BrokerUnavailableError, StartupError
+from nats.aio.client import Client
+from structlog.typing import FilteringBoundLogger
+
+from unibus._errors import BrokerUnavailableError, StartupError, StorageUnavailableError
 from unibus._util.backoff import backoff_delays
 from unibus._util.tasks import cancel_tasks, endless_task_error
 from unibus.server.broker.context import SessionContext
+from unibus.server.broker.external.server import ExternalServer
+from unibus.server.broker.process.backoff import RestartBackoff
+from unibus.server.broker.process.embedded import EmbeddedServer
+from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.session.services import ServerSession, open_session
+from unibus.server.broker.settings.keys import BrokerKeys
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.loss import LossDetector
+from unibus.server.broker.system_connections import connect_core
 
 MAX_RESTART_DELAY = 5.0  # seconds
 STABLE_UPTIME = 30.0
@@ -19,7 +33,9 @@ _SESSION_CLOSE_TIMEOUT = 60.0
 
 
 class ServerSupervisor:
-    """Owns the current session. Call `start` once, and then `stop` once.
+    """Owns nats-server and its current session. Call `start` once, and then `stop` once.
+
+    It is the stores' `StorageServer`, so it is created before them. Only its sessions depend on the stored records.
 
     Attributes:
         session: The latest session, which may have failed. None while the next one is being opened.
@@ -28,29 +44,44 @@ class ServerSupervisor:
         failed: Gets an exception when the supervisor gives up. The daemon should then exit.
     """
 
-    def __init__(self, context: SessionContext) -> None:
-        self._context = context
-        self._log = context.log
+    def __init__(
+        self, options: BrokerOptions, log: FilteringBoundLogger, secret_bytes: Callable[[int], bytes] = os.urandom
+    ) -> None:
+        self.options = options
+        self._log = log
+        external = options.external
+        self.keys = external.keys if external else BrokerKeys.generate(secret_bytes)
+        self.server: ServerBackend
+        if external:
+            self.server = ExternalServer(options, external, log, clock=time.time, random=secret_bytes)
+        else:
+            self.server = EmbeddedServer(options, self.keys, log)
+        self.loss_detector = LossDetector(
+            options.data_dir,
+            log,
+            clustered=options.cluster is not None,
+            superseded=external is not None and options.store_dir.exists(),
+        )
         self._task: asyncio.Task[None] | None = None
         self.session: ServerSession | None = None
         self.down_reason = "not started"
         self.restarts = 0
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    async def start(self) -> None:
+    async def start(self, context: SessionContext) -> None:
         """Start nats-server and wait until it accepts logins.
 
         Raises:
             StartupError: The server cannot start. The message says what to change.
         """
-        server, mode = self._context.server, self._context.options.mode
+        server, mode = self.server, self.options.mode
         await server.prepare()
         try:
-            session = await self._start_session()
+            session = await self._start_session(context)
         except BrokerUnavailableError as error:
             raise StartupError(f"the broker cannot start: {error.message}") from error
         self._log.info("broker ready", version=session.monitor.status.version, port=server.port, auth=mode.value)
-        self._task = asyncio.create_task(self._supervise(), name="nats-server supervisor")
+        self._task = asyncio.create_task(self._supervise(context), name="nats-server supervisor")
         self._task.add_done_callback(self._on_task_done)
 
     async def stop(self) -> None:
@@ -90,13 +121,33 @@ class ServerSupervisor:
             raise BrokerUnavailableError(reason)
         return session
 
-    async def _start_session(self) -> ServerSession:
+    async def connect(self) -> Client:
+        try:
+            endpoint = self.running().endpoint
+            return await connect_core(endpoint.address, self.keys, self._log, endpoint.tls)
+        except BrokerUnavailableError as error:
+            raise StorageUnavailableError(error.message) from error
+
+    @property
+    def durable(self) -> bool:
+        return self.session is not None and not self.down_reason and self.session.monitor.status.durable
+
+    @property
+    def records_damaged(self) -> bool:
+        return self.session is not None and self.session.scrubber.records_damaged
+
+    @property
+    def blobs_full(self) -> bool:
+        """Whether blobs have used their share of the store."""
+        return self.session is not None and self.session.limits is not None and self.session.limits.blobs_full
+
+    async def _start_session(self, context: SessionContext) -> ServerSession:
         self.session = None
-        scope = SessionScope(self._context.server)
+        scope = SessionScope(self.server)
         try:
             await scope.start_server()
             # Published before the first login, so that no revocation can miss a connection.
-            self.session = session = await scope.guard(open_session(self._context, scope))
+            self.session = session = await scope.guard(open_session(context, scope))
             await scope.guard(session.accept_logins())
         except BaseException:
             self.session = None
@@ -105,7 +156,7 @@ class ServerSupervisor:
         self.down_reason = ""
         return session
 
-    async def _supervise(self) -> None:
+    async def _supervise(self, context: SessionContext) -> None:
         backoff, failures = backoff_delays(cap=MAX_RESTART_DELAY), 0
         started_at = time.monotonic()
         while True:
@@ -118,7 +169,7 @@ class ServerSupervisor:
             started_at = time.monotonic()
             self.restarts += 1
             try:
-                await self._start_session()
+                await self._start_session(context)
                 self._log.info("nats-server restarted", restarts=self.restarts)
             except (BrokerUnavailableError, StartupError) as error:
                 if isinstance(error, StartupError) and failures >= MAX_START_FAILURES:

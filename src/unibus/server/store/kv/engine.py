@@ -20,7 +20,7 @@ from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import Append, Entry, LogCounts
 from unibus.server.store.kv.entry import node_key
 from unibus.server.store.kv.follower import AppliedEntry
-from unibus.server.store.kv.node import Dial, KvNode
+from unibus.server.store.kv.node import KvNode, StorageServer
 from unibus.server.store.kv.replica import open_replica
 from unibus.server.store.kv.roster import LatestHeartbeat
 from unibus.server.store.kv.status import build_status
@@ -43,17 +43,11 @@ def boottime() -> float:
 class KvStore:
     """A `Store` shared by a cluster. Create it with `open` and release it with `close`."""
 
-    def __init__(
-        self,
-        node: KvNode,
-        clock: Callable[[], float],
-        durable: Callable[[], Awaitable[bool]],
-    ) -> None:
+    def __init__(self, node: KvNode, clock: Callable[[], float]) -> None:
         self._node = node
         self._node.on_applied = self._on_applied
         self._writer = KvWriter(node)
         self._clock = clock
-        self._durable = durable
         self._pending_writes: set[asyncio.Task[Any]] = set()
         self._closing: asyncio.Task[None] | None = None
         self._callbacks: list[EntryCallback] = []
@@ -62,15 +56,13 @@ class KvStore:
     async def open(
         cls,
         replica: Path,
-        dial: Dial,
+        server: StorageServer,
         *,
         node: str,
         replicas: int,
         log: FilteringBoundLogger,
         clock: Callable[[], float],
         heartbeat: Callable[[], bytes],
-        durable: Callable[[], Awaitable[bool]],
-        is_damaged: Callable[[], bool] = lambda: False,
         lease: float = LEASE_SECONDS,
         bucket: str = "unibus",
         monotonic: Callable[[], float] = boottime,
@@ -79,14 +71,12 @@ class KvStore:
 
         Args:
             replica: Path of the local SQLite replica.
-            dial: Makes one attempt to connect to this node's nats-server, in the JetStream account.
+            server: This node's nats-server.
             node: This node's name.
             replicas: Replica count for a new bucket.
             log: The logger.
             clock: Returns Unix seconds.
             heartbeat: Returns the payload that this node sends every second.
-            durable: Returns whether nats-server syncs to disk before acknowledging.
-            is_damaged: Returns whether nats-server's replica of the bucket is known to be damaged.
             lease: Seconds for which the replica counts as current after that was last proven.
             bucket: The bucket's name.
             monotonic: The clock that measures the lease.
@@ -100,7 +90,7 @@ class KvStore:
         """
         kv_node = KvNode(
             await open_replica(replica, log),
-            dial,
+            server,
             bucket=bucket,
             node=node,
             replicas=replicas,
@@ -109,9 +99,8 @@ class KvStore:
             monotonic=monotonic,
             lease=lease,
             heartbeat=heartbeat,
-            is_damaged=is_damaged,
         )
-        return cls(kv_node, clock, durable)
+        return cls(kv_node, clock)
 
     def check_current(self) -> None:
         if (error := self._node.stale_error()) is not None:
@@ -198,7 +187,7 @@ class KvStore:
         info, moving = None, False
         with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
             info, moving = await self._node.bucket.info(_STATUS_TIMEOUT)
-        durable = await self._durable()
+        durable = self._node.server.durable
         return build_status(info, self.stale_reason(), self._node.progress.applied, durable=durable, moving=moving)
 
     async def close(self) -> None:

@@ -8,7 +8,8 @@ is kept, and never becomes current: one of those records could be a removal.
 import asyncio
 import contextlib
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
+from typing import Protocol
 
 import nats.errors
 from nats.aio.client import Client
@@ -43,7 +44,24 @@ _CATCHING_UP = "it is fetching missed records"
 _NO_SERVER = "its nats-server is unreachable"
 _DAMAGED = "this node's replica of the records is damaged: use another node until it has been rebuilt"
 
-Dial = Callable[[], Awaitable[Client]]
+
+class StorageServer(Protocol):
+    """The nats-server through which a node reaches the bucket."""
+
+    async def connect(self) -> Client:
+        """Make one attempt to connect to the JetStream account. The client does not reconnect; the caller closes it.
+
+        Raises:
+            StorageUnavailableError: The server is down or rejects the login.
+        """
+
+    @property
+    def durable(self) -> bool:
+        """Whether it is known to sync writes to disk before it acknowledges them."""
+
+    @property
+    def records_damaged(self) -> bool:
+        """Whether its replica of the bucket was found damaged and is not repaired yet."""
 
 
 class KvNode:
@@ -52,7 +70,7 @@ class KvNode:
     def __init__(
         self,
         replica: SqliteReplica,
-        dial: Dial,
+        server: StorageServer,
         *,
         bucket: str,
         node: str,
@@ -62,21 +80,19 @@ class KvNode:
         monotonic: Callable[[], float],
         lease: float,
         heartbeat: Callable[[], bytes],
-        is_damaged: Callable[[], bool],
     ) -> None:
         self.replica = replica
         self.progress = ReplicaProgress(lease)
         self.roster = Roster(clock, monotonic)
         self.on_applied: Callable[[Sequence[AppliedEntry]], None] = lambda _: None
         """Called with entries once they are in the replica."""
-        self._dial = dial
+        self.server = server
         self._name = bucket
         self._key = node_key(node)
         self._replicas = replicas
         self._log = log
         self._now = monotonic
         self._heartbeat = heartbeat
-        self._is_damaged = is_damaged
         self._needs_replay = False
         self._bucket: RecordBucket | None = None
         self._follower: BucketFollower | None = None
@@ -100,7 +116,7 @@ class KvNode:
 
     def stale_error(self) -> StorageUnavailableError | None:
         """Return the error that reads should raise, or None if the replica is current."""
-        if self._needs_replay or self._is_damaged():
+        if self._needs_replay or self.server.records_damaged:
             return StorageUnavailableError(_DAMAGED)
         return None if self.progress.is_current(self._now()) else _copy_error(self._error)
 
@@ -152,7 +168,7 @@ class KvNode:
 
     async def remove_heartbeat(self) -> None:
         """Remove this node's heartbeat. Call `close` first, so that no other follows."""
-        client = await self._dial()
+        client = await self.server.connect()
         try:
             await RecordBucket(client, self._name, self._now).delete(self._key)
         finally:
@@ -162,9 +178,9 @@ class KvNode:
         attempts, last_logged = 0, ""
         while not self._closing:  # nats-py swallows cancellations while it closes
             started_at = self._now()
-            self._needs_replay |= self._is_damaged()
+            self._needs_replay |= self.server.records_damaged
             try:
-                client = await self._dial()
+                client = await self.server.connect()
                 try:
                     await self._run_session(client)
                 finally:
@@ -208,7 +224,7 @@ class KvNode:
             raise NoQuorumError(NO_QUORUM) from error
         follower = BucketFollower(bucket, self.replica, self.progress, stream, self.roster, self.on_applied, self._log)
         # Records that a damaged replica hid from this node may be anywhere before its checkpoint.
-        replay = self._needs_replay and not self._is_damaged()
+        replay = self._needs_replay and not self.server.records_damaged
         await follower.resume(registered_at if replay else 0)
         wait_feed = await bucket.subscribe(follower.on_message)
         await follower.load_roster(registered_at)
@@ -232,7 +248,7 @@ class KvNode:
 
     async def _poll_loop(self, bucket: RecordBucket, stream: str, *, replaying: bool) -> None:
         while True:
-            if self._is_damaged():
+            if self.server.records_damaged:
                 self._needs_replay, replaying = True, False
             elif replaying:
                 replaying = self._needs_replay = not self.progress.is_current(self._now())

@@ -117,7 +117,7 @@ async def test_auth_connection_reconnects_after_certificate_renewal(tmp_path: Pa
                 for _ in range(3):
                     await kick_account(system, "AUTH")
                     await wait_for_login(bus.harness, alice)
-                await (await broker.connect_core()).close()  # as the blob store does
+                await (await broker.supervisor.connect()).close()  # as the blob store does
                 assert (await alice_conn.publish())["seq"] == 1
             assert broker.status().restarts == 0
 

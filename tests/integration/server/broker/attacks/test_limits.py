@@ -19,12 +19,12 @@ from tests.support.broker.harness import (
     Member,
     MemberConnection,
     TablePolicy,
+    build_broker,
     can_connect,
 )
 from tests.support.broker.raw_client import Streams, log_in
 from unibus.model.subjects import room_signals
 from unibus.server.broker.auth.authorizer import MAX_CONNECTIONS_PER_USER
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.connections.traffic import MESSAGE_BURST
 from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
@@ -66,7 +66,7 @@ async def test_flooder_is_banned_while_others_are_served(harness: BrokerHarness)
 
 async def test_sustained_flood_is_banned_and_reported(tmp_path: Path) -> None:
     policy, log, banned_users = TablePolicy(), LogRecorder(), list[str]()
-    broker = Broker(
+    broker = build_broker(
         BrokerOptions(tmp_path, port=0),
         policy,
         log.logger,
@@ -111,7 +111,7 @@ async def test_limits_span_all_connections_of_a_user(harness: BrokerHarness) -> 
 
 async def test_node_connection_limit(tmp_path: Path) -> None:
     policy, log = TablePolicy(), LogRecorder()
-    broker = Broker(BrokerOptions(tmp_path, port=0, connections=8), policy, log.logger)
+    broker = build_broker(BrokerOptions(tmp_path, port=0, connections=8), policy, log.logger)
     await broker.start()
     try:
         harness = BrokerHarness(broker, policy, log)
@@ -134,7 +134,7 @@ async def test_full_store_rejects_writes_but_delivers(tmp_path: Path) -> None:
     policy, log = TablePolicy(), LogRecorder()
     # Auth mode off disables the quota, which would stop a single sender earlier.
     options = BrokerOptions(tmp_path, port=0, max_store=2 << 20, mode=BusAuth.OFF)
-    broker = Broker(options, policy, log.logger)
+    broker = build_broker(options, policy, log.logger)
     await broker.start()
     try:
         harness = BrokerHarness(broker, policy, log)

@@ -16,9 +16,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 
 from tests.support.broker.cluster import BrokerCluster
-from tests.support.broker.harness import LogRecorder, TablePolicy
+from tests.support.broker.harness import LogRecorder, TablePolicy, build_broker
 from tests.support.processes import nats_server_pids
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.process.write_errors import POLL_INTERVAL
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import BrokerTls
@@ -62,7 +61,7 @@ async def test_forged_log_lines_have_no_effect(tmp_path: Path, listener: str) ->
         tls = BrokerTls(pair, authority.ca, authority.client(), ())
         options = BrokerOptions(tmp_path, port=0, node="one", cluster=cluster.options("one"), tls=tls)
         log = LogRecorder()
-        broker = Broker(options, TablePolicy(), log.logger)
+        broker = build_broker(options, TablePolicy(), log.logger)
         await broker.start()
         stack.push_async_callback(broker.stop)
         (pid,) = nats_server_pids(tmp_path)

@@ -10,12 +10,20 @@ import pytest
 from nats.aio.client import Client
 from nats.js.errors import APIError
 
-from tests.support.broker.harness import ROOM, TIMEOUT, BrokerHarness, LogRecorder, Member, TablePolicy, can_connect
+from tests.support.broker.harness import (
+    ROOM,
+    TIMEOUT,
+    BrokerHarness,
+    LogRecorder,
+    Member,
+    TablePolicy,
+    build_broker,
+    can_connect,
+)
 from unibus._errors import StorageUnavailableError
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import encode_seed
 from unibus.model.subjects import STREAM, control, events
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.services.interfaces import ScaleHook
@@ -34,7 +42,7 @@ async def run_broker(
     """Run a broker with these operators."""
     log, policy = LogRecorder(), TablePolicy()
     options = BrokerOptions(home, port=0, operators=tuple(item.key.public for item in operators))
-    broker = Broker(options, policy, log.logger, hooks=BrokerHooks(on_scale=on_scale))
+    broker = build_broker(options, policy, log.logger, hooks=BrokerHooks(on_scale=on_scale))
     await broker.start()
     try:
         yield BrokerHarness(broker, policy, log)

@@ -20,6 +20,7 @@ from tests.support.broker.harness import (
     LogRecorder,
     Member,
     TablePolicy,
+    build_broker,
     can_connect,
     eventually,
     try_login,
@@ -31,7 +32,6 @@ from unibus._errors import StartupError
 from unibus._util.backoff import backoff_delays
 from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.model.records import read_record
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.process import launch
 from unibus.server.broker.process.nats_process import NatsProcess
@@ -95,7 +95,7 @@ class Saboteur(PeerConfirmations):
 
 async def test_crash_during_startup_is_retried(tmp_path: Path) -> None:
     policy, log = TablePolicy(), LogRecorder()
-    broker = Broker(BrokerOptions(tmp_path, port=0), policy, log.logger, peers=Saboteur(tmp_path, log))
+    broker = build_broker(BrokerOptions(tmp_path, port=0), policy, log.logger, peers=Saboteur(tmp_path, log))
     await broker.start()
     try:
         os.kill(_server_pid(tmp_path), signal.SIGKILL)
@@ -189,7 +189,7 @@ async def test_revocation_on_dead_server_spares_its_successor(harness: BrokerHar
 @pytest.mark.system
 async def test_briefly_unresponsive_server_is_not_restarted(tmp_path: Path) -> None:
     now, policy, log = 100.0, TablePolicy(), LogRecorder()
-    broker = Broker(BrokerOptions(tmp_path, port=0), policy, log.logger, monotonic=lambda: now)
+    broker = build_broker(BrokerOptions(tmp_path, port=0), policy, log.logger, monotonic=lambda: now)
     await broker.start()
     try:
         harness = BrokerHarness(broker, policy, log)
@@ -220,7 +220,7 @@ async def test_stop_leaves_no_process_and_can_be_started_again(tmp_path: Path) -
     policy.rooms[alice.user] = {ROOM}
     for sequence in (1, 2):
         log = LogRecorder()
-        broker = Broker(BrokerOptions(tmp_path, port=0), policy, log.logger)
+        broker = build_broker(BrokerOptions(tmp_path, port=0), policy, log.logger)
         await broker.start()
         try:
             async with BrokerHarness(broker, policy, log).connect(alice) as alice_conn:
@@ -240,13 +240,13 @@ async def test_port_in_use_fails_startup(tmp_path: Path) -> None:
         options = BrokerOptions(tmp_path, port=squatter.getsockname()[1])
         output = f"cannot listen on --nats-bind 127.0.0.1:{options.port}: address already in use; stop the program"
         with pytest.raises(StartupError, match=output):
-            await Broker(options, TablePolicy(), LogRecorder().logger).start()
+            await build_broker(options, TablePolicy(), LogRecorder().logger).start()
 
 
 async def test_directory_name_cannot_inject_config(tmp_path: Path) -> None:
     directory = tmp_path / 'we"ird $HOME \\ {listen: "0.0.0.0:1"} # é'
     directory.mkdir()
-    broker = Broker(BrokerOptions(directory, port=0), TablePolicy(), LogRecorder().logger)
+    broker = build_broker(BrokerOptions(directory, port=0), TablePolicy(), LogRecorder().logger)
     await broker.start()
     await broker.stop()
     assert (directory / "nats" / "jetstream").is_dir()
@@ -255,7 +255,7 @@ async def test_directory_name_cannot_inject_config(tmp_path: Path) -> None:
 async def test_unusable_data_directory_fails_startup(tmp_path: Path) -> None:
     (tmp_path / "run").write_text("in the way")
     with pytest.raises(StartupError, match=r"cannot create .*run: file exists"):
-        await Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger).start()
+        await build_broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger).start()
 
 
 @pytest.mark.system
@@ -283,7 +283,7 @@ async def test_no_secret_leaves_the_daemons_memory(tmp_path: Path) -> None:
         secrets.append(os.urandom(count))
         return secrets[-1]
 
-    broker = Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger, random=random)
+    broker = build_broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger, random=random)
     await broker.start()
     try:
         pid = _server_pid(tmp_path)

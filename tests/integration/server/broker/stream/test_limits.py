@@ -9,10 +9,9 @@ import pytest
 from nats.aio.client import Client
 from nats.js.errors import APIError
 
-from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy, eventually
+from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy, build_broker, eventually
 from tests.support.processes import TIMEOUT
 from unibus.model.subjects import STREAM
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 
 MIB = 1 << 20
@@ -55,11 +54,11 @@ async def test_records_fit_when_messages_are_full(tmp_path: Path) -> None:
     log, policy = LogRecorder(), TablePolicy()
     # Auth mode off disables the quota, so that one member can fill the stream.
     options = BrokerOptions(tmp_path, port=0, max_store=STORE_BYTES, records=True, mode=BusAuth.OFF)
-    broker = Broker(options, policy, log.logger)
+    broker = build_broker(options, policy, log.logger)
     await broker.start()
     try:
         harness = BrokerHarness(broker, policy, log)
-        core = await broker.connect_core()
+        core = await broker.supervisor.connect()
         try:
             await poll_limits(core, lambda limit: limit == SHARE)
             sent = await fill(harness, os.urandom(MESSAGE_BYTES))
@@ -90,10 +89,10 @@ async def test_records_fit_when_messages_are_full(tmp_path: Path) -> None:
 async def limits_during_run(data: Path, capacity: int) -> set[int]:
     """Run a broker until the stream's limit is 64 MiB below `capacity`, and return the limits observed."""
     options = BrokerOptions(data, port=0, max_store=capacity, records=True, blob_percent=0)
-    broker = Broker(options, TablePolicy(), LogRecorder().logger)
+    broker = build_broker(options, TablePolicy(), LogRecorder().logger)
     await broker.start()
     try:
-        core = await broker.connect_core()
+        core = await broker.supervisor.connect()
         try:
             return set(await poll_limits(core, lambda limit: limit == capacity - STORE_BYTES))
         finally:

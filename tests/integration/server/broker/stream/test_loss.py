@@ -7,10 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy
+from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy, build_broker
 from tests.support.processes import nats_server_pids
 from unibus._errors import StartupError
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE, StreamCheckpoint
 
@@ -29,7 +28,7 @@ async def test_retention_is_not_a_loss(harness: BrokerHarness, tmp_path: Path) -
 async def test_removing_checkpoint_clears_loss(tmp_path: Path) -> None:
     (tmp_path / CHECKPOINT_FILE).write_text(StreamCheckpoint(last=7).model_dump_json())
     for expect_loss in (True, False):
-        broker = Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger)
+        broker = build_broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger)
         await broker.start()
         loss = broker.status().data_loss
         (tmp_path / CHECKPOINT_FILE).unlink()
@@ -39,7 +38,7 @@ async def test_removing_checkpoint_clears_loss(tmp_path: Path) -> None:
 
 async def test_checkpoint_keeps_unknown_members(tmp_path: Path) -> None:
     (tmp_path / CHECKPOINT_FILE).write_text('{"later": {"a": 1}}')
-    broker = Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger)
+    broker = build_broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger)
     await broker.start()
     await broker.stop()
     saved = json.loads((tmp_path / CHECKPOINT_FILE).read_text())
@@ -49,4 +48,4 @@ async def test_checkpoint_keeps_unknown_members(tmp_path: Path) -> None:
 async def test_unreadable_checkpoint_fails_startup(tmp_path: Path) -> None:
     (tmp_path / CHECKPOINT_FILE).write_text("{")
     with pytest.raises(StartupError, match=f"{CHECKPOINT_FILE} cannot be read: remove it"):
-        await Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger).start()
+        await build_broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger).start()

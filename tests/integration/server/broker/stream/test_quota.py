@@ -16,11 +16,11 @@ from tests.support.broker.harness import (
     Member,
     SettableClock,
     TablePolicy,
+    build_broker,
     eventually,
 )
 from unibus.errors import UnibusError
 from unibus.model.subjects import room_signals
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.ingest.quota import (
     LOW_SPACE_BYTES,
@@ -71,7 +71,7 @@ async def run_broker(
         log.logger.info("limit exceeded", user=user, code=error.code)
 
     options = BrokerOptions(data, port=0, max_store=capacity)
-    broker = Broker(
+    broker = build_broker(
         options,
         policy,
         log.logger,

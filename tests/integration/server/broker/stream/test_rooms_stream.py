@@ -5,11 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.harness import LogRecorder, TablePolicy
+from tests.support.broker.harness import LogRecorder, TablePolicy, build_broker
 from tests.support.nats_server import nats_server
 from unibus._nats_compat import HardenedClient
 from unibus.model.subjects import STORED, STREAM
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
@@ -19,7 +18,7 @@ SETTINGS = rooms_stream.build_config(1 << 20)
 
 async def test_a_new_limit_takes_effect_at_the_next_start(tmp_path: Path) -> None:
     for limit in (1 << 20, 1 << 19):
-        broker = Broker(BrokerOptions(tmp_path, port=0, max_payload=limit), TablePolicy(), LogRecorder().logger)
+        broker = build_broker(BrokerOptions(tmp_path, port=0, max_payload=limit), TablePolicy(), LogRecorder().logger)
         await broker.start()
         await broker.stop()
         metadata = (tmp_path / "nats" / "jetstream" / "CORE" / "streams" / "ROOMS" / "meta.inf").read_text()

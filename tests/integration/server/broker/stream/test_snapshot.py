@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 from nats.aio.msg import Msg
 
-from tests.support.broker.harness import OTHER_ROOM, BrokerHarness, LogRecorder, TablePolicy
+from tests.support.broker.harness import OTHER_ROOM, BrokerHarness, LogRecorder, TablePolicy, build_broker
 from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
-from unibus.server.broker.broker import Broker
 from unibus.server.broker.process.temporary import restore_stream, temporary_server
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.snapshot import save, send_chunk
@@ -60,7 +59,7 @@ async def test_round_trip(harness: BrokerHarness, tmp_path: Path, populate: Popu
     await populate(harness)
     state = await harness.broker.messages.snapshot(tmp_path / "snapshot")
     await restore(tmp_path, state)
-    broker = Broker(BrokerOptions(tmp_path / "again", port=0), TablePolicy(), LogRecorder().logger)
+    broker = build_broker(BrokerOptions(tmp_path / "again", port=0), TablePolicy(), LogRecorder().logger)
     await broker.start()
     try:
         restored_state = await broker.messages.snapshot(tmp_path / "second")

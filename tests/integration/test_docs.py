@@ -3,8 +3,6 @@
 import inspect
 import json
 import re
-import secrets
-import time
 from collections.abc import Iterator
 from itertools import zip_longest
 from pathlib import Path
@@ -13,7 +11,6 @@ import aiohttp
 import pytest
 from scripts import cli_reference
 
-from tests.integration.server.services.harness import open_services
 from tests.support.errors import ALL_BY_CODE
 from tests.support.node_options import node_options
 from tests.support.paths import ROOT
@@ -35,12 +32,9 @@ from unibus.server.broker.ingest import admission, fair_queue
 from unibus.server.broker.process import config
 from unibus.server.daemon.main import command
 from unibus.server.daemon.node import open_node
-from unibus.server.http.auth import Authenticator
 from unibus.server.http.limits import BURST_SECONDS, HttpLimits
-from unibus.server.http.nonces import ServerNonces
 from unibus.server.http.routes import records as api
 from unibus.server.services.authorizer import MAX_ROOMS_PER_CONNECTION
-from unibus.server.services.claims import ClaimService
 from unibus.server.services.interfaces import Grants
 
 LIMITS = HttpLimits()
@@ -118,21 +112,8 @@ def test_optional_record_members() -> None:
             assert documented == {field for field, info in fields.items() if not info.is_required()}, name
 
 
-async def test_route_table(tmp_path: Path) -> None:
-    async with open_services(tmp_path / "unibus.db") as node:
-        claims = ClaimService(node.store, node.cache)
-        nonces = ServerNonces(secrets.token_bytes, time.monotonic)
-        users = Authenticator(claims, nonces, bus_id=node.queries.bus_id, user_of=lambda _: None, clock=time.time)
-        served = api.RecordsApi(
-            users,
-            users,
-            node.membership,
-            node.queries,
-            node.authorizer,
-            lambda: api.NatsEndpoint(None, 4250),
-            time.time,
-        )
-        routes = [f"{route.method} {route.path}" for route in served.operations()]
+def test_route_table() -> None:
+    routes = [f"{route.method} {route.path}" for route in api.routes]
     assert [row[0].strip("`") for row in rows("Routes") if row[0].startswith(("`GET", "`POST"))] == routes
 
 

@@ -15,7 +15,7 @@ from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.tls.certificates import NodeCertificates
 from unibus.server.http.metrics import Metrics
-from unibus.server.http.routes.records import NatsEndpoint
+from unibus.server.http.routing import NatsEndpoint
 from unibus.server.services.audit import ACTOR, ANONYMOUS, ORIGIN, AuditLog
 from unibus.server.services.state_cache import StateCache
 

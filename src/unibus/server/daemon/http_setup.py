@@ -3,9 +3,8 @@
 import errno
 import secrets
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
 
 from aiohttp import web
 from structlog.stdlib import BoundLogger
@@ -15,31 +14,23 @@ from unibus._errors import InviteUnknownError, StartupError, describe_errno
 from unibus._util.rate_limit import address_key
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import UnibusError, UnknownUserError
-from unibus.model.api.health import Health
 from unibus.server.backup.export import BackupService
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.broker_setup import nats_endpoint
 from unibus.server.daemon.state import NodeState
 from unibus.server.daemon.tls.listeners import ListenerCertificates
-from unibus.server.http.app import create_app, create_route
+from unibus.server.data_dir import BACKUP_DIR, backup_space
+from unibus.server.http.app import create_app
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.forwarding import base_path, forwarding_middleware
 from unibus.server.http.listener import Listener, ListenerOptions
 from unibus.server.http.metrics import Metrics
 from unibus.server.http.nonces import ServerNonces
 from unibus.server.http.openapi import with_openapi
-from unibus.server.http.operations import Operation
 from unibus.server.http.problems import error_middleware
 from unibus.server.http.rate_limit import RequestRateLimiter
-from unibus.server.http.routes.audit import AuditApi, RequestAuditor
-from unibus.server.http.routes.backup import BackupApi
-from unibus.server.http.routes.blobs import BlobApi
-from unibus.server.http.routes.cluster import ClusterApi
-from unibus.server.http.routes.health import health_operations
-from unibus.server.http.routes.purge import PurgeApi
-from unibus.server.http.routes.records import RecordsApi
-from unibus.server.http.routes.relay import RelayApi
-from unibus.server.http.routes.status import status_operation, status_redirect
+from unibus.server.http.routes import admin, audit, blobs, health, records, relay, status
+from unibus.server.http.routing import Api, HealthSource, create_route
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.cluster_admin import ClusterAdminService
 from unibus.server.services.membership import MembershipService
@@ -48,42 +39,32 @@ from unibus.server.services.queries import QueryService
 SHUTDOWN_TIMEOUT = 5.0  # seconds that requests in progress get to finish
 
 
-@dataclass(frozen=True, slots=True)
-class HttpDependencies:
-    """The parts of a node that the HTTP handlers use."""
-
-    state: NodeState
-    broker: Broker
-    membership: MembershipService
-    abandoned: AbandonedRoomPurger
-    backups: BackupService
-    cluster: ClusterAdminService
-    metrics: Metrics
-    health_report: Callable[[], Awaitable[Health]]
-    readiness_errors: Callable[[], list[str]]
-    certificates: ListenerCertificates | None
-    log: BoundLogger
-
-
-async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Callable[[], float]) -> int:
+async def serve(
+    api: Api, state: NodeState, certificates: ListenerCertificates | None, stack: AsyncExitStack, log: BoundLogger
+) -> int:
     """Serve HTTP until `stack` closes, and return the bound port.
 
     Raises:
         StartupError: The address cannot be bound.
     """
-    state = deps.state
-    limits = state.options.limits
-    limiter = RequestRateLimiter(limits, rate_clock)
-    nonces = ServerNonces(secrets.token_bytes, time.monotonic)
-    operations = with_openapi(_operations(deps, limiter, nonces), __version__)
-    routes = [create_route(operation, limits.request_timeout) for operation in operations]
+    limits, limiter = api.limits, api.limiter
+    operations = [
+        *status.routes,
+        *health.routes,
+        *records.routes,
+        *(relay.routes if state.options.nats_relay else []),
+        *audit.routes,
+        *blobs.routes,
+        *admin.routes,
+    ]
+    routes = [create_route(operation, api) for operation in with_openapi(operations, __version__)]
     if prefix := base_path(state.options.public_url):  # for proxies that do not strip it
         routes += [web.route(route.method, prefix + route.path, route.handler, **route.kwargs) for route in routes]
-        routes.append(status_redirect(prefix))
+        routes.append(status.status_redirect(prefix))
     errors = error_middleware(
-        deps.log, lambda: secrets.token_hex(8), deps.metrics, RequestAuditor(state.audit), limiter
+        log, lambda: secrets.token_hex(8), api.metrics, audit.RequestAuditor(state.audit), limiter
     )
-    tls = deps.certificates.http if deps.certificates else None
+    tls = certificates.http if certificates else None
     proxies = state.options.trusted_proxies
     # A proxy's connections carry many clients, who are limited per request instead.
     options = ListenerOptions(
@@ -93,10 +74,10 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
         tls=tls,
         draining=lambda: state.peers.draining,
     )
-    app = create_app(routes, errors, nonces)
-    app.middlewares.insert(0, forwarding_middleware(proxies, state.options.public_url, deps.log))
-    listener = Listener(app, options, deps.log)
-    deps.metrics.http_connections.set_function(lambda: len(listener.connections))
+    app = create_app(routes, errors, api.nonces)
+    app.middlewares.insert(0, forwarding_middleware(proxies, state.options.public_url, log))
+    listener = Listener(app, options, log)
+    api.metrics.http_connections.set_function(lambda: len(listener.connections))
     host, port = state.options.http_host, state.options.http_port
     try:
         return await stack.enter_async_context(listener.listen(host, port, SHUTDOWN_TIMEOUT))
@@ -108,9 +89,13 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
         ) from error
 
 
-def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: ServerNonces) -> list[Operation]:
-    state = deps.state
-    limits = state.options.limits
+def create_api(
+    state: NodeState, broker: Broker, checker: HealthSource, metrics: Metrics, rate_clock: Callable[[], float]
+) -> Api:
+    """Create the services that only the routes use. The caller closes `membership`."""
+    options, limits = state.options, state.options.limits
+    limiter = RequestRateLimiter(limits, rate_clock)
+    nonces = ServerNonces(secrets.token_bytes, time.monotonic)
     queries = QueryService(state.cache, state.store, state.authorizer)
 
     def authenticator(
@@ -131,29 +116,80 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
             migration_cutoff=lambda: state.cache.migration_cutoff,
         )
 
-    user_auth = authenticator(state.cache.directory.active_user_of, UnknownUserError)
-    invite_auth = authenticator(queries.find_invite_key, InviteUnknownError)
-    api = RecordsApi(
-        user_auth,
-        invite_auth,
-        deps.membership,
-        queries,
+    abandoned = AbandonedRoomPurger(
+        state.cache,
         state.authorizer,
-        lambda: nats_endpoint(state.options, deps.broker),
+        state.store,
+        state.blobs,
+        broker.messages,
+        state.audit,
         time.time,
-        limits,
-        limit_appends=limiter.charge_appends,
+        grace=options.abandoned_seconds,
+        require_recovery_code=options.require_recovery_code,
+    )
+    membership = MembershipService(
+        state.cache,
+        state.store,
+        broker,
+        time.time,
+        audit=state.audit,
+        bootstrap=state.bootstrap_token,
+        on_created=state.data_dir.delete_token,
+        limits=options.records,
+        require_recovery_code=options.require_recovery_code,
+        reserve=state.reserve,
+    )
+    backups = BackupService(
+        damage=state.damage,
+        cache=state.cache,
+        authorizer=state.authorizer,
+        store=state.store,
+        blobs=state.stores.blobs,
+        messages=broker.messages,
+        audit=state.audit,
+        clock=time.time,
+        node=options.node_name,
+        work_dir=options.data_dir / BACKUP_DIR,
+        on_complete=state.data_dir.record_backup,
+        check_space=lambda: state.reserve.check_local(backup_space(options.data_dir)),
+    )
+    return Api(
+        node_name=options.node_name,
+        limits=limits,
+        limiter=limiter,
+        nonces=nonces,
+        user_auth=authenticator(state.cache.directory.active_user_of, UnknownUserError),
+        invite_auth=authenticator(queries.find_invite_key, InviteUnknownError),
+        authorizer=state.authorizer,
+        queries=queries,
+        membership=membership,
+        blobs=state.blobs,
+        audit=state.audit,
+        backups=backups,
+        abandoned=abandoned,
+        cluster=_cluster_admin(state, broker),
+        metrics=metrics,
+        health=checker,
+        nats_endpoint=nats_endpoint(options, broker),
+        open_relay=broker.open_relay,
         node_urls=state.peers.urls,
     )
-    return [
-        status_operation(deps.health_report),
-        *health_operations(user_auth, deps.health_report, deps.readiness_errors, deps.membership.heavy_users),
-        deps.metrics.operation(),
-        *api.operations(),
-        *(RelayApi(deps.broker.open_relay).operations() if state.options.nats_relay else []),
-        *AuditApi(user_auth, state.authorizer, state.audit, state.options.node_name).operations(),
-        *BlobApi(user_auth, state.blobs, limiter.charge_appends).operations(),
-        *BackupApi(user_auth, deps.backups).operations(),
-        *PurgeApi(user_auth, deps.abandoned).operations(),
-        *ClusterApi(user_auth, deps.cluster, limits).operations(),
-    ]
+
+
+def _cluster_admin(state: NodeState, broker: Broker) -> ClusterAdminService:
+    kv = state.stores.kv
+
+    def node_liveness() -> dict[str, bool]:
+        return {peer.name: peer.name in state.peers.live_nodes() for peer in state.peers.node_states()}
+
+    async def forget(name: str) -> None:
+        if kv is not None:
+            await kv.remove_node(name)
+
+    return ClusterAdminService(
+        state.authorizer,
+        state.audit,
+        broker.cluster if state.options.cluster is not None else None,
+        node_liveness,
+        forget,
+    )

@@ -12,7 +12,6 @@ from dataclasses import dataclass
 import structlog
 
 from unibus._util.tasks import BackgroundTasks, resolve_future
-from unibus.server.backup.export import BackupService
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.context import BrokerHooks
@@ -21,16 +20,13 @@ from unibus.server.daemon.background import start_maintenance, start_replication
 from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.health import HealthChecker
-from unibus.server.daemon.http_setup import HttpDependencies, serve
+from unibus.server.daemon.http_setup import create_api, serve
 from unibus.server.daemon.state import NodeState, open_state
 from unibus.server.daemon.stores import check_data_dir
 from unibus.server.daemon.tls.auto import ensure_certificate
 from unibus.server.daemon.tls.certificates import NodeCertificates
-from unibus.server.data_dir import BACKUP_DIR, DataDir, backup_space, commit_migrations
+from unibus.server.data_dir import DataDir, commit_migrations
 from unibus.server.http.metrics import Metrics
-from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
-from unibus.server.services.cluster_admin import ClusterAdminService
-from unibus.server.services.membership import MembershipService
 
 log = structlog.get_logger("unibus.node")
 
@@ -96,8 +92,8 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
 
     health = HealthChecker(state, broker, certificates, started_at)
     metrics.track(state.cache.directory, state.data_dir, state.damage, health.report)
-    services = _create_services(state, broker, certificates, health, metrics)
-    stack.push_async_callback(services.membership.close)
+    api = create_api(state, broker, health, metrics, rate_clock)
+    stack.push_async_callback(api.membership.close)
     failed: asyncio.Future[None] = asyncio.Future()
     stack.callback(failed.cancel)
     tasks = BackgroundTasks(lambda _, error: resolve_future(failed, error))
@@ -105,9 +101,9 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     tasks.spawn(server.wait_failed(), "broker", endless=True)
 
     commit_migrations(options.data_dir)
-    http_port = await serve(services, stack, rate_clock)
+    http_port = await serve(api, state, certificates.listeners, stack, log)
     await certificates.probe(options.http_host, http_port)
-    start_maintenance(tasks, state, broker, services.abandoned, metrics)
+    start_maintenance(tasks, state, broker, api.abandoned, metrics)
     if state.stores.kv is not None:
         start_replication(tasks, state, broker, state.stores.kv)
     return Node(state, broker, certificates, health, metrics, tasks, failed, http_port)
@@ -136,79 +132,4 @@ def _create_broker(server: ServerSupervisor, state: NodeState, metrics: Metrics)
         stale_reason=lambda: state.store.stale_reason() or state.cache.directory_damage,
         peers=peers,
         reserve=state.reserve,
-    )
-
-
-def _create_services(
-    state: NodeState, broker: Broker, certificates: NodeCertificates, health: HealthChecker, metrics: Metrics
-) -> HttpDependencies:
-    options = state.options
-    abandoned = AbandonedRoomPurger(
-        state.cache,
-        state.authorizer,
-        state.store,
-        state.blobs,
-        broker.messages,
-        state.audit,
-        time.time,
-        grace=options.abandoned_seconds,
-        require_recovery_code=options.require_recovery_code,
-    )
-    membership = MembershipService(
-        state.cache,
-        state.store,
-        broker,
-        time.time,
-        audit=state.audit,
-        bootstrap=state.bootstrap_token,
-        on_created=state.data_dir.delete_token,
-        limits=options.records,
-        require_recovery_code=options.require_recovery_code,
-        reserve=state.reserve,
-    )
-    backups = BackupService(
-        damage=state.damage,
-        cache=state.cache,
-        authorizer=state.authorizer,
-        store=state.store,
-        blobs=state.stores.blobs,
-        messages=broker.messages,
-        audit=state.audit,
-        clock=time.time,
-        node=options.node_name,
-        work_dir=options.data_dir / BACKUP_DIR,
-        on_complete=state.data_dir.record_backup,
-        check_space=lambda: state.reserve.check_local(backup_space(options.data_dir)),
-    )
-    return HttpDependencies(
-        state=state,
-        broker=broker,
-        membership=membership,
-        abandoned=abandoned,
-        backups=backups,
-        cluster=_cluster_admin(state, broker),
-        metrics=metrics,
-        health_report=health.report,
-        readiness_errors=health.readiness_errors,
-        certificates=certificates.listeners,
-        log=log,
-    )
-
-
-def _cluster_admin(state: NodeState, broker: Broker) -> ClusterAdminService:
-    kv = state.stores.kv
-
-    def node_liveness() -> dict[str, bool]:
-        return {peer.name: peer.name in state.peers.live_nodes() for peer in state.peers.node_states()}
-
-    async def forget(name: str) -> None:
-        if kv is not None:
-            await kv.remove_node(name)
-
-    return ClusterAdminService(
-        state.authorizer,
-        state.audit,
-        broker.cluster if state.options.cluster is not None else None,
-        node_liveness,
-        forget,
     )

@@ -1,15 +1,11 @@
 """Builds the aiohttp application: routes, middlewares and common response headers."""
 
-import asyncio
 from collections.abc import Iterable
-from functools import wraps
 
 from aiohttp import HttpVersion11, hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 
-from unibus._errors import ServerTimeoutError
 from unibus.server.http.nonces import HEADER, ServerNonces
-from unibus.server.http.operations import Operation
 
 UNSUPPORTED_EXPECTATION = "the only supported Expect value is 100-continue"
 _NONCES = web.AppKey("nonces", ServerNonces)
@@ -33,13 +29,6 @@ def create_app(routes: Iterable[web.RouteDef], errors: Middleware, nonces: Serve
     return app
 
 
-def create_route(operation: Operation, timeout: float) -> web.RouteDef:
-    """Create the route for `operation`. It times out after `timeout` seconds, unless it transfers blobs."""
-    handler = operation.handler if operation.long_running else _with_timeout(operation.handler, timeout)
-    options = {"allow_head": operation.allow_head} if operation.method == hdrs.METH_GET else {}
-    return web.route(operation.method, operation.path, handler, **options)
-
-
 def set_common_headers(app: web.Application, response: web.StreamResponse) -> None:
     """Set the headers that every response of `app` has."""
     response.headers[hdrs.SERVER] = "unibus"  # the default reveals the aiohttp and Python versions
@@ -48,23 +37,6 @@ def set_common_headers(app: web.Application, response: web.StreamResponse) -> No
 
 async def _on_response_prepare(request: web.Request, response: web.StreamResponse) -> None:
     set_common_headers(request.app, response)
-
-
-def _with_timeout(handler: Handler, seconds: float) -> Handler:
-    @wraps(handler)
-    async def wrapper(request: web.Request) -> web.StreamResponse:
-        timeout = asyncio.timeout(seconds)
-        try:
-            async with timeout:
-                return await handler(request)
-        except TimeoutError:
-            if not timeout.expired():
-                raise
-            raise ServerTimeoutError(
-                f"the request timed out after {seconds:g} s and may have taken effect; retry it"
-            ) from None
-
-    return wrapper
 
 
 async def _defer_expect(_request: web.Request) -> None:

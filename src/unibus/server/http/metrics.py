@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from datetime import datetime
 
 from aiohttp import web
-from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Counter, Gauge, Histogram, generate_latest
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
@@ -27,8 +27,6 @@ from unibus.errors import (
 from unibus.model.api.health import BlobStatus, BrokerStatus, Health
 from unibus.model.directory import Directory
 from unibus.server.data_dir import BLOBS_DIR, MESSAGES_DIR, DataDir
-from unibus.server.http.forwarding import FORWARDED_SCHEME
-from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.services.audit import ACTOR, ANONYMOUS
 from unibus.server.store.damage import DamageTracker
 
@@ -219,20 +217,8 @@ class Metrics:
             elif authenticated:
                 self._auth.labels("ok").inc()
 
-    def operation(self) -> Operation:
-        """Return the `/metrics` operation."""
-
-        async def metrics(request: web.Request) -> web.Response:
-            """Get this node's Prometheus metrics."""
-            if self._state is not None:
-                await self._state.refresh(tls_proxy=request.get(FORWARDED_SCHEME) == "https")
-            return web.Response(body=generate_latest(self.registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
-
-        return Operation(
-            "GET",
-            "/metrics",
-            metrics,
-            Auth.NONE,
-            [ResponseSpec(200, "Metrics in the text format", "text/plain")],
-            allow_head=True,
-        )
+    async def render(self, *, tls_proxy: bool) -> bytes:
+        """Return the current values in the text format."""
+        if self._state is not None:
+            await self._state.refresh(tls_proxy=tls_proxy)
+        return generate_latest(self.registry)

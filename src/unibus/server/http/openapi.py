@@ -14,6 +14,7 @@ from unibus._errors import PROBLEM_PREFIX, http_status
 from unibus.errors import UnibusError
 from unibus.model.api.problem import CONTENT_TYPE, Problem
 from unibus.server.http.operations import Auth, Operation, Parameter, ResponseSpec
+from unibus.server.http.routing import Call
 
 _DESCRIPTION = """\
 The control plane of a unibus node: users, room membership, sealed room keys and encrypted blobs. Messages are sent over
@@ -69,7 +70,7 @@ _PROBLEM_HEADERS: Mapping[int, tuple[str, str]] = {
 def with_openapi(operations: Sequence[Operation], version: str) -> list[Operation]:
     """Return `operations` plus `/openapi.json`, which is generated on first request to keep startup fast."""
 
-    async def openapi(_request: web.Request) -> web.Response:
+    async def openapi(_call: Call) -> web.Response:
         """Get this OpenAPI 3.1 document."""
         return web.Response(body=document(), content_type="application/json")
 
@@ -78,7 +79,7 @@ def with_openapi(operations: Sequence[Operation], version: str) -> list[Operatio
         return json.dumps(build_document(all_operations, version)).encode()
 
     response = ResponseSpec(200, "The OpenAPI document", "application/json")
-    all_operations = [*operations, Operation("GET", "/openapi.json", openapi, Auth.NONE, [response], allow_head=True)]
+    all_operations = [*operations, Operation("GET", "/openapi.json", openapi, [response], Auth.NONE, allow_head=True)]
     return all_operations
 
 

@@ -7,6 +7,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import Any, TypeVar, get_type_hints
 
 from aiohttp import web
 from pydantic import BaseModel
@@ -30,8 +31,12 @@ from unibus._errors import (
     WrongBusError,
 )
 from unibus.errors import InvalidInputError, RateLimitedError, TooLargeError, UnibusError, UnknownUserError
+from unibus.model.api.response import Response
+from unibus.model.bodies import StrictModel
 
-Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+Handler = Callable[..., Awaitable[web.StreamResponse | Response | None]]
+"""Takes a `Call` and, optionally, a `body` annotated with its model. See `routing` for what happens around it."""
+_Handler = TypeVar("_Handler", bound=Handler)
 ErrorTypes = tuple[type[UnibusError], ...]
 
 _COMMON_ERRORS: ErrorTypes = (
@@ -104,7 +109,11 @@ class Operation:
     """One HTTP method on one path.
 
     Attributes:
-        request_body: The body's model or media type.
+        responses: The first one's status is sent if the handler returns a model or None.
+        request_body: The body's model or media type. A media type means that the body is streamed, so the handler
+            must call `authenticate_stream` itself.
+        max_body: The limit on `request_body` in bytes; None for `HttpLimits.record_body`.
+        appends: Whether it stores something permanently, and so counts against the device's rate limit for that.
         errors: Errors beyond those implied by `auth` and `request_body`.
         allow_head: Whether the handler also serves HEAD.
         long_running: Whether the duration depends on data size, so that only individual blocks time out.
@@ -113,9 +122,11 @@ class Operation:
     method: str
     path: str
     handler: Handler
-    auth: Auth
     responses: Sequence[ResponseSpec]
+    auth: Auth = Auth.USER
     request_body: type[BaseModel] | str | None = None
+    max_body: int | None = None
+    appends: bool = False
     parameters: Sequence[Parameter] = ()
     errors: ErrorTypes = ()
     allow_head: bool = False
@@ -137,3 +148,23 @@ class Operation:
         errors = (*_COMMON_ERRORS, *self.auth.errors, *body, *self.errors)
         # In a cluster, any store access can fail for lack of a quorum.
         return tuple(dict.fromkeys((*errors, NoQuorumError) if StorageUnavailableError in errors else errors))
+
+
+class RouteTable(list[Operation]):
+    """Operations in the order of their declaration, which the OpenAPI document keeps."""
+
+    def add(self, method: str, path: str, *responses: ResponseSpec, **fields: Any) -> Callable[[_Handler], _Handler]:
+        """Declare a handler with these `Operation` fields. `request_body` defaults to the type of its `body`."""
+
+        def declare(handler: _Handler) -> _Handler:
+            fields.setdefault("request_body", body_model(handler))
+            self.append(Operation(method, path, handler, responses, **fields))
+            return handler
+
+        return declare
+
+
+def body_model(handler: Handler) -> type[StrictModel] | None:
+    """Return the type of the handler's `body` parameter, if it has one."""
+    model: type[StrictModel] | None = get_type_hints(handler).get("body")
+    return model

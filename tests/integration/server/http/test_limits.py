@@ -24,11 +24,9 @@ from unibus.client._http.api import ControlApi
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import NotFoundError
 from unibus.server.daemon.node import Node, open_node
-from unibus.server.http.app import create_route
 from unibus.server.http.limits import HttpLimits
-from unibus.server.http.metrics import Metrics
-from unibus.server.http.operations import Auth, Operation
 from unibus.server.http.rate_limit import RequestRateLimiter
+from unibus.server.http.routing import with_timeout
 
 T = TypeVar("T")
 GET = raw_request("GET", "/", [("Host", "h")])
@@ -54,11 +52,8 @@ async def hello(request: web.Request) -> web.StreamResponse:
 async def serve_limited(limits: HttpLimits, now: list[float], *, exempt: bool = False) -> AsyncIterator[RunningServer]:
     """Serve with rate limits that also apply to loopback, unless it is `exempt`."""
     limiter = RequestRateLimiter(limits, lambda: now[0], key=address_key if exempt else lambda peer: peer)
-    hello_route = create_route(Operation("GET", "/", hello, Auth.NONE, []), limits.request_timeout)
-    metrics = create_route(Metrics().operation(), limits.request_timeout)
-    async with serve(
-        [hello_route, metrics], limits=limits, observers=[limiter], charge=limiter.charge_address
-    ) as server:
+    routes = [web.get(path, with_timeout(hello, limits.request_timeout)) for path in ("/", "/metrics")]
+    async with serve(routes, limits=limits, observers=[limiter], charge=limiter.charge_address) as server:
         yield server
 
 

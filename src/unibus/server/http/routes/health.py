@@ -5,10 +5,10 @@ A degraded node usually can: a load balancer must not drop all nodes because one
 is running.
 """
 
-from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 
 from aiohttp import hdrs, web
+from prometheus_client import CONTENT_TYPE_LATEST
 
 from unibus.model.api.health import (
     BlobStatus,
@@ -16,20 +16,20 @@ from unibus.model.api.health import (
     BrokerStatus,
     Health,
     HeartbeatStatus,
-    HeavyUser,
     PublicHealth,
     StoreStatus,
     TlsStatus,
 )
 from unibus.model.sizes import format_size
-from unibus.server.http.auth import Authenticator
-from unibus.server.http.forwarding import with_tls_proxy
-from unibus.server.http.operations import Auth, Operation, ResponseSpec
+from unibus.server.http.forwarding import FORWARDED_SCHEME, with_tls_proxy
+from unibus.server.http.operations import Auth, ResponseSpec, RouteTable
+from unibus.server.http.routing import Call, SignedCall
 
 EXPIRY_WARNING_SECONDS = 7 * 86_400
 STORAGE_WARNING_RATIO = 0.9
 MAX_CLOCK_ROLLBACK_SECONDS = 60.0
-HealthReporter = Callable[[], Awaitable[Health]]
+
+routes = RouteTable()
 
 
 def readiness_errors(
@@ -156,50 +156,60 @@ def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
     ]
 
 
-def health_operations(
-    authenticator: Authenticator,
-    get_health: HealthReporter,
-    get_readiness_errors: Callable[[], list[str]],
-    get_heavy_users: Callable[[str], Awaitable[list[HeavyUser] | None]],
-) -> list[Operation]:
-    """Return the health, readiness and liveness operations. `get_heavy_users` takes the user who asks."""
+@routes.add(
+    "GET",
+    "/healthz",
+    ResponseSpec(200, "Healthy", PublicHealth),
+    ResponseSpec(503, "Degraded", PublicHealth),
+    auth=Auth.NONE,
+    allow_head=True,
+)
+async def healthz(call: Call) -> web.Response:
+    """Get the node's health and its effective security posture.
 
-    async def healthz(request: web.Request) -> web.Response:
-        """Get the node's health and its effective security posture.
+    A request with `X-Forwarded-For`, which proxies add, gets only the status and the time.
+    """
+    report: Health | BriefHealth = with_tls_proxy(await call.api.health.report(), call.request)
+    if hdrs.X_FORWARDED_FOR in call.request.headers:  # from any peer, so that it does not depend on --trusted-proxy
+        report = BriefHealth(status=report.status, time=report.time)
+    return _response(200 if report.status == "ok" else 503, report.model_dump_json(indent=2), "application/json")
 
-        A request with `X-Forwarded-For`, which proxies add, gets only the status and the time.
-        """
-        report: Health | BriefHealth = with_tls_proxy(await get_health(), request)
-        if hdrs.X_FORWARDED_FOR in request.headers:  # from any peer, so that it does not depend on --trusted-proxy
-            report = BriefHealth(status=report.status, time=report.time)
-        return _response(200 if report.status == "ok" else 503, report.model_dump_json(indent=2), "application/json")
 
-    async def get_full_health(request: web.Request) -> web.Response:
-        """Get the node's full health report, also through a proxy. Any user may; only admins get `heavy_users`."""
-        caller = await authenticator.authenticate(request)
-        report = (await get_health()).model_copy(update={"heavy_users": await get_heavy_users(caller.user)})
-        return _response(200, with_tls_proxy(report, request).model_dump_json(), "application/json")
+@routes.add("GET", "/v1/health", ResponseSpec(200, "Healthy or degraded", Health))
+async def get_full_health(call: SignedCall) -> web.Response:
+    """Get the node's full health report, also through a proxy. Any user may; only admins get `heavy_users`."""
+    report = await call.api.health.report()
+    report = report.model_copy(update={"heavy_users": await call.api.membership.heavy_users(call.user)})
+    return _response(200, with_tls_proxy(report, call.request).model_dump_json(), "application/json")
 
-    async def readyz(_request: web.Request) -> web.Response:
-        """Check whether the node can serve clients. A degraded node may still be ready."""
-        reasons = get_readiness_errors()
-        return _response(503 if reasons else 200, "\n".join(reasons) or "ready", "text/plain")
 
-    async def livez(_request: web.Request) -> web.Response:
-        """Check whether the process is responsive."""
-        return _response(200, "live", "text/plain")
+@routes.add(
+    "GET",
+    "/readyz",
+    ResponseSpec(200, "`ready`", "text/plain"),
+    ResponseSpec(503, "One reason per line", "text/plain"),
+    auth=Auth.NONE,
+    allow_head=True,
+)
+async def readyz(call: Call) -> web.Response:
+    """Check whether the node can serve clients. A degraded node may still be ready."""
+    reasons = call.api.health.readiness_errors()
+    return _response(503 if reasons else 200, "\n".join(reasons) or "ready", "text/plain")
 
-    healthy, degraded = ResponseSpec(200, "Healthy", PublicHealth), ResponseSpec(503, "Degraded", PublicHealth)
-    ready, not_ready = (
-        ResponseSpec(200, "`ready`", "text/plain"),
-        ResponseSpec(503, "One reason per line", "text/plain"),
-    )
-    return [
-        Operation("GET", "/healthz", healthz, Auth.NONE, [healthy, degraded], allow_head=True),
-        Operation("GET", "/v1/health", get_full_health, Auth.USER, [ResponseSpec(200, "Healthy or degraded", Health)]),
-        Operation("GET", "/readyz", readyz, Auth.NONE, [ready, not_ready], allow_head=True),
-        Operation("GET", "/livez", livez, Auth.NONE, [ResponseSpec(200, "`live`", "text/plain")], allow_head=True),
-    ]
+
+@routes.add("GET", "/livez", ResponseSpec(200, "`live`", "text/plain"), auth=Auth.NONE, allow_head=True)
+async def livez(_call: Call) -> web.Response:
+    """Check whether the process is responsive."""
+    return _response(200, "live", "text/plain")
+
+
+@routes.add(
+    "GET", "/metrics", ResponseSpec(200, "Metrics in the text format", "text/plain"), auth=Auth.NONE, allow_head=True
+)
+async def metrics(call: Call) -> web.Response:
+    """Get this node's Prometheus metrics."""
+    body = await call.api.metrics.render(tls_proxy=call.request.get(FORWARDED_SCHEME) == "https")
+    return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
 
 def _format_time(timestamp: float) -> str:

@@ -1,7 +1,7 @@
 """The core endpoints: bus creation, invites, the directory, room logs and sealed keys."""
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+import time
+from collections.abc import Mapping
 
 from aiohttp import web
 
@@ -38,11 +38,10 @@ from unibus.model.api.schemas import (
     SealedKey,
 )
 from unibus.model.names import check_room_id
-from unibus.server.http.auth import Authenticator, bootstrap_token
-from unibus.server.http.body import json_response, parse_model, read_body
+from unibus.server.http.auth import bootstrap_token
+from unibus.server.http.body import parse_model, read_body
 from unibus.server.http.forwarding import PUBLIC_URL
-from unibus.server.http.limits import HttpLimits
-from unibus.server.http.operations import Auth, Operation, ResponseSpec
+from unibus.server.http.operations import Auth, ResponseSpec, RouteTable
 from unibus.server.http.parameters import (
     AFTER,
     AFTER_ROOM,
@@ -54,9 +53,9 @@ from unibus.server.http.parameters import (
     page_size,
     query_int,
 )
-from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.membership import Appended, MembershipService
-from unibus.server.services.queries import QueryService, RawLogPage
+from unibus.server.http.routing import Call, SignedCall
+from unibus.server.services.membership import Appended
+from unibus.server.services.queries import RawLogPage
 
 _APPEND_ERRORS = (
     MalformedRecordError,
@@ -69,6 +68,10 @@ _APPEND_ERRORS = (
     StorageUnavailableError,
 )
 _INVITE_ERRORS = (InviteUsedError, InviteExpiredError, InviteRevokedError)
+_HEAD = ResponseSpec(201, "The log's new head", AppendView)
+_RECORDS = ResponseSpec(200, "A page of records and the log's current head", RecordsPage)
+
+routes = RouteTable()
 
 
 def _page_params(request: web.Request) -> tuple[int, int]:
@@ -79,269 +82,161 @@ def _head_view(head: Head) -> HeadView:
     return HeadView(sequence=head.sequence, hash=head.hash)
 
 
-def _append_response(appended: Appended) -> web.Response:
-    head = appended.head
-    return json_response(AppendView(sequence=head.sequence, hash=head.hash, unconfirmed=appended.unconfirmed), 201)
+def _append_view(appended: Appended) -> AppendView:
+    return AppendView(sequence=appended.head.sequence, hash=appended.head.hash, unconfirmed=appended.unconfirmed)
 
 
 def _decode_append(body: AppendRequest) -> tuple[bytes, Mapping[str, bytes]]:
     return body.record.encode(), {user: unb64u(key) for user, key in body.sealed.items()}
 
 
-def _records_response(page: RawLogPage) -> web.Response:
-    return json_response(
-        RecordsPage(records=[record.decode("ascii", "replace") for record in page.records], head=_head_view(page.head))
+def _records_view(page: RawLogPage) -> RecordsPage:
+    return RecordsPage(
+        records=[record.decode("ascii", "replace") for record in page.records], head=_head_view(page.head)
     )
 
 
-@dataclass(frozen=True, slots=True)
-class NatsEndpoint:
-    """The NATS address advertised to clients. If `host` is None, they use the host of their HTTP request."""
+@routes.add(
+    "GET",
+    "/v1/bus",
+    ResponseSpec(200, "Bus information", BusView),
+    auth=Auth.NONE,
+    errors=(StorageUnavailableError,),
+    allow_head=True,
+)
+async def get_bus(call: Call) -> BusView:
+    """Get the bus id and the NATS endpoint.
 
-    host: str | None
-    port: int
-    tls: bool = False
-    private: bool = False
-    relay: bool = False
-
-
-class RecordsApi:
-    """The bus, directory and room endpoints.
-
-    `clock` returns Unix seconds. `limit_appends` counts records against a user's rate limit and raises if it is
-    exceeded.
+    Clients must compare the id with the one they expect before trusting anything else.
     """
+    await call.api.queries.sync_if_uninitialized()
+    nats_endpoint = call.api.nats_endpoint
+    return BusView(
+        bus=call.api.queries.bus_id(),
+        nats_host=nats_endpoint.host,
+        nats_port=nats_endpoint.port,
+        nats_tls=nats_endpoint.tls,
+        nats_private=nats_endpoint.private,
+        nats_relay=nats_endpoint.relay,
+        public_url=call.request.get(PUBLIC_URL),
+        nodes=call.api.node_urls(),
+    )
 
-    def __init__(
-        self,
-        authenticator: Authenticator,
-        invite_authenticator: Authenticator,
-        membership: MembershipService,
-        queries: QueryService,
-        authorizer: Authorizer,
-        nats_endpoint: Callable[[], NatsEndpoint],
-        clock: Callable[[], float],
-        limits: HttpLimits | None = None,
-        *,
-        limit_appends: Callable[[str, int], None] = lambda _user, _records: None,
-        node_urls: Callable[[], list[str]] = list,
-    ) -> None:
-        self._node_urls = node_urls
-        self._limit_appends = limit_appends
-        self._limits = limits or HttpLimits()
-        self._authenticator = authenticator
-        self._invite_authenticator = invite_authenticator
-        self._membership = membership
-        self._queries = queries
-        self._authorizer = authorizer
-        self._nats_endpoint = nats_endpoint
-        self._clock = clock
 
-    def operations(self) -> list[Operation]:
-        """Return the operation declarations."""
-        head = ResponseSpec(201, "The log's new head", AppendView)
-        records = ResponseSpec(200, "A page of records and the log's current head", RecordsPage)
-        return [
-            Operation(
-                "GET",
-                "/v1/bus",
-                self.get_bus,
-                Auth.NONE,
-                [ResponseSpec(200, "Bus information", BusView)],
-                errors=(StorageUnavailableError,),
-                allow_head=True,
-            ),
-            Operation(
-                "POST",
-                "/v1/bus",
-                self.create_bus,
-                Auth.BOOTSTRAP,
-                [head],
-                request_body=CreateBusRequest,
-                errors=(BootstrapTokenError, *_APPEND_ERRORS),
-            ),
-            Operation(
-                "GET",
-                "/v1/join",
-                self.get_invite,
-                Auth.INVITE,
-                [ResponseSpec(200, "The invite is valid", JoinView)],
-                errors=_INVITE_ERRORS,
-            ),
-            Operation(
-                "POST",
-                "/v1/join",
-                self.join,
-                Auth.INVITE,
-                [head],
-                request_body=JoinRequest,
-                errors=(*_APPEND_ERRORS, *_INVITE_ERRORS),
-            ),
-            Operation(
-                "GET",
-                "/v1/directory/records",
-                self.list_directory_records,
-                Auth.USER,
-                [records],
-                parameters=(AFTER, LIMIT),
-            ),
-            Operation(
-                "POST",
-                "/v1/directory/records",
-                self.append_directory,
-                Auth.USER,
-                [head],
-                request_body=AppendRequest,
-                errors=(
-                    *_APPEND_ERRORS,
-                    RecoveryCodeRequiredError,
-                    LimitReachedError,
-                    InviteUnknownError,
-                    *_INVITE_ERRORS,
-                ),
-            ),
-            Operation(
-                "GET",
-                "/v1/rooms",
-                self.list_rooms,
-                Auth.USER,
-                [ResponseSpec(200, "A page of room ids", RoomsPage)],
-                parameters=(AFTER_ROOM, LIMIT, ROOM_NAME, FORMER_ROOMS),
-            ),
-            Operation(
-                "GET",
-                "/v1/invitations",
-                self.list_invitations,
-                Auth.USER,
-                [ResponseSpec(200, "The unanswered invitations", InvitationList)],
-            ),
-            Operation(
-                "GET",
-                "/v1/rooms/{room}/records",
-                self.list_room_records,
-                Auth.USER,
-                [records],
-                parameters=(ROOM, AFTER, LIMIT),
-                errors=(NotFoundError,),
-            ),
-            Operation(
-                "POST",
-                "/v1/rooms/{room}/records",
-                self.append_room,
-                Auth.USER,
-                [head],
-                request_body=AppendRequest,
-                parameters=(ROOM,),
-                errors=(*_APPEND_ERRORS, NotFoundError, LimitReachedError),
-            ),
-            Operation(
-                "GET",
-                "/v1/rooms/{room}/keys",
-                self.list_room_keys,
-                Auth.USER,
-                [ResponseSpec(200, "A page of sealed keys", KeysPage)],
-                parameters=(ROOM, AFTER, LIMIT),
-                errors=(NotFoundError,),
-            ),
-        ]
+@routes.add(
+    "POST",
+    "/v1/bus",
+    _HEAD,
+    auth=Auth.BOOTSTRAP,
+    request_body=CreateBusRequest,
+    errors=(BootstrapTokenError, *_APPEND_ERRORS),
+)
+async def create_bus(call: Call) -> AppendView:
+    """Create the bus from its first record. Requires the bootstrap token."""
+    token, limits = bootstrap_token(call.request), call.api.limits
+    call.api.membership.check_token(token)  # before reading the body
+    body = parse_model(CreateBusRequest, await read_body(call.request, limits.record_body, limits.body_timeout))
+    return _append_view(await call.api.membership.create_bus(token, body.record.encode()))
 
-    async def get_bus(self, request: web.Request) -> web.Response:
-        """Get the bus id and the NATS endpoint.
 
-        Clients must compare the id with the one they expect before trusting anything else.
-        """
-        await self._queries.sync_if_uninitialized()
-        nats_endpoint = self._nats_endpoint()
-        return json_response(
-            BusView(
-                bus=self._queries.bus_id(),
-                nats_host=nats_endpoint.host,
-                nats_port=nats_endpoint.port,
-                nats_tls=nats_endpoint.tls,
-                nats_private=nats_endpoint.private,
-                nats_relay=nats_endpoint.relay,
-                public_url=request.get(PUBLIC_URL),
-                nodes=self._node_urls(),
-            )
-        )
+@routes.add(
+    "GET", "/v1/join", ResponseSpec(200, "The invite is valid", JoinView), auth=Auth.INVITE, errors=_INVITE_ERRORS
+)
+async def get_invite(call: SignedCall) -> JoinView:
+    """Get the details of the invite that signed the request."""
+    invite, head, linked = call.api.queries.get_invite(call.user, int(time.time()))
+    device = invite.request.device.nkey if invite.request else None
+    return JoinView(head=_head_view(head), handle=invite.handle, requested_by=device, linked=linked)
 
-    async def create_bus(self, request: web.Request) -> web.Response:
-        """Create the bus from its first record. Requires the bootstrap token."""
-        token = bootstrap_token(request)
-        self._membership.check_token(token)  # before reading the body
-        body = parse_model(
-            CreateBusRequest, await read_body(request, self._limits.record_body, self._limits.body_timeout)
-        )
-        return _append_response(await self._membership.create_bus(token, body.record.encode()))
 
-    async def get_invite(self, request: web.Request) -> web.Response:
-        """Get the details of the invite that signed the request."""
-        caller = await self._invite_authenticator.authenticate(request)
-        invite, head, linked = self._queries.get_invite(caller.user, int(self._clock()))
-        device = invite.request.device.nkey if invite.request else None
-        return json_response(JoinView(head=_head_view(head), handle=invite.handle, requested_by=device, linked=linked))
+@routes.add("POST", "/v1/join", _HEAD, auth=Auth.INVITE, appends=True, errors=(*_APPEND_ERRORS, *_INVITE_ERRORS))
+async def join(call: SignedCall, body: JoinRequest) -> AppendView:
+    """Redeem an invite, to join the bus or to ask to be linked as a device."""
+    return _append_view(await call.api.membership.join(call.user, body.record.encode()))
 
-    async def join(self, request: web.Request) -> web.Response:
-        """Redeem an invite, to join the bus or to ask to be linked as a device."""
-        caller = await self._invite_authenticator.authenticate(request, self._limits.record_body)
-        self._limit_appends(caller.device.nkey, 1)
-        body = parse_model(JoinRequest, caller.body)
-        return _append_response(await self._membership.join(caller.user, body.record.encode()))
 
-    async def list_directory_records(self, request: web.Request) -> web.Response:
-        """List the directory's records."""
-        caller = await self._authenticator.authenticate(request)
-        return _records_response(await self._queries.get_directory_page(caller.user, *_page_params(request)))
+@routes.add("GET", "/v1/directory/records", _RECORDS, parameters=(AFTER, LIMIT))
+async def list_directory_records(call: SignedCall) -> RecordsPage:
+    """List the directory's records."""
+    return _records_view(await call.api.queries.get_directory_page(call.user, *_page_params(call.request)))
 
-    async def append_directory(self, request: web.Request) -> web.Response:
-        """Append a directory record, to change users, their devices or invites.
 
-        Idempotent: resending a stored record returns the same head.
-        """
-        caller = await self._authenticator.authenticate(request, self._limits.record_body)
-        self._limit_appends(caller.device.nkey, 1)
-        body = parse_model(AppendRequest, caller.body)
-        return _append_response(await self._membership.append_directory(caller.user, *_decode_append(body)))
+@routes.add(
+    "POST",
+    "/v1/directory/records",
+    _HEAD,
+    appends=True,
+    errors=(*_APPEND_ERRORS, RecoveryCodeRequiredError, LimitReachedError, InviteUnknownError, *_INVITE_ERRORS),
+)
+async def append_directory(call: SignedCall, body: AppendRequest) -> AppendView:
+    """Append a directory record, to change users, their devices or invites.
 
-    async def list_rooms(self, request: web.Request) -> web.Response:
-        """List the ids of the caller's accepted rooms."""
-        caller = await self._authenticator.authenticate(request)
-        limit = page_size(request.query)
-        after = request.query.get("after", "")
-        if after:
-            check_room_id(after)
-        name, former = request.query.get("name"), bool(query_int(request.query, "former", 0, 1))
-        room_ids = await self._authorizer.list_rooms(caller.user, after, limit + 1, name, former=former)
-        has_more = len(room_ids) > limit
-        return json_response(RoomsPage(rooms=room_ids[:limit], next=room_ids[limit - 1] if has_more else None))
+    Idempotent: resending a stored record returns the same head.
+    """
+    return _append_view(await call.api.membership.append_directory(call.user, *_decode_append(body)))
 
-    async def list_invitations(self, request: web.Request) -> web.Response:
-        """List the caller's unanswered invitations to rooms, except those whose inviter was revoked."""
-        caller = await self._authenticator.authenticate(request)
-        records = await self._queries.get_invitations(caller.user)
-        views = [InvitationView(create=create.decode("ascii"), add=add.decode("ascii")) for create, add in records]
-        return json_response(InvitationList(invitations=views))
 
-    async def list_room_records(self, request: web.Request) -> web.Response:
-        """List a room's records. Former members see them up to their removal."""
-        caller = await self._authenticator.authenticate(request)
-        return _records_response(
-            await self._queries.get_room_page(caller.user, request.match_info["room"], *_page_params(request))
-        )
+@routes.add(
+    "GET",
+    "/v1/rooms",
+    ResponseSpec(200, "A page of room ids", RoomsPage),
+    parameters=(AFTER_ROOM, LIMIT, ROOM_NAME, FORMER_ROOMS),
+)
+async def list_rooms(call: SignedCall) -> RoomsPage:
+    """List the ids of the caller's accepted rooms."""
+    query = call.request.query
+    limit = page_size(query)
+    after = query.get("after", "")
+    if after:
+        check_room_id(after)
+    name, former = query.get("name"), bool(query_int(query, "former", 0, 1))
+    room_ids = await call.api.authorizer.list_rooms(call.user, after, limit + 1, name, former=former)
+    has_more = len(room_ids) > limit
+    return RoomsPage(rooms=room_ids[:limit], next=room_ids[limit - 1] if has_more else None)
 
-    async def append_room(self, request: web.Request) -> web.Response:
-        """Append a room record with the sealed keys it commits to. The first record creates the room.
 
-        Idempotent: resending a stored record returns the same head.
-        """
-        caller = await self._authenticator.authenticate(request, MAX_REQUEST_BYTES)
-        # Sealed keys are stored permanently too, so a large body counts as several records.
-        self._limit_appends(caller.device.nkey, max(1, len(caller.body) // self._limits.record_body))
-        room, body = check_room_id(request.match_info["room"]), parse_model(AppendRequest, caller.body)
-        return _append_response(await self._membership.append_room(caller.user, room, *_decode_append(body)))
+@routes.add("GET", "/v1/invitations", ResponseSpec(200, "The unanswered invitations", InvitationList))
+async def list_invitations(call: SignedCall) -> InvitationList:
+    """List the caller's unanswered invitations to rooms, except those whose inviter was revoked."""
+    records = await call.api.queries.get_invitations(call.user)
+    views = [InvitationView(create=create.decode("ascii"), add=add.decode("ascii")) for create, add in records]
+    return InvitationList(invitations=views)
 
-    async def list_room_keys(self, request: web.Request) -> web.Response:
-        """List the room keys sealed to the caller."""
-        caller = await self._authenticator.authenticate(request)
-        keys = await self._queries.get_sealed_keys(caller.user, request.match_info["room"], *_page_params(request))
-        return json_response(KeysPage(keys=[SealedKey(sequence=key.position, sealed=b64u(key.value)) for key in keys]))
+
+@routes.add("GET", "/v1/rooms/{room}/records", _RECORDS, parameters=(ROOM, AFTER, LIMIT), errors=(NotFoundError,))
+async def list_room_records(call: SignedCall) -> RecordsPage:
+    """List a room's records. Former members see them up to their removal."""
+    return _records_view(await call.api.queries.get_room_page(call.user, call.room, *_page_params(call.request)))
+
+
+@routes.add(
+    "POST",
+    "/v1/rooms/{room}/records",
+    _HEAD,
+    request_body=AppendRequest,
+    max_body=MAX_REQUEST_BYTES,
+    appends=True,
+    parameters=(ROOM,),
+    errors=(*_APPEND_ERRORS, NotFoundError, LimitReachedError),
+)
+async def append_room(call: SignedCall) -> AppendView:
+    """Append a room record with the sealed keys it commits to. The first record creates the room.
+
+    Idempotent: resending a stored record returns the same head.
+    """
+    room = check_room_id(call.room)  # before parsing the body
+    body = parse_model(AppendRequest, call.caller.body)
+    return _append_view(await call.api.membership.append_room(call.user, room, *_decode_append(body)))
+
+
+@routes.add(
+    "GET",
+    "/v1/rooms/{room}/keys",
+    ResponseSpec(200, "A page of sealed keys", KeysPage),
+    parameters=(ROOM, AFTER, LIMIT),
+    errors=(NotFoundError,),
+)
+async def list_room_keys(call: SignedCall) -> KeysPage:
+    """List the room keys sealed to the caller."""
+    keys = await call.api.queries.get_sealed_keys(call.user, call.room, *_page_params(call.request))
+    return KeysPage(keys=[SealedKey(sequence=key.position, sealed=b64u(key.value)) for key in keys])

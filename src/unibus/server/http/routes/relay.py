@@ -21,8 +21,9 @@ from unibus.model.addresses import RELAY_PATH
 from unibus.server.http.body import WRITE_TIMEOUT
 from unibus.server.http.forwarding import PUBLIC_URL
 from unibus.server.http.listener import HttpConnection
-from unibus.server.http.operations import Auth, Operation, ResponseSpec
-from unibus.server.services.interfaces import OpenRelay, RelayedConnection
+from unibus.server.http.operations import Auth, ResponseSpec, RouteTable
+from unibus.server.http.routing import Call
+from unibus.server.services.interfaces import RelayedConnection
 
 MAX_MESSAGE_BYTES = 2 * 2**20
 MAX_MESSAGES_BEFORE_LOGIN = 32
@@ -32,42 +33,33 @@ IDLE_MESSAGE_RATE, IDLE_MESSAGE_BURST = 10, 100
 CLOSE_TIMEOUT = 1.0
 _READ_SIZE = 64 * 1024  # a client on a slow link sees progress only when a whole WebSocket message has arrived
 
+routes = RouteTable()
 
-class RelayApi:
-    """The NATS WebSocket endpoint."""
 
-    def __init__(self, open_relay: OpenRelay) -> None:
-        self._open_relay = open_relay
-
-    def operations(self) -> list[Operation]:
-        """Return the operation declarations."""
-        return [
-            Operation(
-                "GET",
-                RELAY_PATH,
-                self.connect_nats,
-                Auth.NONE,
-                [ResponseSpec(101, "The NATS client protocol over WebSocket")],
-                errors=(InvalidInputError, ForbiddenError, BrokerUnavailableError),
-                long_running=True,
-            )
-        ]
-
-    async def connect_nats(self, request: web.Request) -> web.StreamResponse:
-        """Connect to NATS over WebSocket. The client logs in as it would on the NATS port."""
-        socket = web.WebSocketResponse(autoping=False, compress=False, max_msg_size=MAX_MESSAGE_BYTES)
-        # aiohttp would log a warning for every unknown subprotocol.
-        if hdrs.SEC_WEBSOCKET_PROTOCOL in request.headers or not socket.can_prepare(request):
-            raise InvalidInputError("expected a WebSocket upgrade without a subprotocol; a proxy must forward Upgrade")
-        _check_origin(request)
-        cast("HttpConnection", request.protocol).limit_input(MAX_BYTES_BEFORE_LOGIN)
-        async with self._open_relay(request.remote or "") as broker:
-            try:
-                await socket.prepare(request)
-            except ConnectionError:
-                raise ClientConnectionResetError from None
-            await _Relay(request, socket, broker).run()
-        return socket
+@routes.add(
+    "GET",
+    RELAY_PATH,
+    ResponseSpec(101, "The NATS client protocol over WebSocket"),
+    auth=Auth.NONE,
+    errors=(InvalidInputError, ForbiddenError, BrokerUnavailableError),
+    long_running=True,
+)
+async def connect_nats(call: Call) -> web.StreamResponse:
+    """Connect to NATS over WebSocket. The client logs in as it would on the NATS port."""
+    request = call.request
+    socket = web.WebSocketResponse(autoping=False, compress=False, max_msg_size=MAX_MESSAGE_BYTES)
+    # aiohttp would log a warning for every unknown subprotocol.
+    if hdrs.SEC_WEBSOCKET_PROTOCOL in request.headers or not socket.can_prepare(request):
+        raise InvalidInputError("expected a WebSocket upgrade without a subprotocol; a proxy must forward Upgrade")
+    _check_origin(request)
+    cast("HttpConnection", request.protocol).limit_input(MAX_BYTES_BEFORE_LOGIN)
+    async with call.api.open_relay(request.remote or "") as broker:
+        try:
+            await socket.prepare(request)
+        except ConnectionError:
+            raise ClientConnectionResetError from None
+        await _Relay(request, socket, broker).run()
+    return socket
 
 
 def _check_origin(request: web.Request) -> None:

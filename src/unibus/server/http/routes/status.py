@@ -9,8 +9,8 @@ from jinja2 import Environment, StrictUndefined, Template
 from unibus.model.api.health import Health
 from unibus.model.sizes import format_size, pluralize
 from unibus.server.http.forwarding import with_tls_proxy
-from unibus.server.http.operations import Auth, Operation, ResponseSpec
-from unibus.server.http.routes.health import HealthReporter
+from unibus.server.http.operations import Auth, ResponseSpec, RouteTable
+from unibus.server.http.routing import Call
 
 _HEADERS = {
     "Content-Security-Policy": (
@@ -22,16 +22,14 @@ _HEADERS = {
     "Cache-Control": "no-store",
 }
 
+routes = RouteTable()
 
-def status_operation(get_health: HealthReporter) -> Operation:
-    """Return the operation that serves the page."""
 
-    async def status_page(request: web.Request) -> web.Response:
-        """View the node's health in a browser. Monitors should use `/healthz`."""
-        health = with_tls_proxy(await get_health(), request)
-        return web.Response(text=render_status(health), content_type="text/html", headers=_HEADERS)
-
-    return Operation("GET", "/", status_page, Auth.NONE, [ResponseSpec(200, "The page", "text/html")], allow_head=True)
+@routes.add("GET", "/", ResponseSpec(200, "The page", "text/html"), auth=Auth.NONE, allow_head=True)
+async def status_page(call: Call) -> web.Response:
+    """View the node's health in a browser. Monitors should use `/healthz`."""
+    health = with_tls_proxy(await call.api.health.report(), call.request)
+    return web.Response(text=render_status(health), content_type="text/html", headers=_HEADERS)
 
 
 def status_redirect(prefix: str) -> web.RouteDef:

@@ -1,0 +1,149 @@
+"""Turns declared operations into aiohttp routes.
+
+Each route takes the same steps, in this order: authenticate the request, charge the limit on appends, parse the body,
+call the handler, and send its result as JSON unless that is already a response.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from aiohttp import hdrs, web
+from aiohttp.typedefs import Handler
+
+from unibus._errors import ServerTimeoutError
+from unibus.model.api.health import Health
+from unibus.server.backup.export import BackupService
+from unibus.server.http.auth import Authenticator, Caller
+from unibus.server.http.body import json_response, parse_model
+from unibus.server.http.limits import HttpLimits
+from unibus.server.http.metrics import Metrics
+from unibus.server.http.nonces import ServerNonces
+from unibus.server.http.operations import Auth, Operation, body_model
+from unibus.server.http.rate_limit import RequestRateLimiter
+from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
+from unibus.server.services.audit import AuditLog
+from unibus.server.services.authorizer import Authorizer
+from unibus.server.services.blobs import BlobService
+from unibus.server.services.cluster_admin import ClusterAdminService
+from unibus.server.services.interfaces import OpenRelay
+from unibus.server.services.membership import MembershipService
+from unibus.server.services.queries import QueryService
+
+
+@dataclass(frozen=True, slots=True)
+class NatsEndpoint:
+    """The NATS address advertised to clients. If `host` is None, they use the host of their HTTP request."""
+
+    host: str | None
+    port: int
+    tls: bool = False
+    private: bool = False
+    relay: bool = False
+
+
+class HealthSource(Protocol):
+    """A node's health. Implemented in the daemon, which knows all components."""
+
+    async def report(self) -> Health: ...
+
+    def readiness_errors(self) -> list[str]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Api:
+    """The parts of a node that the routes use."""
+
+    node_name: str
+    limits: HttpLimits
+    limiter: RequestRateLimiter
+    nonces: ServerNonces
+    user_auth: Authenticator
+    invite_auth: Authenticator
+    authorizer: Authorizer
+    queries: QueryService
+    membership: MembershipService
+    blobs: BlobService
+    audit: AuditLog
+    backups: BackupService
+    abandoned: AbandonedRoomPurger
+    cluster: ClusterAdminService
+    metrics: Metrics
+    health: HealthSource
+    nats_endpoint: NatsEndpoint
+    open_relay: OpenRelay
+    node_urls: Callable[[], list[str]]
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A request, and the node that serves it."""
+
+    request: web.Request
+    api: Api
+
+    @property
+    def room(self) -> str:
+        """The unvalidated `{room}` in the path."""
+        return self.request.match_info["room"]
+
+    @property
+    def blob(self) -> str:
+        """The unvalidated `{blob}` in the path."""
+        return self.request.match_info["blob"]
+
+
+@dataclass(frozen=True, slots=True)
+class SignedCall(Call):
+    """An authenticated request. Authorization is left to the services."""
+
+    caller: Caller
+
+    @property
+    def user(self) -> str:
+        return self.caller.user
+
+
+def create_route(operation: Operation, api: Api) -> web.RouteDef:
+    """Create the route for `operation`. It times out unless the operation is `long_running`."""
+    authenticator = {Auth.USER: api.user_auth, Auth.INVITE: api.invite_auth}.get(operation.auth)
+    is_streamed = isinstance(operation.request_body, str)
+    max_body = (operation.max_body or api.limits.record_body) if operation.request_body else 0
+    model, status = body_model(operation.handler), operation.responses[0].status
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        if authenticator is None or is_streamed:
+            result = await operation.handler(Call(request, api))
+        else:
+            caller = await authenticator.authenticate(request, max_body)
+            if operation.appends:
+                # Sealed keys are stored permanently too, so a large body counts as several records.
+                api.limiter.charge_appends(caller.device.nkey, max(1, len(caller.body) // api.limits.record_body))
+            arguments = [parse_model(model, caller.body)] if model else []
+            result = await operation.handler(SignedCall(request, api, caller), *arguments)
+        if result is None:
+            return web.Response(status=status)
+        return result if isinstance(result, web.StreamResponse) else json_response(result, status)
+
+    handler = handle if operation.long_running else with_timeout(handle, api.limits.request_timeout)
+    options = {"allow_head": operation.allow_head} if operation.method == hdrs.METH_GET else {}
+    return web.route(operation.method, operation.path, handler, **options)
+
+
+def with_timeout(handler: Handler, seconds: float) -> Handler:
+    """Answer with `ServerTimeoutError` if `handler` takes longer than `seconds`."""
+
+    async def wrapper(request: web.Request) -> web.StreamResponse:
+        timeout = asyncio.timeout(seconds)
+        try:
+            async with timeout:
+                return await handler(request)
+        except TimeoutError:
+            if not timeout.expired():
+                raise
+            raise ServerTimeoutError(
+                f"the request timed out after {seconds:g} s and may have taken effect; retry it"
+            ) from None
+
+    return wrapper

@@ -63,6 +63,10 @@ class TablePolicy:
         self.gate = asyncio.Event()
         self.gate.set()
         self.failure: Exception | None = None
+        self.stale: str | None = None
+
+    def stale_reason(self) -> str | None:
+        return self.stale
 
     def bus_id(self) -> str:
         return BUS

@@ -40,7 +40,6 @@ class Broker:
     Args:
         clock: Returns the Unix time, in seconds.
         monotonic: A monotonic clock, in seconds.
-        stale_reason: Returns why this node's state may be stale, or None if it is current.
         peers: Confirms removals with the other nodes; None for a single node.
         reserve: Refuses frames when the disk is nearly full.
 
@@ -58,7 +57,6 @@ class Broker:
         hooks: BrokerHooks | None = None,
         clock: Callable[[], float] = time.time,
         monotonic: Callable[[], float] = time.monotonic,
-        stale_reason: Callable[[], str | None] = lambda: None,
         peers: PeerConfirmations | None = None,
         reserve: SpaceReserve | None = None,
     ) -> None:
@@ -78,7 +76,6 @@ class Broker:
             log=log,
             hooks=hooks or BrokerHooks(),
             monotonic=monotonic,
-            stale_reason=stale_reason,
             peers=peers,
             reserve=reserve or SpaceReserve(),
         )

@@ -42,7 +42,7 @@ class BrokerHooks:
 
 @dataclass(frozen=True, slots=True)
 class SessionContext:
-    """Settings and collaborators that outlive a session. `Broker` documents the clocks and callbacks."""
+    """Settings and collaborators that outlive a session. `Broker` documents the clocks."""
 
     options: BrokerOptions
     server: ServerBackend
@@ -53,6 +53,5 @@ class SessionContext:
     monotonic: Callable[[], float]
     log: FilteringBoundLogger
     hooks: BrokerHooks
-    stale_reason: Callable[[], str | None]
     peers: PeerConfirmations | None
     reserve: SpaceReserve

@@ -5,6 +5,7 @@ import secrets
 import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from functools import partial
 
 from aiohttp import web
 from structlog.stdlib import BoundLogger
@@ -12,8 +13,6 @@ from structlog.stdlib import BoundLogger
 from unibus import __version__
 from unibus._errors import InviteUnknownError, StartupError, describe_errno
 from unibus._util.rate_limit import address_key
-from unibus.crypto.nkeys import DeviceId
-from unibus.errors import UnibusError, UnknownUserError
 from unibus.server.backup.export import BackupService
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.broker_setup import nats_endpoint
@@ -97,25 +96,7 @@ def create_api(
     limiter = RequestRateLimiter(limits, rate_clock)
     nonces = ServerNonces(secrets.token_bytes, time.monotonic)
     queries = QueryService(state.cache, state.store, state.authorizer)
-
-    def authenticator(
-        user_of: Callable[[DeviceId], str | None], unknown_signer_error: type[UnibusError]
-    ) -> Authenticator:
-        return Authenticator(
-            state.claims,
-            nonces,
-            bus_id=queries.bus_id,
-            user_of=user_of,
-            clock=time.time,
-            unknown_signer_error=unknown_signer_error,
-            body_timeout=limits.body_timeout,
-            max_in_flight_bytes=limits.in_flight_bytes,
-            charge=limiter.charge_user,
-            refund=limiter.refund_user,
-            signature_cutoff=lambda: state.cache.restore_cutoff,
-            migration_cutoff=lambda: state.cache.migration_cutoff,
-        )
-
+    authenticator = partial(Authenticator, state.cache, state.claims, nonces, limiter, limits)
     abandoned = AbandonedRoomPurger(
         state.cache,
         state.authorizer,
@@ -158,8 +139,8 @@ def create_api(
         limits=limits,
         limiter=limiter,
         nonces=nonces,
-        user_auth=authenticator(state.cache.directory.active_user_of, UnknownUserError),
-        invite_auth=authenticator(queries.find_invite_key, InviteUnknownError),
+        user_auth=authenticator(user_of=state.cache.directory.active_user_of),
+        invite_auth=authenticator(user_of=queries.find_invite_key, unknown_signer_error=InviteUnknownError),
         authorizer=state.authorizer,
         queries=queries,
         membership=membership,

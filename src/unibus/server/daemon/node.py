@@ -129,7 +129,6 @@ def _create_broker(server: ServerSupervisor, state: NodeState, metrics: Metrics)
         state.authorizer,
         log,
         hooks=hooks,
-        stale_reason=lambda: state.store.stale_reason() or state.cache.directory_damage,
         peers=peers,
         reserve=state.reserve,
     )

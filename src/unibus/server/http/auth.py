@@ -16,6 +16,7 @@ The checks are ordered to cost and reveal as little as possible to unknown clien
 import contextlib
 import math
 import re
+import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
@@ -40,8 +41,9 @@ from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError, RateLimitedError, UnibusError, UnknownUserError
 from unibus.server.http.body import read_body, stream_body
 from unibus.server.http.forwarding import FORWARDED_HOST, FORWARDED_SCHEME, PUBLIC_URL, base_path
-from unibus.server.http.limits import BODY_TIMEOUT, MAX_IN_FLIGHT_BYTES
+from unibus.server.http.limits import HttpLimits
 from unibus.server.http.nonces import ServerNonces
+from unibus.server.http.rate_limit import RequestRateLimiter
 from unibus.server.services.audit import ACTOR
 
 _INPUT, _SIGNATURE, _DIGEST = istr("Signature-Input"), istr("Signature"), istr("Content-Digest")
@@ -61,6 +63,21 @@ class ClaimStore(Protocol):
         """Wait until this node has seen every write that any node has acknowledged."""
 
 
+class BusState(Protocol):
+    """What a signature is checked against. Implemented in `services.state_cache`."""
+
+    def bus_id(self) -> str | None:
+        """Return the bus id, or None before the bus is created."""
+
+    @property
+    def restore_cutoff(self) -> int:
+        """The Unix time up to which signatures are rejected, because a restore loses the record of used nonces."""
+
+    @property
+    def migration_cutoff(self) -> int:
+        """The same after a migration. It exempts requests with a server nonce, which the source cannot have seen."""
+
+
 @dataclass(frozen=True, slots=True)
 class Caller:
     """The key that signed a request, the user it belongs to, and the signed body, empty if there was none.
@@ -76,56 +93,35 @@ class Caller:
 class Authenticator:
     """Verifies signed requests.
 
-    Args:
-        claims: The shared store of used nonces.
-        nonces: This process's server nonces.
-        bus_id: Returns the bus id, or None before the bus is created.
-        user_of: Returns the user that a key acts for, or None if it may not make requests.
-        clock: Returns Unix seconds.
-        unknown_signer_error: Raised if `user_of` returns None.
-        body_timeout: Seconds allowed for reading a body.
-        charge: Counts a request against a key's rate limit, and raises if it is exceeded. Limits are per device, so
-            that a thief cannot starve the user's other devices.
-        refund: Undoes `charge` for a request that someone else may have replayed.
-        signature_cutoff: Returns the Unix time up to which signatures are rejected, because a restore loses the record
-            of used nonces.
-        migration_cutoff: The same after a migration. It exempts requests with a server nonce, which the source node
-            cannot have accepted.
-        max_in_flight_bytes: Limit on the total size of one device's incomplete bodies.
+    `user_of` returns the user that a key acts for, or None if it may not make requests, which raises
+    `unknown_signer_error`. `clock` returns Unix seconds. Limits are per device, so that a thief cannot starve the
+    user's other devices.
     """
 
     def __init__(
         self,
+        bus: BusState,
         claims: ClaimStore,
         nonces: ServerNonces,
+        limiter: RequestRateLimiter,
+        limits: HttpLimits,
         *,
-        bus_id: Callable[[], str | None],
         user_of: Callable[[DeviceId], str | None],
-        clock: Callable[[], float],
+        clock: Callable[[], float] = time.time,
         unknown_signer_error: type[UnibusError] = UnknownUserError,
-        body_timeout: float = BODY_TIMEOUT,
-        charge: Callable[[str], None] | None = None,
-        refund: Callable[[str], None] | None = None,
-        signature_cutoff: Callable[[], int] = lambda: 0,
-        migration_cutoff: Callable[[], int] = lambda: 0,
-        max_in_flight_bytes: int = MAX_IN_FLIGHT_BYTES,
     ) -> None:
+        self._bus = bus
         self._claims = claims
         self._nonces = nonces
         self._in_flight_bytes: Counter[str] = Counter()
-        self._max_in_flight_bytes = max_in_flight_bytes
-        self._signature_cutoff = signature_cutoff
-        self._migration_cutoff = migration_cutoff
-        self._bus_id = bus_id
+        self._limiter = limiter
+        self._limits = limits
         self._user_of = user_of
         self._clock = clock
         self._unknown_signer_error = unknown_signer_error
-        self._body_timeout = body_timeout
-        self._charge = charge
-        self._refund_user = refund
         # Keep a claim until its signature has expired on every node: one window, the body timeout, and another window
         # for clock skew.
-        self._claim_ttl = 2 * httpsig.MAX_CLOCK_SKEW + math.ceil(body_timeout)
+        self._claim_ttl = 2 * httpsig.MAX_CLOCK_SKEW + math.ceil(limits.body_timeout)
 
     async def authenticate(self, request: web.BaseRequest, limit: int = 0) -> Caller:
         """Verify a request and read its body. Each signature is accepted only once.
@@ -189,7 +185,7 @@ class Authenticator:
         if signed.digest is None and not digest_in_url:
             raise SignatureInvalidError("this request needs a body and its signed content-digest")
         await self._claim(signed)
-        chunks = stream_body(request, limit, self._body_timeout)
+        chunks = stream_body(request, limit, self._limits.body_timeout)
         device = DeviceId(signed.signer)
         chunks = chunks if signed.digest is None else _verify_stream(chunks, signed.digest)
         return self.require_active(device), self.while_active(device, chunks)
@@ -202,8 +198,7 @@ class Authenticator:
         if self._user_of(device) is None:
             await self._claims.catch_up()  # another node may have just added it
         user = self.require_active(device)
-        if self._charge is not None:
-            self._charge(signed.signer)  # after verification, so that nobody can use up another user's rate
+        self._limiter.charge_user(signed.signer)  # after verification, so that nobody can use up another user's rate
         ACTOR.set(user)
         mark_authenticated(request)
         return signed
@@ -224,11 +219,11 @@ class Authenticator:
     async def _buffer_body(self, request: web.BaseRequest, limit: int, signer: str) -> bytes:
         # Limit the bytes in flight: the nonce is claimed after the body, so one signature can start many uploads.
         size = min(limit, limit if request.content_length is None else request.content_length)
-        if self._in_flight_bytes[signer] + size > self._max_in_flight_bytes:
+        if self._in_flight_bytes[signer] + size > self._limits.in_flight_bytes:
             raise RateLimitedError("too many request bytes in flight; wait for earlier requests", retry_after=1.0)
         self._in_flight_bytes[signer] += size
         try:
-            return await read_body(request, limit, self._body_timeout)
+            return await read_body(request, limit, self._limits.body_timeout)
         finally:
             self._in_flight_bytes[signer] -= size
             if not self._in_flight_bytes[signer]:
@@ -248,8 +243,7 @@ class Authenticator:
 
     def _refund(self, signed: httpsig.RequestSignature) -> None:
         # Replaying a captured request, with any body, must not use up its signer's rate.
-        if self._refund_user is not None:
-            self._refund_user(signed.signer)
+        self._limiter.refund_user(signed.signer)
 
     def _verify_signature(self, request: web.BaseRequest, *, digest_in_url: bool = False) -> httpsig.RequestSignature:
         headers = request.headers
@@ -259,13 +253,13 @@ class Authenticator:
         signed = httpsig.parse(signature_input, signature, _single_header(headers, _DIGEST))
         if signed.digest is None and request.body_exists and not digest_in_url:
             raise SignatureInvalidError("a request with a body must send and sign its content-digest")
-        if signed.bus != self._bus_id():
+        if signed.bus != self._bus.bus_id():
             raise WrongBusError("this request was signed for another bus; check the address, or the bus you joined")
         now = self._clock()
         httpsig.check_fresh(signed.created, now)
-        signature_cutoff = self._signature_cutoff()
+        signature_cutoff = self._bus.restore_cutoff
         if signed.server_nonce is None:
-            signature_cutoff = max(signature_cutoff, self._migration_cutoff())
+            signature_cutoff = max(signature_cutoff, self._bus.migration_cutoff)
         check_restore_cooldown(signature_cutoff, now)
         if signed.created <= signature_cutoff:
             raise SignatureStaleError(

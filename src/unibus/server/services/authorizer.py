@@ -132,6 +132,9 @@ class Authorizer:
             raise UnknownUserError
         return self._cache.directory.bus
 
+    def stale_reason(self) -> str | None:
+        return self._store.stale_reason() or self._cache.directory_damage
+
     def user_of(self, device: DeviceId) -> str | None:
         entry = self._cache.directory.devices.get(device)
         return None if entry is None else entry.user

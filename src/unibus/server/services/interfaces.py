@@ -61,6 +61,9 @@ class AccessPolicy(Protocol):
             UnknownUserError: The bus has not been created yet.
         """
 
+    def stale_reason(self) -> str | None:
+        """Return why this node's state may be stale, or None if it is current."""
+
     def user_of(self, device: DeviceId) -> str | None:
         """Return the user that a device belongs to, even if either is revoked, or None for an unknown key."""
 

@@ -110,7 +110,6 @@ class MembershipService:
         bootstrap: Callable[[], str | None],
         on_created: Callable[[], None],
         limits: RecordLimits,
-        monotonic: Callable[[], float] = time.monotonic,
         require_recovery_code: bool = True,
         reserve: SpaceReserve | None = None,
     ) -> None:
@@ -121,7 +120,6 @@ class MembershipService:
         self._audit = audit
         self._bootstrap = bootstrap
         self._on_created = on_created
-        self._monotonic = monotonic
         self._require_recovery_code = require_recovery_code
         self._reserve = reserve or SpaceReserve()
         self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
@@ -282,11 +280,11 @@ class MembershipService:
             else:
                 try:
                     self._check_directory_record(record)
-                    quota = self._quota.spend(record, NO_KEYS, cache.directory, None, self._monotonic(), stored)
+                    quota = self._quota.spend(record, NO_KEYS, cache.directory, None, time.monotonic(), stored)
                     with self._hold_space(record, None, NO_KEYS), quota, self._audit_entry(record) as entry:
                         await cache.append(record, None, extra_appends=(entry,))
                 except HeadConflictError:  # from the store too, if another node was first
-                    self._priority.on_conflict(cache.directory, record, self._monotonic())
+                    self._priority.on_conflict(cache.directory, record, time.monotonic())
                     raise
                 actions = directory_actions(record, cache.directory)
         return await self._apply_effects(record, actions)
@@ -301,7 +299,7 @@ class MembershipService:
                 raise InviteExpiredError("this invite is dated in the future, so a clock was wrong: ask for a new one")
         directory.check(record)
         _refuse_unknown_level(record)
-        self._priority.check(directory, record, self._monotonic())
+        self._priority.check(directory, record, time.monotonic())
         if self._require_recovery_code:
             check_revocation_limit(directory, record, self._clock())
 
@@ -318,7 +316,7 @@ class MembershipService:
             try:
                 actions = await self._extend_room(record, state, sealed)
             except HeadConflictError:
-                self._priority.on_conflict(cache.directory, record, self._monotonic(), state)
+                self._priority.on_conflict(cache.directory, record, time.monotonic(), state)
                 if not isinstance(record.body, RoomCreate) or state.head.sequence == 0:
                     raise
                 # The room already exists. Check again with its real state, so that the creator's retry succeeds and
@@ -340,10 +338,10 @@ class MembershipService:
         self._check_rules(record, state)
         _refuse_unknown_level(record)
         check_sealed_keys(state, record, sealed, cache.directory)
-        self._priority.check(cache.directory, record, self._monotonic(), state)
+        self._priority.check(cache.directory, record, time.monotonic(), state)
         self._limit_unprivileged(record, privileged=state.roles.get(self._signer(record)) == "owner")
         index_entries = index_changes(record, state, cache.directory) | usage
-        quota = self._quota.spend(record, sealed, cache.directory, state, self._monotonic(), stored)
+        quota = self._quota.spend(record, sealed, cache.directory, state, time.monotonic(), stored)
         with self._hold_space(record, state, sealed), quota, self._audit_entry(record) as entry:
             await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
         return room_actions(record, state, cache.directory, sealed)
@@ -373,7 +371,7 @@ class MembershipService:
         others from changing the room.
         """
         if not privileged and isinstance(record.body, RoomRotate | RoomDelete | LogNote):
-            delay = self._rate_limit.acquire_or_delay(f"{record.log} {self._signer(record)}", self._monotonic())
+            delay = self._rate_limit.acquire_or_delay(f"{record.log} {self._signer(record)}", time.monotonic())
             if delay:
                 raise RateLimitedError("too many changes: retry in a second", retry_after=round(delay, 3))
 

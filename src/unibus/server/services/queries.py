@@ -88,17 +88,9 @@ class QueryService:
         check_invite_after_restore(self._cache, invite)
         return entry, directory.head, False
 
-    def bus_id(self) -> str | None:
-        """Return the bus ID, or None if the bus has not been created.
-
-        Raises:
-            StorageUnavailableError: This node's state may be stale.
-        """
-        self._cache.check_current()
-        return self._cache.directory.bus
-
-    async def sync_if_uninitialized(self) -> None:
-        """Catch up before reporting that there is no bus, because another node may have just created it."""
+    async def get_bus_id(self) -> str | None:
+        """Return the bus ID. Catch up before reporting that there is none: another node may have just created it."""
         if self._cache.directory.bus is None:
             await self._store.sync()
             await self._cache.refresh()
+        return self._cache.bus_id()

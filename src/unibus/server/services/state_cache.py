@@ -149,6 +149,15 @@ class StateCache:
             raise StorageUnavailableError(self.directory_damage)
         check_level(self.directory)
 
+    def bus_id(self) -> str | None:
+        """Return the bus ID, or None if the bus has not been created.
+
+        Raises:
+            StorageUnavailableError: This node's state may be stale.
+        """
+        self.check_current()
+        return self.directory.bus
+
     def is_cached(self, room: str) -> bool:
         """Return whether the room's state is in memory."""
         return room in self._rooms

@@ -247,7 +247,7 @@ async def test_does_not_serve_during_migration(target: Target, export: Export) -
     for operation in (
         lambda: target.node.authorizer.require_user(user("ada")),
         lambda: target.node.authorizer.require_admin(user("ada")),
-        target.node.queries.bus_id,
+        target.node.cache.bus_id,
     ):
         with pytest.raises(StorageUnavailableError, match=IN_PROGRESS):
             operation()

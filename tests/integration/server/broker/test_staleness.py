@@ -9,14 +9,8 @@ from unibus.server.broker.settings.options import BrokerOptions
 
 async def test_stale_node_disconnects_members(tmp_path: Path) -> None:
     policy, log = TablePolicy(), LogRecorder()
-    now, reason = 100.0, None
-
-    def stale_reason() -> str | None:
-        return reason
-
-    broker = build_broker(
-        BrokerOptions(tmp_path, port=0), policy, log.logger, monotonic=lambda: now, stale_reason=stale_reason
-    )
+    now = 100.0
+    broker = build_broker(BrokerOptions(tmp_path, port=0), policy, log.logger, monotonic=lambda: now)
     await broker.start()
     try:
         harness = BrokerHarness(broker, policy, log)
@@ -24,7 +18,7 @@ async def test_stale_node_disconnects_members(tmp_path: Path) -> None:
         async with harness.connect(alice) as alice_conn, harness.connect(bob) as bob_conn:
             now += 1000.0
             assert (await alice_conn.publish())["seq"] == 1
-            reason = "the cluster has no quorum now"
+            policy.stale = reason = "the cluster has no quorum now"
             warning = await log.wait_for("node is stale: members stay connected for now")
             assert warning["reason"] == reason
             assert (await alice_conn.publish())["seq"] == 2
@@ -33,7 +27,7 @@ async def test_stale_node_disconnects_members(tmp_path: Path) -> None:
             await bob_conn.closed.wait()
         await log.wait_for("node is stale: disconnected all members", reason=reason, members=2)
         assert [entry["event"] for entry in log.entries].count(warning["event"]) == 1
-        reason = None
+        policy.stale = None
         assert await can_connect(harness, alice)
     finally:
         await broker.stop()

@@ -38,7 +38,9 @@ from unibus._errors import NoQuorumError
 from unibus.crypto import httpsig
 from unibus.errors import UnibusError
 from unibus.server.http.auth import Authenticator
+from unibus.server.http.limits import HttpLimits
 from unibus.server.http.nonces import HEADER, ServerNonces
+from unibus.server.http.rate_limit import RequestRateLimiter
 
 
 @dataclass
@@ -59,6 +61,30 @@ class FakeClaims:
             raise self.error
 
 
+@dataclass
+class FixedBus:
+    id: str | None = BUS
+    restore_cutoff: int = 0
+    migration_cutoff: int = 0
+
+    def bus_id(self) -> str | None:
+        return self.id
+
+
+class RecordingLimiter(RequestRateLimiter):
+    def __init__(self) -> None:
+        super().__init__(HttpLimits(), lambda: 0.0)
+        self.charged: list[str] = []
+        self.called = asyncio.Event()
+
+    def charge_user(self, user: str) -> None:
+        self.charged.append(user)
+        self.called.set()
+
+    def refund_user(self, user: str) -> None:
+        self.charged.remove(user)
+
+
 def create_nonces(max_claims: int = 1000) -> ServerNonces:
     return ServerNonces(secrets.token_bytes, lambda: 0.0, max_claims=max_claims)
 
@@ -66,12 +92,13 @@ def create_nonces(max_claims: int = 1000) -> ServerNonces:
 @dataclass(frozen=True)
 class AuthHarness:
     server: RunningServer
+    bus: FixedBus
     claims: FakeClaims
     nonces: ServerNonces
     charged: list[str]
     """The signer of each request that counted against a rate limit."""
     times: dict[str, float]
-    """The node's clock (`now`) and its signature cutoff after a restore (`cutoff`)."""
+    """The node's clock (`now`)."""
 
     def with_server_nonce(self, number: int = 0) -> dict[str, Any]:
         """Return signing options with the current server nonce and a request nonce derived from `number`."""
@@ -89,19 +116,16 @@ class AuthHarness:
 
 @pytest.fixture
 async def harness() -> AsyncIterator[AuthHarness]:
-    claims, nonces, charged = FakeClaims(), create_nonces(max_claims=4), list[str]()
-    times: dict[str, float] = {"now": NOW, "cutoff": 0, "migrated": 0}
+    bus, claims, nonces, limiter = FixedBus(), FakeClaims(), create_nonces(max_claims=4), RecordingLimiter()
+    times: dict[str, float] = {"now": NOW}
     authenticator = Authenticator(
+        bus,
         claims,
         nonces,
-        bus_id=lambda: BUS,
+        limiter,
+        HttpLimits(body_timeout=1),
         user_of=lambda key: key.nkey if key.nkey in (ALICE.public, BOB.public) else None,
         clock=lambda: times["now"],
-        body_timeout=1,
-        charge=charged.append,
-        refund=charged.remove,
-        signature_cutoff=lambda: int(times["cutoff"]),
-        migration_cutoff=lambda: int(times["migrated"]),
     )
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -109,12 +133,13 @@ async def harness() -> AsyncIterator[AuthHarness]:
         return web.json_response({"user": caller.user, "body": caller.body.decode()})
 
     async with serve([web.route("*", "/{tail:.*}", handler)], nonces=nonces) as server:
-        yield AuthHarness(server, claims, nonces, charged, times)
+        yield AuthHarness(server, bus, claims, nonces, limiter.charged, times)
         assert [entry for entry in server.log if entry["level"] in ("error", "critical")] == []
 
 
 async def test_retry_after_covers_the_restore_cooldown(harness: AuthHarness) -> None:
-    harness.times.update(cutoff=NOW, now=NOW + 0.5)  # timestamps are whole seconds, so a new signature is at the cutoff
+    harness.bus.restore_cutoff = NOW
+    harness.times["now"] = NOW + 0.5  # timestamps are whole seconds, so a new signature is at the cutoff
     rejected = await harness.send_request({"created": NOW}, {}, unchanged)
     assert rejected is not None
     assert (rejected.problem, rejected.body["retry_after"]) == ("restore-cooldown", 1.0)
@@ -124,7 +149,7 @@ async def test_retry_after_covers_the_restore_cooldown(harness: AuthHarness) -> 
 
 
 async def test_only_this_nodes_nonce_passes_the_migration_cutoff(harness: AuthHarness) -> None:
-    harness.times.update(migrated=NOW + 60)
+    harness.bus.migration_cutoff = NOW + 60
     assert await harness.outcome({"created": NOW}) == (503, "restore-cooldown")
     assert await harness.outcome({"server_nonce": create_nonces().current()}) == (401, "nonce-unknown")
     assert await harness.outcome(harness.with_server_nonce()) == (200, None)
@@ -277,15 +302,9 @@ async def test_request_fails_without_quorum(harness: AuthHarness) -> None:
 
 async def test_in_flight_bytes_are_limited_per_user() -> None:
     """The nonce is claimed after the body, so one signature can start any number of uploads."""
-    started = asyncio.Event()
+    limiter, limits = RecordingLimiter(), HttpLimits(in_flight_bytes=8)
     authenticator = Authenticator(
-        FakeClaims(),
-        create_nonces(),
-        bus_id=lambda: BUS,
-        user_of=str,
-        clock=lambda: NOW,
-        charge=lambda _: started.set(),
-        max_in_flight_bytes=8,
+        FixedBus(), FakeClaims(), create_nonces(), limiter, limits, user_of=str, clock=lambda: NOW
     )
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -301,7 +320,7 @@ async def test_in_flight_bytes_are_limited_per_user() -> None:
         )
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
         writer.write(complete[:-1])
-        await started.wait()
+        await limiter.called.wait()
         for replay in (complete, chunked):
             response = await server.send(replay)
             assert response is not None
@@ -329,7 +348,9 @@ async def test_a_nonce_belongs_to_its_user(harness: AuthHarness) -> None:
 
 async def test_signatures_are_rejected_before_bus_creation() -> None:
     claims = FakeClaims()
-    authenticator = Authenticator(claims, create_nonces(), bus_id=lambda: None, user_of=str, clock=lambda: NOW)
+    authenticator = Authenticator(
+        FixedBus(None), claims, create_nonces(), RecordingLimiter(), HttpLimits(), user_of=str, clock=lambda: NOW
+    )
 
     async def handler(request: web.Request) -> web.StreamResponse:
         await authenticator.authenticate(request)

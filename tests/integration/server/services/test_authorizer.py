@@ -28,7 +28,7 @@ async def test_log_pagination(node: ServiceHarness, dir_builder: DirectoryBuilde
     assert [*page.records, *rest.records] == dir_builder.records
     room_page = await node.queries.get_room_page(user("rex"), room.id, 1, 500)
     assert (room_page.records, room_page.head) == (room.records[1:], room.state.head)
-    assert node.queries.bus_id() == dir_builder.bus
+    assert node.cache.bus_id() == dir_builder.bus
 
 
 async def test_foreign_and_missing_rooms_are_indistinguishable(node: ServiceHarness, room: RoomBuilder) -> None:
@@ -181,7 +181,7 @@ async def test_slow_read_does_not_restore_stale_state(tmp_path: Path, node: Serv
 async def test_revocation_during_room_load_denies_access(
     tmp_path: Path, node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
 ) -> None:
-    assert node.queries.bus_id() == dir_builder.bus
+    assert node.cache.bus_id() == dir_builder.bus
     async with open_services(tmp_path / "unibus.db", engine=SlowStore) as peer:
         assert isinstance(peer.store, SlowStore)
         peer.store.pause(room_log(room.id))

@@ -32,7 +32,7 @@ async def test_create_requires_token(tmp_path: Path, token: str) -> None:
             await node.membership.create_bus(token, DirectoryBuilder().records[0])
         assert await node.stored_logs() == {}
         await node.membership.create_bus(TOKEN, DirectoryBuilder().records[0])
-        assert node.queries.bus_id() == DirectoryBuilder().bus
+        assert node.cache.bus_id() == DirectoryBuilder().bus
 
 
 async def test_create_fails_without_configured_token(tmp_path: Path) -> None:

@@ -112,10 +112,10 @@ async def test_empty_store(tmp_path: Path, dir_builder: DirectoryBuilder) -> Non
     async with open_services(tmp_path / "empty.db") as node:
         with pytest.raises(NotFoundError):
             await node.cache.room("a" * 26)
-        await node.queries.sync_if_uninitialized()
-        assert node.queries.bus_id() is None
+        await node.queries.get_bus_id()
+        assert node.cache.bus_id() is None
         await node.create_bus(dir_builder)  # the earlier miss must not be cached
-        assert node.queries.bus_id() == dir_builder.bus
+        assert node.cache.bus_id() == dir_builder.bus
 
 
 @pytest.fixture

@@ -218,7 +218,7 @@ def _start_enforcement(
         conns, server_id, members.registry, members.traffic, members.ban, context.monotonic, monitor.memory_bytes
     )
     scope.tasks.spawn(rate_watch, "rate limit watch")
-    scope.tasks.spawn(watch_staleness(members, context.stale_reason, context.monotonic, log), "staleness watch")
+    scope.tasks.spawn(watch_staleness(members, context.policy.stale_reason, context.monotonic, log), "staleness watch")
     quota = MessageQuota(context, conns, monitor.status.max_bytes)
     scope.tasks.spawn(quota.run(monitor.wait_active), "quota")
     return quota

@@ -109,10 +109,10 @@ async def get_bus(call: Call) -> BusView:
 
     Clients must compare the id with the one they expect before trusting anything else.
     """
-    await call.api.queries.sync_if_uninitialized()
+    bus = await call.api.queries.get_bus_id()
     nats_endpoint = call.api.nats_endpoint
     return BusView(
-        bus=call.api.queries.bus_id(),
+        bus=bus,
         nats_host=nats_endpoint.host,
         nats_port=nats_endpoint.port,
         nats_tls=nats_endpoint.tls,

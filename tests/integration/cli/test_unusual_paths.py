@@ -10,7 +10,7 @@ import pytest
 from tests.support.cli import UNIBUS, CliDaemon, CliUser
 from tests.support.cluster import open_cluster
 from unibus.model.api.health import BrokerStatus, StoreStatus
-from unibus.server.http.routes.health import build_health
+from unibus.server.daemon.health_report import build_health
 
 NAME = "file:josé 🚌'\"$HOME?a=b#%41%s\\u0041[*,\n\t\b\x01" + os.fsdecode(b"\xff\xc3")
 

@@ -28,7 +28,7 @@ from unibus.server.http.nonces import ServerNonces
 from unibus.server.http.openapi import with_openapi
 from unibus.server.http.problems import error_middleware
 from unibus.server.http.rate_limit import RequestRateLimiter
-from unibus.server.http.routes import admin, audit, blobs, health, records, relay, status
+from unibus.server.http.routes import admin, audit, blobs, monitoring, records, relay, status
 from unibus.server.http.routing import Api, HealthSource, create_route
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.cluster_admin import ClusterAdminService
@@ -49,7 +49,7 @@ async def serve(
     limits, limiter = api.limits, api.limiter
     operations = [
         *status.routes,
-        *health.routes,
+        *monitoring.routes,
         *records.routes,
         *(relay.routes if state.options.nats_relay else []),
         *audit.routes,
@@ -89,7 +89,7 @@ async def serve(
 
 
 def create_api(
-    state: NodeState, broker: Broker, checker: HealthSource, metrics: Metrics, rate_clock: Callable[[], float]
+    state: NodeState, broker: Broker, health: HealthSource, metrics: Metrics, rate_clock: Callable[[], float]
 ) -> Api:
     """Create the services that only the routes use. The caller closes `membership`."""
     options, limits = state.options, state.options.limits
@@ -150,7 +150,7 @@ def create_api(
         abandoned=abandoned,
         cluster=_cluster_admin(state, broker),
         metrics=metrics,
-        health=checker,
+        health=health,
         nats_endpoint=nats_endpoint(options, broker),
         open_relay=broker.open_relay,
         node_urls=state.peers.urls,

@@ -19,7 +19,7 @@ from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.daemon.background import start_maintenance, start_replication
 from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options
 from unibus.server.daemon.config.options import Options
-from unibus.server.daemon.health import HealthChecker
+from unibus.server.daemon.health_report import HealthChecker
 from unibus.server.daemon.http_setup import create_api, serve
 from unibus.server.daemon.state import NodeState, open_state
 from unibus.server.daemon.stores import check_data_dir

@@ -3,7 +3,7 @@
 from typing import Any
 
 from unibus.model.api.health import BlobStatus, BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
-from unibus.server.http.routes.health import build_health
+from unibus.server.daemon.health_report import build_health
 
 STORE, BROKER = StoreStatus(durable=True), BrokerStatus(ready=True, durable=True)
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from unibus.model.api.health import BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
-from unibus.server.http.routes.health import build_health, readiness_errors
+from unibus.server.daemon.health_report import build_health, readiness_errors
 
 NOW = 1_800_000_000.0
 HEALTHY_BROKER = {

@@ -1,35 +1,81 @@
-"""The health endpoints. Only `/v1/health` is signed, so the others reveal no secrets or users.
+"""A node's health and readiness, as pure functions of the status that its running components report."""
 
-Health is a pure function of the status that the running components report. Ready means that the node can serve clients.
-A degraded node usually can: a load balancer must not drop all nodes because one is down. Live means that the event loop
-is running.
-"""
-
+import time
+from collections.abc import Callable
 from datetime import UTC, datetime
 
-from aiohttp import hdrs, web
-from prometheus_client import CONTENT_TYPE_LATEST
-
-from unibus.model.api.health import (
-    BlobStatus,
-    BriefHealth,
-    BrokerStatus,
-    Health,
-    HeartbeatStatus,
-    PublicHealth,
-    StoreStatus,
-    TlsStatus,
-)
+from unibus._errors import RestoreCooldownError, StorageUnavailableError
+from unibus._util.version import __version__, build_id
+from unibus.model.api.health import BlobStatus, BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
 from unibus.model.sizes import format_size
-from unibus.server.http.forwarding import FORWARDED_SCHEME, with_tls_proxy
-from unibus.server.http.operations import Auth, ResponseSpec, RouteTable
-from unibus.server.http.routing import Call, SignedCall
+from unibus.server.broker.broker import Broker
+from unibus.server.daemon.state import NodeState
+from unibus.server.daemon.tls.certificates import NodeCertificates
+from unibus.server.http.auth import check_restore_cooldown
 
 EXPIRY_WARNING_SECONDS = 7 * 86_400
 STORAGE_WARNING_RATIO = 0.9
 MAX_CLOCK_ROLLBACK_SECONDS = 60.0
 
-routes = RouteTable()
+
+class HealthChecker:
+    """The health and readiness of one node. `started_at` is on the monotonic clock."""
+
+    def __init__(self, state: NodeState, broker: Broker, certificates: NodeCertificates, started_at: float) -> None:
+        self._state = state
+        self._broker = broker
+        self._certificates = certificates
+        self._started_at = started_at
+        self._build = build_id()
+
+    async def report(self) -> Health:
+        """Return the report for `/healthz`."""
+        state = self._state
+        try:
+            store = await state.store.status()
+        except StorageUnavailableError as error:
+            store = StoreStatus(engine=state.options.store, reasons=[error.message])
+        return build_health(
+            node=state.options.node_name,
+            version=__version__,
+            build=self._build,
+            uptime=time.monotonic() - self._started_at,
+            initialized=state.initialized,
+            store=store,
+            broker=self._broker.status(),
+            blobs=state.blobs.status(),
+            tls=self._certificates.status(),
+            nodes=state.peers.status(),
+            route_error=self._certificates.route_error,
+            damage=state.damage.summary,
+            closed=_error_message(state.cache.check_open) or _error_message(self._check_cooldown),
+            low_space=state.reserve.problem(),
+            loopback_only=state.options.loopback_only,
+            now=time.time(),
+        )
+
+    def readiness_errors(self) -> list[str]:
+        """Return the reasons why this node cannot serve clients, for `/readyz`."""
+        state = self._state
+        return readiness_errors(
+            records=_error_message(state.cache.check_current),
+            broker=self._broker.status(),
+            joined=state.stores.kv is None or state.peers.joined,
+            draining=state.peers.draining,
+            clock=_error_message(state.peers.check_clock),
+            closed=_error_message(self._check_cooldown),
+        )
+
+    def _check_cooldown(self) -> None:
+        check_restore_cooldown(self._state.cache.restore_cutoff, time.time())
+
+
+def _error_message(check: Callable[[], None]) -> str | None:
+    try:
+        check()
+    except (StorageUnavailableError, RestoreCooldownError) as error:
+        return error.message
+    return None
 
 
 def readiness_errors(
@@ -156,67 +202,5 @@ def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
     ]
 
 
-@routes.add(
-    "GET",
-    "/healthz",
-    ResponseSpec(200, "Healthy", PublicHealth),
-    ResponseSpec(503, "Degraded", PublicHealth),
-    auth=Auth.NONE,
-    allow_head=True,
-)
-async def healthz(call: Call) -> web.Response:
-    """Get the node's health and its effective security posture.
-
-    A request with `X-Forwarded-For`, which proxies add, gets only the status and the time.
-    """
-    report: Health | BriefHealth = with_tls_proxy(await call.api.health.report(), call.request)
-    if hdrs.X_FORWARDED_FOR in call.request.headers:  # from any peer, so that it does not depend on --trusted-proxy
-        report = BriefHealth(status=report.status, time=report.time)
-    return _response(200 if report.status == "ok" else 503, report.model_dump_json(indent=2), "application/json")
-
-
-@routes.add("GET", "/v1/health", ResponseSpec(200, "Healthy or degraded", Health))
-async def get_full_health(call: SignedCall) -> web.Response:
-    """Get the node's full health report, also through a proxy. Any user may; only admins get `heavy_users`."""
-    report = await call.api.health.report()
-    report = report.model_copy(update={"heavy_users": await call.api.membership.heavy_users(call.user)})
-    return _response(200, with_tls_proxy(report, call.request).model_dump_json(), "application/json")
-
-
-@routes.add(
-    "GET",
-    "/readyz",
-    ResponseSpec(200, "`ready`", "text/plain"),
-    ResponseSpec(503, "One reason per line", "text/plain"),
-    auth=Auth.NONE,
-    allow_head=True,
-)
-async def readyz(call: Call) -> web.Response:
-    """Check whether the node can serve clients. A degraded node may still be ready."""
-    reasons = call.api.health.readiness_errors()
-    return _response(503 if reasons else 200, "\n".join(reasons) or "ready", "text/plain")
-
-
-@routes.add("GET", "/livez", ResponseSpec(200, "`live`", "text/plain"), auth=Auth.NONE, allow_head=True)
-async def livez(_call: Call) -> web.Response:
-    """Check whether the process is responsive."""
-    return _response(200, "live", "text/plain")
-
-
-@routes.add(
-    "GET", "/metrics", ResponseSpec(200, "Metrics in the text format", "text/plain"), auth=Auth.NONE, allow_head=True
-)
-async def metrics(call: Call) -> web.Response:
-    """Get this node's Prometheus metrics."""
-    body = await call.api.metrics.render(tls_proxy=call.request.get(FORWARDED_SCHEME) == "https")
-    return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
-
-
 def _format_time(timestamp: float) -> str:
     return f"{datetime.fromtimestamp(timestamp, UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-
-def _response(status: int, text: str, content_type: str) -> web.Response:
-    return web.Response(
-        status=status, text=text + "\n", content_type=content_type, headers={"Cache-Control": "no-store"}
-    )

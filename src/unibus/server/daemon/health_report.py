@@ -1,7 +1,7 @@
 """A node's health and readiness, as pure functions of the status that its running components report."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 
 from unibus._errors import RestoreCooldownError, StorageUnavailableError
@@ -89,22 +89,18 @@ def readiness_errors(
 ) -> list[str]:
     """Return the reasons why this node cannot serve clients; empty if it is ready.
 
-    Args:
-        records: Why the records may be stale, if so.
-        broker: The broker's status.
-        joined: Whether the node has joined its cluster. Always True for a standalone node.
-        draining: Whether the node is shutting down.
-        clock: The clock skew error, if any.
-        closed: The restore cooldown error, if any.
+    `records` says why the records may be stale, `clock` describes clock skew, and `closed` the cooldown after a
+    restore. `joined` is always True for a standalone node.
     """
-    return [
-        *([records] if records else []),
-        *([] if broker.ready else [f"the broker is down: {broker.reason}"]),
-        *([] if joined else ["this node has not joined the cluster yet"]),
-        *(["this node is shutting down: use another node"] if draining else []),
-        *([clock] if clock else []),
-        *([closed] if closed else []),
+    reasons = [
+        records,
+        None if broker.ready else f"the broker is down: {broker.reason}",
+        None if joined else "this node has not joined the cluster yet",
+        "this node is shutting down: use another node" if draining else None,
+        clock,
+        closed,
     ]
+    return [reason for reason in reasons if reason]
 
 
 def build_health(
@@ -132,39 +128,25 @@ def build_health(
     explains why signed requests are rejected during a migration or after a restore.
     """
     cluster = broker.cluster
-    reasons = list(dict.fromkeys(reason for part in (store, tls, nodes) if part for reason in part.reasons))
-    reasons += [reason for reason in (closed, route_error, damage, low_space) if reason]
-    expiries = [expiry for expiry in (tls.not_after if tls else None, broker.tls_not_after) if expiry is not None]
+    expiries = (tls.not_after if tls else None, broker.tls_not_after)
+    expiry = min((expiry for expiry in expiries if expiry is not None), default=None)
     route_expiry = cluster.route_tls_not_after if cluster else None
-    for label, expiry in (("certificate", min(expiries, default=None)), ("route certificate", route_expiry)):
-        if expiry is not None and expiry - now < EXPIRY_WARNING_SECONDS:
-            state = "expires" if expiry > now else "has expired"
-            reasons.append(f"the {label} {state} on {_format_time(expiry)}: renew it, then send the daemon SIGHUP")
-    behind = (store.claims_pruned_until or now) - now
-    if behind > MAX_CLOCK_ROLLBACK_SECONDS:
-        reasons.append(f"this node's clock went back by {behind:.0f} s: check time synchronization")
-    # The KV store is as durable as the broker, which is unknown while the broker is down.
-    if not store.durable and (broker.ready or store.engine != "kv"):
-        reasons.append("the store may lose acknowledged writes on power failure")
-    if not broker.ready:
-        reasons.append(f"the broker is down: {broker.reason}")
-    elif not broker.durable:
-        reasons.append(
-            "the broker may lose acknowledged writes on power failure: "
-            "set sync_interval: always in nats-server's jetstream block"
-        )
-    if (
-        broker.ready
-        and broker.max_bytes
-        and broker.stored_bytes
-        and broker.stored_bytes > broker.max_bytes * STORAGE_WARNING_RATIO
-    ):
-        capacity, usage = format_size(broker.max_bytes), format_size(broker.stored_bytes)
-        reasons.append(f"message storage is nearly full ({usage} of {capacity}): reduce room retention")
-    reasons += _blob_quota_warnings(blobs) if blobs else []
-    if broker.data_loss:
-        reasons.append(broker.data_loss)
-    reasons += broker.reasons
+    reported = dict.fromkeys(reason for part in (store, tls, nodes) if part for reason in part.reasons)
+    problems = [
+        *reported,
+        closed,
+        route_error,
+        damage,
+        low_space,
+        _expiry_warning("certificate", expiry, now),
+        _expiry_warning("route certificate", route_expiry, now),
+        *_store_problems(store, broker, now),
+        *_broker_problems(broker),
+        *(_blob_quota_warnings(blobs) if blobs else []),
+        broker.data_loss,
+        *broker.reasons,
+    ]
+    reasons = [problem for problem in problems if problem]
     impaired = store.reasons or closed or broker.write_error or any(replica.damaged for replica in broker.replicas)
     return Health(
         status="degraded" if reasons else "ok",
@@ -180,14 +162,44 @@ def build_health(
         bus_auth=broker.auth,
         acl=broker.auth == "enforce",
         tls=tls is not None and tls.version is not None and broker.tls,
-        tls_expires=_format_time(min(expiries)) if expiries else None,
+        tls_expires=_format_time(expiry),
         route_tls=cluster.route_tls if cluster else None,
-        route_tls_expires=_format_time(route_expiry) if route_expiry is not None else None,
+        route_tls_expires=_format_time(route_expiry),
         store=store,
         broker=broker,
         blobs=blobs or BlobStatus(),
         cluster=cluster.model_copy(update={"nodes": nodes.nodes}) if nodes and cluster else None,
     )
+
+
+def _expiry_warning(label: str, expiry: float | None, now: float) -> str | None:
+    if expiry is None or expiry - now >= EXPIRY_WARNING_SECONDS:
+        return None
+    state = "expires" if expiry > now else "has expired"
+    return f"the {label} {state} on {_format_time(expiry)}: renew it, then send the daemon SIGHUP"
+
+
+def _store_problems(store: StoreStatus, broker: BrokerStatus, now: float) -> Iterator[str]:
+    behind = (store.claims_pruned_until or now) - now
+    if behind > MAX_CLOCK_ROLLBACK_SECONDS:
+        yield f"this node's clock went back by {behind:.0f} s: check time synchronization"
+    # The KV store is as durable as the broker, which is unknown while the broker is down.
+    if not store.durable and (broker.ready or store.engine != "kv"):
+        yield "the store may lose acknowledged writes on power failure"
+
+
+def _broker_problems(broker: BrokerStatus) -> Iterator[str]:
+    if not broker.ready:
+        yield f"the broker is down: {broker.reason}"
+        return
+    if not broker.durable:
+        yield (
+            "the broker may lose acknowledged writes on power failure: "
+            "set sync_interval: always in nats-server's jetstream block"
+        )
+    if broker.max_bytes and broker.stored_bytes and broker.stored_bytes > broker.max_bytes * STORAGE_WARNING_RATIO:
+        capacity, usage = format_size(broker.max_bytes), format_size(broker.stored_bytes)
+        yield f"message storage is nearly full ({usage} of {capacity}): reduce room retention"
 
 
 def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
@@ -202,5 +214,5 @@ def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
     ]
 
 
-def _format_time(timestamp: float) -> str:
-    return f"{datetime.fromtimestamp(timestamp, UTC):%Y-%m-%dT%H:%M:%SZ}"
+def _format_time(timestamp: float | None) -> str | None:
+    return None if timestamp is None else f"{datetime.fromtimestamp(timestamp, UTC):%Y-%m-%dT%H:%M:%SZ}"

@@ -6,12 +6,15 @@ from pathlib import Path
 from unibus._errors import NodeOutdatedError
 from unibus.errors import ConstraintError, UpgradeRequiredError
 from unibus.model.api.replicas import ReplicaStatus
+from unibus.model.sizes import pluralize
 from unibus.model.subjects import STREAM
-from unibus.server.broker.cluster import scaling
+from unibus.server.broker.cluster.monitor import RECORDS_STREAM
+from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.process.temporary import trial_restore
 from unibus.server.broker.session.supervisor import ServerSupervisor
 from unibus.server.broker.stream import retention, rooms_stream, snapshot, stream_import
 from unibus.server.broker.stream.jsz import fetch_jsz
+from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import describe_unreadable
 from unibus.server.services.interfaces import Capacity, StreamState
 
@@ -84,15 +87,40 @@ class ClusterAdmin:
         self._options = supervisor.options
 
     async def set_replicas(self, replicas: int) -> None:
-        """Raise the replica count of all streams."""
-        await scaling.set_replicas(self._supervisor.running().conns, self._options.node, replicas)
+        """Set the replica count of records, messages and blobs. Existing data is copied in the background.
+
+        No other stream setting is changed.
+
+        Raises:
+            ConstraintError: The cluster has too few nodes, or a stream already has more replicas.
+            BrokerUnavailableError: The outcome is unknown. Retrying is safe.
+        """
+        conns = self._supervisor.running().conns
+        routes = (await fetch_status(conns, self._options.node)).routes
+        if replicas > (nodes := routes.size if routes is not None else 1):
+            raise ConstraintError(
+                f"cannot keep {replicas} replicas: the cluster has {pluralize(nodes, 'node')}; add more nodes first"
+            )
+        for name in (RECORDS_STREAM, STREAM, BLOBS_STREAM):
+            config = await conns.js.stream_config(name)
+            if config is None:
+                continue
+            if config.get("num_replicas", 1) > replicas:
+                raise ConstraintError(
+                    f"{name}: cannot lower the replica count from {config['num_replicas']} to {replicas}"
+                )
+            if config.get("num_replicas", 1) < replicas:
+                await conns.js.update_stream({**config, "num_replicas": replicas})
 
     async def remove_peer(self, node: str) -> None:
-        """Remove a node from the cluster, unless it may hold the only intact replica."""
+        """Remove a node from the cluster, unless it may hold the only intact replica.
+
+        The cluster replaces its replicas if it can. This is idempotent.
+        """
         for replica in self._supervisor.running().scrubber.replicas:
             if replica.damaged and replica.node != node:
                 raise ConstraintError(
                     f"cannot remove {node}, which may hold the only intact copy, while {replica}: "
                     "wait until it is rebuilt"
                 )
-        await scaling.remove_peer(self._supervisor.running().conns, node)
+        await self._supervisor.running().conns.system_js.remove_server(node)

@@ -2,20 +2,20 @@
 
 import contextlib
 import time
-from collections.abc import Callable, Collection, Mapping, Set
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
 from typing import Any
 
 import nats.errors
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
+from unibus.crypto.encoding import b64u, dump_json
 from unibus.model.api.health import BrokerStatus
 from unibus.model.bodies import RoomDelete
 from unibus.model.records import Record
 from unibus.model.subjects import events
 from unibus.server.broker.admin import ClusterAdmin, StreamAdmin
 from unibus.server.broker.cluster.peers import PeerConfirmations
-from unibus.server.broker.connections.announcements import build_announcements
 from unibus.server.broker.connections.relay import open_relay
 from unibus.server.broker.context import BrokerHooks, SessionContext
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
@@ -32,6 +32,7 @@ from unibus.server.services.reserve import SpaceReserve
 
 CONFIG_MISMATCH = "nats-server is not using the configuration that the daemon generated: restart the daemon"
 _SERVER_SETTINGS = ("version", "listen", "jetstream", "durable", "sync_interval", "tls", "tls_not_after")
+MAX_INLINE_BYTES = 5120  # with a sealed key, this fits in the 8 KiB that clients accept
 
 
 class Broker:
@@ -218,3 +219,19 @@ def _session_fields(session: ServerSession, server: ServerStatus | None) -> dict
         fields["replicas"] = session.scrubber.replicas
         fields |= {name: getattr(server, name) for name in _SERVER_SETTINGS}
     return fields
+
+
+def build_announcements(
+    users: Iterable[str], record: Record, sealed: Mapping[str, bytes], *, private: bool
+) -> Iterator[tuple[str, bytes]]:
+    """Yield each user with the JSON that announces the log's new head.
+
+    On a `private` bus it includes the record and the user's sealed key, so that users do not all fetch them at once.
+    A record is included only if nobody but its readers can receive it; see docs/decisions/0033.
+    """
+    event: dict[str, object] = {"log": record.log, "sequence": record.sequence, "hash": record.head.hash}
+    if private and len(record.raw) <= MAX_INLINE_BYTES:
+        event["record"] = record.raw.decode("ascii")
+    body = dump_json(event)
+    for user in users:
+        yield user, dump_json(event | {"sealed": b64u(sealed[user])}) if private and user in sealed else body

@@ -60,7 +60,7 @@ async def test_readers_skip_expired_content_that_the_server_still_has(
 async def test_the_daemon_deletes_expired_blobs(
     start_node: StartNode, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("unibus.server.daemon.background.DEFAULT_INTERVAL", 0.05)
+    monkeypatch.setattr("unibus.server.daemon.node.DEFAULT_INTERVAL", 0.05)
     finish_upload = FileBlobStore.finish_upload
 
     async def finish_earlier(

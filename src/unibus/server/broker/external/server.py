@@ -16,9 +16,12 @@ from unibus import _nats_compat as nats_compat
 from unibus._errors import BrokerUnavailableError, StartupError
 from unibus._util.tasks import cancel_tasks
 from unibus._util.tls import create_client_context
+from unibus.model import subjects
 from unibus.server.broker.auth.callout import CalloutCodec
-from unibus.server.broker.external import eviction, preflight
+from unibus.server.broker.consumers import listing
+from unibus.server.broker.external import preflight
 from unibus.server.broker.external.probe import CalloutProbe
+from unibus.server.broker.process.connz import fetch_connections
 from unibus.server.broker.process.interface import ServerEndpoint
 from unibus.server.broker.settings.options import BrokerOptions, ExternalOptions
 from unibus.server.broker.system_connections import SystemConnections, connect_ingest
@@ -26,6 +29,9 @@ from unibus.server.broker.system_connections import SystemConnections, connect_i
 CONNECT_TIMEOUT = 5.0
 POLL_INTERVAL = 5.0
 _MAX_INFO_BYTES = 65_536
+_PAGE_SIZE = 512
+_RETRY_INTERVAL = 0.02
+_DELIVERY_PREFIX = "dlv."
 
 
 class ExternalServer:
@@ -82,13 +88,13 @@ class ExternalServer:
         prefix = f"the nats-server at {self._external.address}"
         try:
             server_id = await self._check_logins(conns)
-            evicted = await eviction.disconnect_all(conns, server_id)
+            evicted = await disconnect_all(conns, server_id)
             revision = await preflight.check_config(conns, server_id, self._options.max_payload)
             probe = CalloutProbe(
                 conns, CalloutCodec(self._external.keys, server_id, clock=self._clock, random=self._random)
             )
             await probe.run(self._external.address, self._tls)
-            await eviction.delete_all_consumers(conns)
+            await delete_all_consumers(conns)
         except preflight.PreflightError as problem:
             raise BrokerUnavailableError(f"{prefix} {problem}") from problem
         if evicted:
@@ -164,3 +170,26 @@ class ExternalServer:
                 if await preflight.fetch_config_revision(conns, server_id) != revision:
                     self._on_exit("the nats-server configuration changed and must be verified again")
                     return
+
+
+async def disconnect_all(conns: SystemConnections, server_id: str) -> int:
+    """Close all members' connections and return their number.
+
+    Rights may have changed while no daemon was running, and the owners of existing connections are unknown.
+    """
+    closed_cids: set[int] = set()
+    while connections := (await fetch_connections(conns, server_id, limit=_PAGE_SIZE)).connections:
+        cids = [connection.cid for connection in connections]
+        await conns.kick(server_id, cids)
+        closed_cids.update(cids)
+        await asyncio.sleep(_RETRY_INTERVAL)  # the server closes them after responding
+    return len(closed_cids)
+
+
+async def delete_all_consumers(conns: SystemConnections) -> None:
+    """Delete the consumers of all deliveries."""
+    if await conns.js.stream_info(subjects.STREAM) is None:
+        return
+    consumers, _ = await listing.list_consumers(conns)
+    names = [consumer.name for consumer in consumers if consumer.config.deliver_subject.startswith(_DELIVERY_PREFIX)]
+    await listing.delete_consumers(conns, names)

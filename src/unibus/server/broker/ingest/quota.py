@@ -5,7 +5,9 @@ counts what its ingest service has stored since nats-server started, and decides
 """
 
 import asyncio
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import dataclass, field
 
 import nats.errors
 
@@ -14,7 +16,6 @@ from unibus.errors import ForbiddenError, QuotaExceededError, UnibusError, Unkno
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.connections.traffic import POLL_INTERVAL
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.ingest.usage import SenderUsage
 from unibus.server.broker.system_connections import SystemConnections
 
 QUOTA_EXCEEDED = "disk space is low and some users have exceeded their message quota: see the log for their names"
@@ -24,6 +25,52 @@ LOW_SPACE_BYTES = 1 << 30
 """Space is also low below this many free bytes, which one user can send in four seconds. At most half the capacity."""
 _QUIET_DELAY, _MAX_IDLE_DELAY = 4.0, 60.0
 """Extra seconds between polls while this node stores no frames and nobody is over quota, and while no node does."""
+_DAY = 86_400
+USAGE_WINDOW = 7 * _DAY
+"""Seconds for which a frame counts, at most."""
+_STORAGE_OVERHEAD = 128
+"""Bytes that nats-server stores with each frame."""
+
+
+@dataclass(slots=True)
+class _DailyUsage:
+    """One user's bytes on one day, and their largest frame, by room."""
+
+    total: Counter[str] = field(default_factory=Counter)
+    largest: Counter[str] = field(default_factory=Counter)
+
+
+class SenderUsage:
+    """Each user's usage within `USAGE_WINDOW`. `now` is in Unix seconds."""
+
+    def __init__(self) -> None:
+        self._days: defaultdict[int, defaultdict[str, _DailyUsage]] = defaultdict(lambda: defaultdict(_DailyUsage))
+
+    def add(self, user: str, room: str, size: int, now: float) -> None:
+        """Count a stored frame of `size` bytes."""
+        usage = self._days[int(now // _DAY)][user]
+        usage.total[room] += size + _STORAGE_OVERHEAD
+        usage.largest[room] = max(usage.largest[room], size + _STORAGE_OVERHEAD)
+
+    def expire(self, now: float) -> None:
+        """Forget the days that began before the window."""
+        for day in [day for day in self._days if day * _DAY <= now - USAGE_WINDOW]:
+            del self._days[day]
+
+    def sent_bytes(self) -> Mapping[str, int]:
+        """Return each user's bytes, including frames that have been deleted since."""
+        sizes = Counter[str]()
+        for users in self._days.values():
+            sizes.update({user: usage.total.total() for user, usage in users.items()})
+        return sizes
+
+    def stored_bytes(self, user: str, frames_by_room: Mapping[str, int]) -> int:
+        """Return an upper bound on the bytes that remain, given how many of the user's frames each room still has."""
+        total, largest = Counter[str](), Counter[str]()
+        for usage in (users[user] for users in self._days.values() if user in users):
+            total.update(usage.total)
+            largest |= usage.largest
+        return sum(min(total[room], frames * largest[room]) for room, frames in frames_by_room.items())
 
 
 def low_space_threshold(capacity: int) -> int:

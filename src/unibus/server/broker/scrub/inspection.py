@@ -10,6 +10,7 @@ applied. Deletions are Raft entries, so a message that the peer still delivers w
 import asyncio
 import contextlib
 import secrets
+from collections import defaultdict
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
@@ -21,7 +22,6 @@ from pydantic import BaseModel, RootModel
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import resolve_future
 from unibus.crypto.encoding import dump_json
-from unibus.server.broker.scrub.sequences import SequenceSet
 from unibus.server.broker.stream.jsz import ReplicaState, fetch_jsz
 from unibus.server.broker.system_connections import SystemConnections
 
@@ -35,6 +35,26 @@ _PLACEMENT_ATTEMPTS = 60
 _CONSUMER_IDLE_TIMEOUT = 30.0
 _END_OF_STREAM = {"404", "408"}
 _NO_RESPONDERS = "503"
+_CHUNK_BITS = 512
+
+
+class SequenceSet:
+    """A sparse bitmap: a million consecutive sequences take about 400 kB."""
+
+    def __init__(self) -> None:
+        self.chunks: defaultdict[int, int] = defaultdict(int)
+
+    def add(self, sequence: int) -> None:
+        """Add one sequence."""
+        index, bit = divmod(sequence, _CHUNK_BITS)
+        self.chunks[index] |= 1 << bit
+
+    def count_missing_from(self, other: "SequenceSet") -> int:
+        """Count the sequences that are in this set and not in `other`."""
+        return sum((bits & ~other.chunks.get(index, 0)).bit_count() for index, bits in self.chunks.items())
+
+    def __len__(self) -> int:
+        return sum(bits.bit_count() for bits in self.chunks.values())
 
 
 class _Follower(BaseModel):

@@ -25,10 +25,10 @@ from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.ingest.quota import (
     LOW_SPACE_BYTES,
     QUOTA_EXCEEDED,
+    USAGE_WINDOW,
     low_space_threshold,
     users_over_quota,
 )
-from unibus.server.broker.ingest.usage import USAGE_WINDOW
 from unibus.server.broker.settings.options import BrokerOptions
 
 GIB, MIB = 1 << 30, 1 << 20

@@ -1,6 +1,6 @@
 """Counting what each user has stored."""
 
-from unibus.server.broker.ingest.usage import USAGE_WINDOW, SenderUsage
+from unibus.server.broker.ingest.quota import USAGE_WINDOW, SenderUsage
 
 
 def test_usage_expires_by_the_day() -> None:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from nats.js.api import StreamInfo
 
 from unibus.model.api.health import StoreStatus
-from unibus.server.store.kv.status import build_status
+from unibus.server.store.kv.engine import build_status
 
 
 def info(replicas: int, *others: dict[str, object]) -> StreamInfo:

@@ -49,15 +49,7 @@ def plan_certificates(
 ) -> dict[str, NewFile]:
     """Generate the certificates and keys that are missing or that `mode` replaces.
 
-    Args:
-        cluster: The parsed `nodes.env`.
-        existing: The files on disk.
-        mode: What to do with existing certificates.
-        now: The current Unix time.
-        random: Source of random bytes.
-
-    Returns:
-        The files to write, by relative path.
+    Returns the files to write, by relative path. `now` is in Unix seconds.
 
     Raises:
         InvalidInputError: An existing file is unusable and `mode` does not allow replacing it.

@@ -38,10 +38,7 @@ def check_has_secrets(base: Path, facts: Mapping[str, HostFacts]) -> None:
 def converge(runner: ClusterRunner, desired: DesiredState, *, allow_downtime: bool = False) -> None:
     """Install, start and restart as needed, and wait until all nodes are in sync.
 
-    Args:
-        runner: Runs the steps, or only reports them.
-        desired: What should be installed.
-        allow_downtime: Stop all nodes first, so that nothing depends on quorum.
+    `allow_downtime` stops all nodes first, so that nothing depends on quorum.
 
     Raises:
         ForbiddenError: A step is unsafe or impossible.

@@ -53,19 +53,11 @@ def plan(
     stopped: bool = False,
     will_start: bool = False,
 ) -> list[DeployStep]:
-    """Plan the steps that bring the nodes up to date.
+    """Plan the steps that bring the nodes, or `only` some of them, up to date, in execution order.
 
-    Args:
-        cluster: The parsed `nodes.env`.
-        desired: What should be installed.
-        remote: Facts by node name. Nodes that are unreachable over ssh are absent.
-        health: Health by node name.
-        only: Limit the plan to these nodes.
-        stopped: The operator confirms that the cluster was stopped on purpose.
-        will_start: Stopped nodes are about to be started, so those that are already installed need no quorum.
-
-    Returns:
-        The steps in execution order.
+    `remote` and `health` are by node name, and `remote` lacks the nodes that are unreachable over ssh. `stopped` means
+    that the operator confirms that the cluster was stopped on purpose. With `will_start`, stopped nodes are about to be
+    started, so those that are already installed need no quorum.
 
     Raises:
         ForbiddenError: Deploying is unsafe or impossible. The message lists every reason.

@@ -64,16 +64,9 @@ def next_action(
 ) -> Action:
     """Choose the next step of a rollout.
 
-    Args:
-        cluster: The parsed `nodes.env`.
-        facts: Host facts by node name.
-        health: Health by node name.
-        done: The nodes started or restarted so far, in order.
-        restart_all: Also restart nodes that are up to date.
-        was_healthy: The nodes that were not degraded when the rollout began.
-
-    Returns:
-        The action to take.
+    `facts` and `health` are by node name. `done` lists the nodes started or restarted so far, in order, and
+    `was_healthy` those that were not degraded when the rollout began. `restart_all` also restarts nodes that are up to
+    date.
     """
     if missing := [node.name for node in cluster.nodes if not facts[node.name].installed_at]:
         return Abort(f"nothing is installed on {', '.join(missing)}: run unibus cluster up --yes")

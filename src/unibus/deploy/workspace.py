@@ -76,10 +76,7 @@ def read_cluster(base: Path) -> ClusterSpec:
 
 
 def generate_certs(base: Path, mode: certificate_plan.RenewalMode, *, now: float, random: RandomBytes) -> list[str]:
-    """Create or renew the certificates.
-
-    Returns:
-        The paths written, relative to `base`.
+    """Create or renew the certificates, and return the paths written, relative to `base`.
 
     Raises:
         InvalidInputError: `nodes.env` or an existing certificate is invalid.

@@ -126,12 +126,8 @@ class Authenticator:
     async def authenticate(self, request: web.BaseRequest, limit: int = 0) -> Caller:
         """Verify a request and read its body. Each signature is accepted only once.
 
-        Args:
-            request: The request.
-            limit: Maximum body size in bytes. See `read_body` for body errors.
-
-        Returns:
-            The signer and the verified body. Authorization is left to the services.
+        `limit` is the maximum body size in bytes; see `read_body` for body errors. Authorization is left to the
+        services.
 
         Raises:
             SignatureMissingError: The request is unsigned.

@@ -62,10 +62,7 @@ class QuotaLedger:
         self.total += cost
 
     def reserve(self, key: BlobKey, size: int) -> bool:
-        """Reserve space for an upload.
-
-        Returns:
-            False if it was already reserved.
+        """Reserve space for an upload. Return False if it was already reserved.
 
         Raises:
             TooLargeError: The blob exceeds the size limit.

@@ -97,10 +97,7 @@ class BlobService:
             self._ledger.track(key, size)
 
     async def begin(self, actor: str, room: str, blob: str, size: int) -> Upload | BlobInfo:
-        """Start or resume an upload of `size` encrypted bytes.
-
-        Returns:
-            The upload, or the blob if it already exists.
+        """Start or resume an upload of `size` encrypted bytes. Return the blob instead if it already exists.
 
         Raises:
             TooLargeError: The blob exceeds the size limit.
@@ -189,17 +186,9 @@ class BlobService:
             raise
 
     async def complete(self, actor: str, room: str, upload: str, manifest: bytes, blob: str | None = None) -> BlobInfo:
-        """Turn a fully received upload into a blob.
+        """Turn a fully received upload into a blob. One that already exists is returned unchanged.
 
-        Args:
-            actor: The uploader.
-            room: The room ID.
-            upload: The upload ID.
-            manifest: The encrypted manifest.
-            blob: The blob ID, if it differs from the upload ID.
-
-        Returns:
-            The blob. One that already exists is returned unchanged.
+        `manifest` is encrypted. `blob` is the blob ID, if it differs from the upload ID.
 
         Raises:
             InvalidInputError: The manifest was not signed for this blob.

@@ -47,15 +47,9 @@ class ClaimService:
         return claimed
 
     async def claim_job(self, job: str, interval: float, now: float) -> bool:
-        """Elect one node to run a periodic job.
+        """Elect one node to run a periodic job: return whether this one was the first to claim the current period.
 
-        Args:
-            job: The job's name.
-            interval: The length of a period in seconds.
-            now: The current Unix time.
-
-        Returns:
-            Whether this node was the first to claim the current period.
+        `interval` is the length of a period in seconds, and `now` the Unix time.
 
         Raises:
             StorageUnavailableError: The claim cannot be written.

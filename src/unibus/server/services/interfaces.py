@@ -76,14 +76,9 @@ class AccessPolicy(Protocol):
         """
 
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
-        """Compute the permissions of a new connection.
+        """Compute the permissions of a new connection, without archived rooms and rooms that the user is not in.
 
-        Args:
-            user: The authenticated user.
-            rooms: The requested rooms, or None for as many of the user's rooms as one connection allows.
-
-        Returns:
-            The grants, without archived rooms and rooms that the user is not in.
+        If `rooms` is None, it gets as many of the user's rooms as one connection allows.
 
         Raises:
             UnknownUserError: The user is unknown or revoked.
@@ -110,13 +105,7 @@ class BrokerEffects(Protocol):
     """Broker operations that follow an append. None of them fails because a client has disconnected."""
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
-        """Notify users of an appended record.
-
-        Args:
-            users: The recipients.
-            record: The new record.
-            sealed: Sealed keys by user. Each recipient gets only their own.
-        """
+        """Notify users of an appended record. `sealed` has keys by user, and each gets only their own."""
 
     async def revoke_room(self, user: str, room: str) -> None:
         """Close the user's deliveries for `room` and all their connections that can access it."""
@@ -170,21 +159,14 @@ class MessagePurger(Protocol):
     """The broker operation for purging abandoned rooms."""
 
     async def purge_room(self, room: str) -> int:
-        """Delete all messages of `room`.
-
-        Returns:
-            The number of deleted messages.
-        """
+        """Delete all messages of `room`, and return how many there were."""
 
 
 class MessageExporter(Protocol):
     """The broker operation for exporting messages."""
 
     async def snapshot(self, path: Path) -> StreamState:
-        """Write a point-in-time snapshot of all messages to the new file `path`.
-
-        Returns:
-            The state of the stream in the snapshot.
+        """Write a point-in-time snapshot of all messages to the new file `path`, and return the state in it.
 
         Raises:
             OSError: The file cannot be written.
@@ -247,10 +229,7 @@ class MessageImporter(Protocol):
     async def import_snapshot(self, path: Path, state: StreamState, source: str, /) -> StreamState:
         """Import a stream snapshot, preserving its sequence numbers, and return the stream's state. Idempotent.
 
-        Args:
-            path: The snapshot file.
-            state: Its expected contents.
-            source: The bus's content digest. What an interrupted import with this digest left behind is replaced.
+        `source` is the bus's content digest. What an interrupted import with this digest left behind is replaced.
 
         Raises:
             ConstraintError: The stream already contains other messages.

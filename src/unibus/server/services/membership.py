@@ -172,16 +172,9 @@ class MembershipService:
         return await self._run_shielded(record, self._append_directory(record))
 
     async def append_room(self, actor: str, room: str, raw: bytes, sealed: Mapping[str, bytes]) -> Appended:
-        """Append a room record and its sealed keys atomically.
+        """Append a room record and its sealed keys atomically, and return the new head.
 
-        Args:
-            actor: The authenticated user, one of whose devices must have signed the record.
-            room: The room ID.
-            raw: The signed record.
-            sealed: The sealed keys that the record commits to, by recipient.
-
-        Returns:
-            The new head.
+        A device of `actor` must have signed the record. `sealed` has the keys that it commits to, by recipient.
 
         Raises:
             ConstraintError: The sealed keys do not match the record.

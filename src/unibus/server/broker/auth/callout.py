@@ -94,9 +94,8 @@ class CalloutService:
     async def start(self, connection: Client, server_xkey: str | None = None) -> None:
         """Start responding. Until then only the daemon can connect.
 
-        Args:
-            connection: The daemon's connection to the AUTH account.
-            server_xkey: In a cluster, our server's curve key (`X…`). Requests from other servers are ignored.
+        `connection` is in the AUTH account. In a cluster, `server_xkey` is our server's curve key (`X…`), and requests
+        from other servers are ignored.
         """
 
         async def on_request(message: Msg) -> None:

@@ -80,9 +80,7 @@ class ClusterMonitor:
 
         An idle cluster is asked less often, unless `server_status` shows a change.
 
-        Args:
-            server_status: The current status of this node's server.
-            on_deleted: Called with the name of each deleted consumer.
+        `on_deleted` is called with the name of each deleted consumer.
 
         Raises:
             BrokerUnavailableError: This node's server does not respond.

@@ -39,10 +39,7 @@ class ServerBackend(Protocol):
         """
 
     async def start(self, on_exit: Callable[[str], None]) -> None:
-        """Start a session.
-
-        Args:
-            on_exit: Called with the reason if the session ends unexpectedly.
+        """Start a session. `on_exit` is called with the reason if it ends unexpectedly.
 
         Raises:
             BrokerUnavailableError: The start failed and may be retried.

@@ -83,18 +83,12 @@ class BlobStore(Protocol):
     async def write_part(
         self, key: BlobKey, offset: int, blocks: AsyncIterator[bytes], prefix_digest: str | None = None
     ) -> Upload:
-        """Atomically add the next part to an upload.
+        """Atomically add the part that starts at `offset` to an upload, and return the upload with it.
 
         A part waits for concurrent parts at lower offsets, and supersedes one in progress at the same offset.
 
-        Args:
-            key: The upload.
-            offset: Where the part starts.
-            blocks: The data. If the iterator raises, the whole part is discarded.
-            prefix_digest: Expected base64url SHA-256 of the upload up to the end of this part.
-
-        Returns:
-            The upload, including this part.
+        If `blocks` raises, the whole part is discarded. `prefix_digest` is the expected base64url SHA-256 of the upload
+        up to the end of this part.
 
         Raises:
             NotFoundError: The upload does not exist.
@@ -106,14 +100,8 @@ class BlobStore(Protocol):
     async def finish_upload(self, key: BlobKey, metadata: bytes, stored_at: int, blob: str | None = None) -> BlobInfo:
         """Durably turn a complete upload into a blob.
 
-        Args:
-            key: The upload.
-            metadata: Opaque bytes to store with the blob.
-            stored_at: Creation time in Unix seconds.
-            blob: The blob ID, if it differs from the one in `key`.
-
-        Returns:
-            The blob. If it already exists, it is returned unchanged and the upload is deleted.
+        `metadata` is opaque, and `stored_at` in Unix seconds. `blob` is the blob ID, if it differs from the one in
+        `key`. If the blob already exists, it is returned unchanged and the upload is deleted.
 
         Raises:
             NotFoundError: The upload does not exist.

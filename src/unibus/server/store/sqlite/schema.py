@@ -106,10 +106,7 @@ def backup_path(path: Path, version: int) -> Path:
 async def migrate(db: aiosqlite.Connection, path: Path, migrations: Sequence[SchemaMigration] = MIGRATIONS) -> None:
     """Apply pending migrations in one transaction, after copying an existing store to `backup_path`.
 
-    Args:
-        db: A connection in autocommit mode.
-        path: The file that `db` has open.
-        migrations: All migrations, oldest first.
+    `db` has `path` open in autocommit mode. `migrations` lists all of them, oldest first.
 
     Raises:
         StartupError: The file is not a supported store, or the migrated data is inconsistent.

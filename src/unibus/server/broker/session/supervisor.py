@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import random
 import time
 from collections.abc import Callable
 
@@ -14,7 +13,6 @@ from unibus._util.backoff import backoff_delays
 from unibus._util.tasks import cancel_tasks, endless_task_error
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.external.server import ExternalServer
-from unibus.server.broker.process.backoff import RestartBackoff
 from unibus.server.broker.process.embedded import EmbeddedServer
 from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.session.scope import SessionScope

@@ -114,7 +114,7 @@ async def test_only_a_stable_run_resets_the_backoff(
     monkeypatch.setattr("unibus.server.broker.session.supervisor.backoff_delays", backoff)
     monkeypatch.setattr("unibus.server.broker.session.supervisor.STABLE_UPTIME", stable_uptime)
     log = LogRecorder()
-    broker = Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), log.logger)
+    broker = build_broker(BrokerOptions(tmp_path, port=0), TablePolicy(), log.logger)
     await broker.start()
     try:
         for restarts in (1, 2):

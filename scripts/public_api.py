@@ -110,7 +110,9 @@ def _signature(item: griffe.Object, *, wrap: bool = False) -> str:
         return f"class {item.name}({bases})" if bases else f"class {item.name}"
     if isinstance(item, griffe.Function):
         names = (str(decorator.value).rpartition(".")[2] for decorator in item.decorators)
-        decorators = "".join(f"@{name}\n" for name in names if name.endswith(("contextmanager", "classmethod")))
+        decorators = "".join(
+            f"@{name}\n" for name in names if name.endswith(("contextmanager", "classmethod", "staticmethod"))
+        )
         start, end = f"{'async ' * ('async' in item.labels)}def {item.name}(", f") -> {item.returns}"
         parameters = list(_parameters(item))
         line = start + ", ".join(parameters) + end

@@ -288,6 +288,7 @@ class Message:
         """The alert, or None if the message has no title, priority, tags or link.
 
         Its URLs are empty unless they are valid for an `Alert`, an invalid priority reads as 3, and `actions` is empty.
+        Without a link of its own, `link` is that of a view action or `attach`. Nothing in `text` is checked.
         """
         return Alert._decode(self.data, self._block) if self._block else None  # noqa: SLF001 - not public
 

@@ -1,7 +1,8 @@
 """Turns declared operations into aiohttp routes.
 
 Each route takes the same steps, in this order: authenticate the request, charge the limit on appends, parse the body,
-call the handler, and send its result as JSON unless that is already a response.
+call the handler, and send its result as JSON unless that is already a response. A handler that streams its body
+must authenticate the request itself.
 """
 
 import asyncio

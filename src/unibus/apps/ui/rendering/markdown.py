@@ -7,12 +7,14 @@ are shown, and lists keep their numbers.
 import html
 import re
 import string
+import unicodedata
 from collections.abc import Iterator
+from urllib.parse import urlsplit
 
 from markdown_it import MarkdownIt
+from markdown_it.common.normalize_url import normalizeLink
 from markdown_it.token import Token
 
-from unibus.apps.ui.rendering import links
 from unibus.apps.ui.rendering.code import render_code
 
 MAX_TABLE_CELLS = 5_000
@@ -20,14 +22,16 @@ _SYNTAX = str.maketrans("", "", string.punctuation + string.whitespace)
 _EMPHASIS = {"em", "s", "strong"}
 _WORD_BEFORE = re.compile(r"[\w/.=]\Z", re.ASCII)
 _WORD_AFTER = re.compile(r"/|\.?\w", re.ASCII)
+_HOST = re.compile(r"(?<=://)[^\s/?#]+|(?<![\w.-])(?:[\w-]+\.)+[^\W\d_]{2,}")
+_WWW_AND_PORT = re.compile(r"^www\.|:\d+$|[\[\]]")
 
 
 class _Parser(MarkdownIt):
     def validateLink(self, url: str) -> bool:  # noqa: N802 - overrides
-        return links.is_allowed(url)
+        return _is_allowed(url)
 
     def normalizeLink(self, url: str) -> str:  # noqa: N802 - overrides
-        return url  # it is shown as written, and encoded by `links.open_link`
+        return url  # it is shown as written, and encoded by `_open_link`
 
     def normalizeLinkText(self, link: str) -> str:  # noqa: N802 - overrides
         return link  # decoded Punycode can imitate another host, or contain lone surrogates
@@ -42,9 +46,9 @@ def render_plain(text: str) -> str:
     parts: list[str] = []
     end = 0
     for match in _LINKIFY.match(text) or []:
-        if links.is_allowed(match.url):
-            parts += html.escape(text[end : match.index]), links.open_link(match.url)
-            parts += html.escape(match.raw), links.close_link(match.url, match.raw)
+        if _is_allowed(match.url):
+            parts += html.escape(text[end : match.index]), _open_link(match.url)
+            parts += html.escape(match.raw), _close_link(match.url, match.raw)
             end = match.last_index
     return "".join(parts) + html.escape(text[end:])
 
@@ -124,9 +128,46 @@ def _describe_links(tokens: list[Token]) -> None:
         elif token.type == "link_close":
             url, title = (str(tokens[start].attrs.get(name, "")) for name in ("href", "title"))
             label = "".join(part.content for part in tokens[start + 1 : index])
-            _replace(tokens[start], links.open_link(url))
-            _replace(token, links.close_link(url, label, title))
+            _replace(tokens[start], _open_link(url))
+            _replace(token, _close_link(url, label, title))
 
 
 def _replace(token: Token, markup: str) -> None:
     token.type, token.content = "html_inline", markup
+
+
+def _host(url: str) -> str:
+    """Return the host that a browser would open, in ASCII, or "" if that is unclear."""
+    try:
+        return urlsplit(normalizeLink(url)).hostname or ""
+    except ValueError:
+        return ""
+
+
+def _named_hosts(label: str) -> set[str]:
+    """Return the first host in each word. Normalizing turns imitations of a dot, such as U+2024, into one."""
+    matches = map(_HOST.search, unicodedata.normalize("NFKC", label).lower().split())
+    return {_WWW_AND_PORT.sub("", match[0]) for match in matches if match}
+
+
+def _is_allowed(url: str) -> bool:
+    """Return whether `url` may become a link."""
+    scheme = url.partition(":")[0].lower()
+    return scheme == "mailto" or (scheme in {"http", "https"} and bool(_host(url)))
+
+
+def _open_link(url: str) -> str:
+    """Return the opening tag of a link."""
+    return f'<a href="{html.escape(normalizeLink(url))}">'
+
+
+def _close_link(url: str, label: str, title: str = "") -> str:
+    """Return the closing tag, the destination unless it is the label, and a warning if the label names another host."""
+    markup = "</a>"
+    if title or url not in {label, f"mailto:{label}"}:
+        destination = f'{url} "{title}"' if title else url
+        markup += f' <span class="destination">({html.escape(destination)})</span>'
+    host = _host(url)
+    if host and _named_hosts(label) - {host.removeprefix("www.")}:
+        markup += f' <span class="link-warning">Warning: opens {html.escape(host)}</span>'
+    return markup

@@ -1,10 +1,9 @@
 """The page's private API. `server.py` authenticates every request before it gets here."""
 
-from unibus.apps.ui.routes import admin, devices, files, messages, notifications, phones, rooms, state
+from unibus.apps.ui.routes import admin, devices, files, messages, phones, rooms, state
 
 routes = [
     *state.routes,
-    *notifications.routes,
     *rooms.routes,
     *messages.routes,
     *files.routes,

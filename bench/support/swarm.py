@@ -18,7 +18,7 @@ from yarl import URL
 from bench.support.http_load import encode_request
 from bench.support.processes import raise_open_file_limit
 from bench.support.raw_nats import LoginError, RawConnection, connect
-from unibus._util.backoff import backoff_delays
+from unibus._util.tasks import backoff_delays
 from unibus.client._nats.connection import CONNECT_TIMEOUT
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER, sign

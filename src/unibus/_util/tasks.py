@@ -1,4 +1,4 @@
-"""Helpers for owning and cancelling tasks, resolving futures and running work concurrently.
+"""Helpers for owning and cancelling tasks, resolving futures, running work concurrently and retrying it.
 
 One `task.cancel()` is not always enough. In Python 3.11, `asyncio.wait_for`, which nats-py uses, can swallow a
 cancellation (bpo-37658, fixed in 3.12), leaving a background loop running forever. `asyncio.TaskGroup` cancels its
@@ -7,7 +7,8 @@ tasks only once, so it can hang on such a loop; use `BackgroundTasks` or `wait_f
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+import random
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Sequence
 from itertools import chain
 from typing import Any, TypeVar
 
@@ -159,3 +160,11 @@ async def map_in_threads(func: Callable[[Sequence[T]], list[R]], items: Sequence
     size = -(-len(items) // threads)
     parts = [items[start : start + size] for start in range(0, len(items), size)]
     return list(chain.from_iterable(await asyncio.gather(*(asyncio.to_thread(func, part) for part in parts))))
+
+
+def backoff_delays(initial: float = 0.1, cap: float = 5.0, *, jitter: bool = True) -> Generator[float, None, None]:
+    """Yield retry delays in seconds, which double up to `cap`. `jitter` shortens each at random by up to half."""
+    limit = initial
+    while True:
+        yield random.uniform(limit / 2, limit) if jitter else limit  # noqa: S311 - jitter, not a secret
+        limit = min(cap, limit * 2)

@@ -17,9 +17,8 @@ from unibus._errors import (
     NodeOutdatedError,
     UnreachableError,
 )
-from unibus._util.backoff import backoff_delays
 from unibus._util.sd_notify import extend_stop_timeout
-from unibus._util.tasks import BackgroundTasks, running_loop, wait_first
+from unibus._util.tasks import BackgroundTasks, backoff_delays, running_loop, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
 from unibus.client._bots.handlers import call_with_timeout

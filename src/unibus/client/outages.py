@@ -6,7 +6,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from unibus._util.backoff import backoff_delays
+from unibus._util.tasks import backoff_delays
 from unibus.errors import RollbackError, UnavailableError, UnibusError, WrongUrlError
 
 REPEAT_WARNING_AFTER = 60.0  # seconds

@@ -1,7 +1,9 @@
-"""Host and port helpers that need no DNS lookup."""
+"""Host, port and URL helpers that need no DNS lookup."""
 
 import ipaddress
 import re
+
+from yarl import URL
 
 BASE_PATH = re.compile(r"(?:/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?")
 """The path of a node's URL. It has nothing that a proxy would normalize or a shell would expand."""
@@ -35,3 +37,16 @@ def split_host_port(text: str) -> tuple[str, int] | None:
     if not (colon and port.isascii() and port.isdigit()) or int(port) > 65535:
         return None
     return host.removeprefix("[").removesuffix("]"), int(port)
+
+
+def try_parse_url(text: str) -> URL | None:
+    """Return the URL, or None unless it has a host that can be looked up.
+
+    yarl checks hosts lazily, and the resolver fails on some with errors other than `OSError`.
+    """
+    try:
+        url = URL(text)
+        usable = url.host and (url.raw_host or "").encode("idna") and url.origin().host and url.port != 0
+    except (ValueError, IndexError):  # yarl raises IndexError for `http://[]@`
+        return None
+    return url if usable and text.isprintable() else None

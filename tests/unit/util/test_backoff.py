@@ -4,7 +4,7 @@ from itertools import islice
 
 import pytest
 
-from unibus._util.backoff import backoff_delays
+from unibus._util.tasks import backoff_delays
 
 LIMITS = [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5.0, 5.0, 5.0]
 

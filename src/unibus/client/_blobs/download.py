@@ -16,10 +16,10 @@ from typing import BinaryIO
 import aiohttp
 
 from unibus._errors import BlobInvalidError, describe_os_error
-from unibus._util.backoff import backoff_delays
 from unibus._util.file_streaming import DoubleBuffer
 from unibus._util.partial_files import close_on_windows, open_partial
 from unibus._util.platforms import WINDOWS
+from unibus._util.tasks import backoff_delays
 from unibus.client._blobs.manifests import Blob, key_of
 from unibus.client._blobs.upload import STALL_TIMEOUT, blob_path
 from unibus.client._http.api import ControlApi

@@ -11,8 +11,7 @@ import aiohttp
 from yarl import URL
 
 from unibus._errors import ProxyTimeoutError, UnreachableError, UploadConflictError
-from unibus._util.backoff import backoff_delays
-from unibus._util.tasks import cancel_tasks, resolve_future
+from unibus._util.tasks import backoff_delays, cancel_tasks, resolve_future
 from unibus.client._blobs.parts import MAX_UNACKED_PARTS, Part, PartBuilder
 from unibus.client._blobs.source import FIRST_PART_SIZE, PART_SIZE, part_offset
 from unibus.client._http.api import ControlApi

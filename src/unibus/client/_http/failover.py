@@ -18,7 +18,7 @@ from unibus._errors import (
     WrongBusError,
     http_status,
 )
-from unibus._util.backoff import backoff_delays
+from unibus._util.tasks import backoff_delays
 from unibus.client._http.nodes import NodePool
 from unibus.errors import CertificateRejectedError, RateLimitedError, UnavailableError, UnibusError, VerificationError
 

@@ -8,8 +8,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from unibus._errors import RoomMissingError
-from unibus._util.backoff import backoff_delays
-from unibus._util.tasks import wait_first
+from unibus._util.tasks import backoff_delays, wait_first
 from unibus.client._context import ClientContext
 from unibus.client._logs.invitations import RoomInvitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, report_invalid

@@ -15,7 +15,6 @@ from yarl import URL
 
 from unibus._errors import TlsDowngradedError, describe_errno
 from unibus._util.tasks import cancel_tasks
-from unibus._util.urls import try_parse_url
 from unibus.client._http.api import ControlApi
 from unibus.client._http.nodes import endpoint_url
 from unibus.client._http.proxy import proxy_for
@@ -24,7 +23,7 @@ from unibus.client._logs.follower import LogFollower
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._state.flusher import StateFlusher
 from unibus.errors import VerificationError
-from unibus.model.addresses import RELAY_PATH, host_port
+from unibus.model.addresses import RELAY_PATH, host_port, try_parse_url
 from unibus.model.api.problem import printable
 from unibus.model.api.schemas import BusView
 

@@ -19,8 +19,7 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
 from unibus._errors import BrokerUnavailableError, SignatureStaleError, TlsDowngradedError, http_status
-from unibus._util.backoff import backoff_delays
-from unibus._util.tasks import cancel_tasks, check_loop, running_loop
+from unibus._util.tasks import backoff_delays, cancel_tasks, check_loop, running_loop
 from unibus.client._http.api import ControlApi
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._logs.follower import LogFollower

@@ -19,7 +19,7 @@ from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
 
 from unibus._errors import BrokerUnavailableError, HistoryUnreadableError, RoomMissingError, StorageUnavailableError
-from unibus._util.backoff import backoff_delays
+from unibus._util.tasks import backoff_delays
 from unibus.client._context import ClientContext
 from unibus.client._nats.connection import BrokerConnection, arrival_time, parse_reply
 from unibus.client._reading.cursor import DeliveryReply, Opening, ReadCursor, RewindRange, Start

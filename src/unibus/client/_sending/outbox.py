@@ -15,8 +15,7 @@ from nats.errors import Error as NatsError
 from nats.errors import MaxPayloadError
 
 from unibus._errors import BrokerUnavailableError
-from unibus._util.backoff import backoff_delays
-from unibus._util.tasks import cancel_tasks, check_loop
+from unibus._util.tasks import backoff_delays, cancel_tasks, check_loop
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._nats.manager import ConnectionManager

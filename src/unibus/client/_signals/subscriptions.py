@@ -13,8 +13,7 @@ from copy import copy
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
-from unibus._util.backoff import backoff_delays
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import backoff_delays, cancel_tasks
 from unibus.client._context import ClientContext
 from unibus.client._logs.room_log import RoomLog
 from unibus.client._nats.connection import BrokerConnection

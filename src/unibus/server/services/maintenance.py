@@ -11,7 +11,7 @@ import structlog
 from pydantic import ValidationError
 
 from unibus._errors import BrokerUnavailableError, StorageUnavailableError
-from unibus._util.backoff import backoff_delays
+from unibus._util.tasks import backoff_delays
 from unibus.model.bodies import RoomRetention
 from unibus.model.records import DIRECTORY, ROOM_PREFIX
 from unibus.server.services.blobs import BlobService

@@ -8,8 +8,7 @@ from contextlib import suppress
 
 from unibus._errors import UnreachableError
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT
-from unibus._util.backoff import backoff_delays
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import backoff_delays, cancel_tasks
 from unibus._util.text import shorten
 from unibus.apps._json_file import hash_secret
 from unibus.apps.ui.notifications.notice import Notice

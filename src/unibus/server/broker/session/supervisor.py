@@ -9,8 +9,7 @@ from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError, StartupError, StorageUnavailableError
-from unibus._util.backoff import backoff_delays
-from unibus._util.tasks import cancel_tasks, endless_task_error
+from unibus._util.tasks import backoff_delays, cancel_tasks, endless_task_error
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.external.server import ExternalServer
 from unibus.server.broker.process.embedded import EmbeddedServer

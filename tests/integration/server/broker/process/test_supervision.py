@@ -29,7 +29,7 @@ from tests.support.builders import DirectoryBuilder
 from tests.support.directories import read_tree
 from tests.support.processes import freeze, nats_server_pids
 from unibus._errors import StartupError
-from unibus._util.backoff import backoff_delays
+from unibus._util.tasks import backoff_delays
 from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.model.records import read_record
 from unibus.server.broker.cluster.peers import PeerConfirmations

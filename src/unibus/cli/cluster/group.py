@@ -1,18 +1,19 @@
-"""The `unibus cluster` command group, with the commands that reconfigure a running cluster through any node."""
+"""The `unibus cluster` command group, with the commands that check and reconfigure a running cluster."""
 
 from pathlib import Path
 
 import click
 
+from unibus import _facade
+from unibus._errors import describe_os_error
 from unibus._util.platforms import WINDOWS, require_server_support
 from unibus.cli.cluster.demo import demo
 from unibus.cli.cluster.generate import certs, env, nodes
-from unibus.cli.cluster.hosts import bundle, deploy, roll
+from unibus.cli.cluster.hosts import bundle, deploy, roll, up
 from unibus.cli.cluster.local import local
-from unibus.cli.cluster.posture import posture
-from unibus.cli.cluster.up import up
-from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, repeat_in_advice, sanitize
+from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run
+from unibus.cli.output import examples, format_table, print_json, print_line, print_note, repeat_in_advice, sanitize
+from unibus.errors import InvalidInputError
 
 
 @click.group("cluster")
@@ -37,7 +38,7 @@ def command(context: click.Context, deploy_dir: Path | None) -> None:
     context.meta["unibus.deploy"] = deploy_dir or Path("deploy")
 
 
-for subcommand in (up, nodes, certs, env, bundle, deploy, roll, posture, local, demo):
+for subcommand in (up, nodes, certs, env, bundle, deploy, roll, local, demo):
     command.add_command(subcommand)
 
 
@@ -64,3 +65,91 @@ def remove(cli: CliContext, node: str) -> None:
     """
     cli.run_with_client(lambda client: client.admin.remove_node(node))
     cli.print_result({"removed": node}, f"removed {sanitize(node)} from the cluster")
+
+
+@command.command(
+    "posture",
+    epilog=examples(
+        "unibus cluster posture https://n1.example:8470 https://n2.example:8470",
+        "unibus --ca deploy/tls/ca.crt cluster posture deploy/cluster/nodes.env",
+    ),
+)
+@click.argument("nodes", nargs=-1, metavar="URL...|NODES.ENV")
+@click.option("--require-ha", is_flag=True, help="Also exit with status 1 if the bus is not highly available.")
+@pass_cli
+@click.pass_context
+def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], require_ha: bool) -> None:
+    """Compare the health and security settings of all nodes.
+
+    Takes node URLs or a nodes.env file; the default is --url and the nodes that you have learned from it. Exits with
+    status 1 if a node is unreachable or degraded, has no quorum, has other settings than the rest, or does not enforce
+    authentication, ACLs and TLS. Versions may differ. Needs an identity only for a node behind a proxy.
+    """
+    import asyncio
+
+    from unibus.client._http.health import fetch_health
+    from unibus.deploy.posture import HEADER, NodeReport, find_availability_problem, find_faults, format_row
+    from unibus.errors import UnibusError
+
+    tls = cli.tls
+
+    async def probe(url: str) -> NodeReport:
+        try:
+            return NodeReport(url, await fetch_health(url, REQUEST_TIMEOUT, tls, load_identity=cli.load_identity))
+        except UnibusError as error:
+            return NodeReport(url, None, error.message)
+
+    async def probe_all(urls: list[str]) -> list[NodeReport]:
+        return await asyncio.gather(*(probe(url) for url in urls))
+
+    reports = run(probe_all(_resolve_urls(nodes or tuple(_facade.known_node_urls(cli.profile)))))
+    problems = find_faults(reports)
+    availability_problem = find_availability_problem(reports)
+    if require_ha and availability_problem:
+        problems.append(availability_problem)
+    if cli.json:
+        for node in reports:
+            print_json(
+                {
+                    "url": node.url,
+                    "health": node.health.model_dump(mode="json") if node.health else None,
+                    "error": node.error or None,
+                }
+            )
+        print_json({"faults": problems, "highly_available": availability_problem is None})
+    else:
+        for line in format_table(HEADER, map(format_row, reports)):
+            print_line(line)
+        if availability_problem and not require_ha:
+            print_line(availability_problem)
+        for fault in problems:
+            print_note(sanitize(fault))
+    context.exit(1 if problems else 0)
+
+
+def _resolve_urls(nodes: tuple[str, ...]) -> list[str]:
+    """Expand a mix of URLs and `nodes.env` paths into node URLs."""
+    urls: list[str] = []
+    for node in nodes:
+        if "://" in node:
+            urls.append(node)
+        else:
+            urls += _read_urls(Path(node))
+    return urls
+
+
+def _read_urls(path: Path) -> list[str]:
+    from unibus.deploy.nodes import parse
+    from unibus.deploy.workspace import find_nodes_file
+
+    path = find_nodes_file(path)
+    try:
+        cluster = parse(path.read_text())
+    except OSError as error:
+        reason = describe_os_error(error)
+        raise InvalidInputError(f"{path} is neither a URL nor a readable nodes.env file: {reason}") from error
+    except UnicodeDecodeError as error:
+        raise InvalidInputError(f"{path} is neither a URL nor a text file") from error
+    except InvalidInputError as error:
+        raise InvalidInputError(f"{path}: {error.message}") from error
+    return [cluster.url(node) for node in cluster.nodes]

@@ -6,7 +6,7 @@ import signal
 import stat
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -257,6 +257,9 @@ async def run_until_stdout_closes(operation: Callable[[], Coroutine[Any, Any, T]
 
 
 pass_cli = click.make_pass_decorator(CliContext)
+data_dir_option = partial(
+    click.option, envvar="UNIBUS_DATA_DIR", show_envvar=True, type=click.Path(path_type=Path, file_okay=False)
+)
 nats_server_option = click.option(
     "--nats-server",
     envvar="UNIBUS_NATS_SERVER",

@@ -89,6 +89,11 @@ def local_time(timestamp: float) -> datetime:
         return utc
 
 
+def format_time(timestamp: float) -> str:
+    """Format a Unix timestamp as the local date and time, to the minute."""
+    return f"{local_time(timestamp):%Y-%m-%d %H:%M}"
+
+
 def format_duration(seconds: float) -> str:
     """Format a duration, such as "40 s", "12 min", "5 h" or "3 days"."""
     for unit, name in ((86_400, "days"), (3_600, "h"), (60, "min")):

@@ -14,7 +14,7 @@ import click
 from unibus import _facade
 from unibus._errors import StartupError
 from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples, local_time, print_note, print_qr, sanitize, with_global_options
+from unibus.cli.output import examples, format_time, print_note, print_qr, sanitize, with_global_options
 from unibus.errors import ConstraintError, InvalidInputError, UnavailableError
 
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ def list_phones(cli: CliContext) -> None:
     rows = [
         (
             browser.name,
-            f"{local_time(browser.used_at):%Y-%m-%d %H:%M}" if browser.used_at else "not paired yet",
+            format_time(browser.used_at) if browser.used_at else "not paired yet",
             browser.problem or ("on" if browser.subscription else "off"),
         )
         for browser in browsers

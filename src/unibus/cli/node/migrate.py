@@ -9,7 +9,7 @@ import click
 
 from unibus._util.files import shell_quote
 from unibus._util.platforms import require_server_support
-from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
+from unibus.cli.context import CliContext, data_dir_option, nats_server_option, pass_cli, run
 from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.model.sizes import format_size
@@ -26,13 +26,10 @@ if TYPE_CHECKING:
         "unibus migrate-to-kv --from /var/lib/unibus --export bus.export",
     ),
 )
-@click.option(
+@data_dir_option(
     "--from",
     "--data-dir",
     "data_dir",
-    envvar="UNIBUS_DATA_DIR",
-    show_envvar=True,
-    type=click.Path(path_type=Path, file_okay=False),
     default=Path("local_files"),
     show_default=True,
     help="Data directory of the source node. Its daemon must be stopped.",

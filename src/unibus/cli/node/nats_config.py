@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 
 from unibus._util.platforms import require_server_support
-from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.context import CliContext, data_dir_option, pass_cli
 from unibus.cli.output import examples
 
 
@@ -14,11 +14,8 @@ from unibus.cli.output import examples
     "nats-config",
     epilog=examples("unibus nats-config --data-dir /var/lib/unibus > unibus.conf"),
 )
-@click.option(
+@data_dir_option(
     "--data-dir",
-    envvar="UNIBUS_DATA_DIR",
-    show_envvar=True,
-    type=click.Path(path_type=Path, file_okay=False),
     default=Path("local_files"),
     show_default=True,
     help="The daemon's data directory, where the private keys are stored.",

@@ -7,7 +7,7 @@ import click
 
 from unibus._util.files import shell_quote
 from unibus._util.platforms import require_server_support
-from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
+from unibus.cli.context import CliContext, data_dir_option, nats_server_option, pass_cli, run_with_cleanup
 from unibus.cli.node.verify import decrypt_option
 from unibus.cli.output import examples, local_time
 from unibus.cli.progress import progress_bar
@@ -18,14 +18,7 @@ from unibus.cli.progress import progress_bar
     epilog=examples("unibus restore bus.backup --data-dir /var/lib/unibus"),
 )
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True))
-@click.option(
-    "--data-dir",
-    envvar="UNIBUS_DATA_DIR",
-    show_envvar=True,
-    type=click.Path(path_type=Path, file_okay=False),
-    required=True,
-    help="Data directory to restore into. It must not contain a bus.",
-)
+@data_dir_option("--data-dir", required=True, help="Data directory to restore into. It must not contain a bus.")
 @decrypt_option
 @nats_server_option
 @pass_cli

@@ -11,7 +11,7 @@ from unibus._facade import check_blob_id, check_blob_name, format_size, normaliz
 from unibus._util.files import shell_quote
 from unibus._util.platforms import WINDOWS
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, local_time, print_note, sanitize
+from unibus.cli.output import examples, format_time, print_note, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.errors import InvalidInputError, NotFoundError
 
@@ -118,7 +118,7 @@ def list_blobs(cli: CliContext, room: str) -> None:
             blob.name,
             format_size(blob.size),
             blob.handle,
-            f"{local_time(blob.stored_at.timestamp()):%Y-%m-%d %H:%M}",
+            format_time(blob.stored_at.timestamp()),
             blob.id,
         ]
         for blob in blobs

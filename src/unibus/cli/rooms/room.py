@@ -13,7 +13,7 @@ from unibus.cli.output import (
     examples,
     format_duration,
     format_table,
-    local_time,
+    format_time,
     print_note,
     sanitize,
     with_global_options,
@@ -171,7 +171,7 @@ def invitations(cli: CliContext) -> None:
             for i in items
         ],
         ["name", "from", "role", "invited", "id"],
-        ([i.name, i.inviter, i.role, f"{local_time(i.at.timestamp()):%Y-%m-%d %H:%M}", i.room_id] for i in items),
+        ([i.name, i.inviter, i.role, format_time(i.at.timestamp()), i.room_id] for i in items),
     )
 
 

@@ -13,7 +13,7 @@ import unibus
 from unibus._errors import InviteExpiredError, InviteRevokedError
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, format_table, local_time, print_json, print_note
+from unibus.cli.output import examples, format_table, format_time, local_time, print_json, print_note
 from unibus.cli.prompts import ask
 from unibus.cli.start import exit_on_interrupt
 from unibus.cli.users import join, recovery
@@ -168,10 +168,6 @@ def confirm(cli: CliContext, name: str) -> None:
     cli.print_result({"confirmed": name}, f"confirmed {name}")
 
 
-def _format_time(time: datetime) -> str:
-    return f"{local_time(time.timestamp()):%Y-%m-%d %H:%M}"
-
-
 def _iso_time(time: datetime | None) -> str | None:
     return None if time is None else local_time(time.timestamp()).isoformat()
 
@@ -179,10 +175,10 @@ def _iso_time(time: datetime | None) -> str | None:
 def _format_row(client: "Client", device: "Device") -> list[str]:
     state = "this device" if device == client.devices.current else "active"
     if device.revoked_at is not None:
-        state = f"revoked {_format_time(device.revoked_at)} by {device.revoked_by}"
+        state = f"revoked {format_time(device.revoked_at.timestamp())} by {device.revoked_by}"
     if device in client.devices.unconfirmed:
         state += ", not confirmed"
-    return [device.name, _format_time(device.added_at), device.added_by, state]
+    return [device.name, format_time(device.added_at.timestamp()), device.added_by, state]
 
 
 def _describe(client: "Client", device: "Device") -> dict[str, object]:
@@ -278,6 +274,6 @@ def _confirm(
 
 def _format_code_warning(code: "Device", handle: str) -> list[str]:
     return [
-        f"a revoked device created your recovery code, dated {_format_time(code.added_at)}",
+        f"a revoked device created your recovery code, dated {format_time(code.added_at.timestamp())}",
         f"if you do not have that code, the thief controls your user: an admin must run `unibus user revoke {handle}`",
     ]

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from unibus.cli.context import CliContext, run
-from unibus.cli.output import format_table, local_time, print_note, sanitize, with_global_options
+from unibus.cli.output import format_table, format_time, print_note, sanitize, with_global_options
 from unibus.cli.prompts import ask
 from unibus.cli.users.invite import parse_time
 from unibus.errors import InvalidInputError, UnibusError
@@ -60,7 +60,7 @@ async def review_devices(
     except UnibusError as error:  # the revocation must still be reported
         return replace(result, errors=[*result.errors, error.message])
     if not cli.json:
-        period = f"since {local_time(since.timestamp()):%Y-%m-%d %H:%M}" if since else "at any time"
+        period = f"since {format_time(since.timestamp())}" if since else "at any time"
         advice = (
             "a server that helps the thief can defeat this date: see --all" if since else "narrow this with --since"
         )
@@ -108,7 +108,7 @@ def format_changes(result: "Revocation") -> list[str]:
         lines += ["", sanitize(f"room {name!r} ({room_id})") if room_id else "users and devices"]
         for change in changes:
             repeats = f" ({change.count} times)" if change.count > 1 else ""
-            lines.append(f"  {local_time(change.at.timestamp()):%Y-%m-%d %H:%M}  {change.by} {change.text}{repeats}")
+            lines.append(f"  {format_time(change.at.timestamp())}  {change.by} {change.text}{repeats}")
             for command in change.undo:
                 lines.append(
                     f"    ask an owner: {command}"

@@ -8,10 +8,11 @@ from pathlib import Path
 
 import segno
 
-from unibus import Profile, Room, connect
-from unibus._facade import create_bus, new_identity
+from unibus import Alert, Profile, Room, connect
+from unibus._facade import create_bus
 from unibus._util.tasks import cancel_tasks
 from unibus._util.text import MARKDOWN
+from unibus.profiles import new_identity
 
 BOT = "opsbot"
 _OTHERS = ("bob", "carol", BOT)
@@ -51,10 +52,8 @@ async def _fill_deploys(alice: Room, bob: Room, carol: Room, bot: Room) -> None:
     await bob.send(
         "Rolling out **api 2.14** to production. Staging has been green since this morning.", content_type=MARKDOWN
     )
-    alert = await bot.send(
-        "p99 latency is 840 ms on api-3, above the limit of 300 ms.",
-        headers={"title": "Slow responses", "priority": "4", "tags": "production,api"},
-    )
+    latency = "p99 latency is 840 ms on api-3, above the limit of 300 ms."
+    alert = await bot.send(Alert(latency, title="Slow responses", priority=4, tags=["production", "api"]))
     await carol.send(
         "An index is missing. Adding it:\n```sql\nCREATE INDEX orders_by_customer ON orders (customer_id);\n```",
         content_type=MARKDOWN,
@@ -76,7 +75,7 @@ async def _fill_general(_alice: Room, bob: Room, carol: Room, bot: Room) -> None
 
 
 async def _fill_monitoring(_alice: Room, _bob: Room, carol: Room, bot: Room) -> None:
-    await bot.send("42 GiB in 11 minutes.", headers={"title": "Nightly backup finished", "priority": "2"})
-    await bot.send("Valid for another 90 days.", headers={"title": "Certificate renewed", "tags": "tls"})
-    alert = await bot.send("/var on db-1 is 96% full.", headers={"title": "Disk almost full", "priority": "5"})
+    await bot.send(Alert("42 GiB in 11 minutes.", title="Nightly backup finished", priority=2))
+    await bot.send(Alert("Valid for another 90 days.", title="Certificate renewed", tags=["tls"]))
+    alert = await bot.send(Alert("/var on db-1 is 96% full.", title="Disk almost full", priority=5))
     await carol.send("On it.", reply_to=alert)

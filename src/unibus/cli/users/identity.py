@@ -4,6 +4,7 @@ import os
 
 import click
 
+import unibus
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
 from unibus.errors import KeyStoreError
@@ -21,12 +22,10 @@ def new(cli: CliContext) -> None:
 
     Only you can read the file. An existing identity is never overwritten.
     """
-    from unibus._facade import new_identity
-
-    identity = new_identity(cli.identity_path)
+    identity = unibus.profiles.new_identity(cli.identity_path)
     cli.print_result(
-        {"device": identity.device.nkey, "path": str(cli.identity_path)},
-        f"created {identity.device}",
+        {"device": identity.device_id, "path": str(cli.identity_path)},
+        f"created {identity.device_id}",
         f"  in {cli.identity_path}",
     )
 

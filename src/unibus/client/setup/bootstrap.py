@@ -28,7 +28,7 @@ async def create_bus(
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
 ) -> str:
-    """Initialize a bus on a new daemon.
+    """Initialize a bus on a new daemon, and return its id.
 
     Args:
         url: The daemon's URL. If there are several, the first must be the node that issued `token`.
@@ -39,9 +39,6 @@ async def create_bus(
         timeout: Seconds per request, including retries.
         tls: A custom TLS context; see `connect`.
         ca: PEM file with the only CAs to trust.
-
-    Returns:
-        The bus id.
 
     Raises:
         BootstrapTokenError: The token is wrong or already used.

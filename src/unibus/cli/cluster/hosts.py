@@ -1,7 +1,7 @@
 """`unibus cluster bundle|deploy|roll|up`: install and restart remote nodes.
 
-Hosts are changed only with --yes. Every command that changes a host is printed first, labelled HUMAN because it needs
-the operator's approval.
+Hosts are changed only with --yes. Every command that changes a host is printed first. `deploy` and `roll` label it
+HUMAN because it needs the operator's approval.
 """
 
 import os
@@ -190,7 +190,7 @@ def up(
     with lock_directory(base, base / layout.SECRETS):
         converge(runner, remote.desired_state(base, cluster), allow_downtime=allow_downtime)
     if yes:
-        _finish(cli, runner, admin)
+        _finish_up(cli, runner, admin)
         return
     if admin is not None:
         report("bus", f"would create it with the admin {admin}, unless it exists")
@@ -227,7 +227,7 @@ def _check_names(only: tuple[str, ...], cluster: "ClusterSpec") -> None:
         raise click.UsageError(f"nodes.env has no node {', '.join(sorted(unknown))}")
 
 
-def _finish(cli: CliContext, runner: "ClusterRunner", admin: str | None) -> None:
+def _finish_up(cli: CliContext, runner: "ClusterRunner", admin: str | None) -> None:
     """Show the posture, create the bus if needed, and fail if `nodes.env` still differs from the cluster."""
     from unibus.deploy.health import find_unapplied_settings
     from unibus.deploy.layout import CLIENT_CA

@@ -1,7 +1,4 @@
-"""What the CLI and the web interface need beyond the public API. It is internal, and lazy like `unibus`.
-
-`resolve_profile` and `load_identity` are also in `unibus.profiles`, which imports too much for `unibus send`.
-"""
+"""What the CLI and the web interface need beyond the public API. It is internal, and lazy like `unibus`."""
 
 # ruff: noqa: F401 - every import is a re-export
 from typing import TYPE_CHECKING
@@ -9,7 +6,7 @@ from typing import TYPE_CHECKING
 from unibus._util.lazy import lazy_exports
 
 if TYPE_CHECKING:
-    from unibus.client._config.identity_file import load_identity
+    from unibus.client._config.identity_file import load_identity, new_identity
     from unibus.client._config.profiles import (
         draft_profile,
         known_node_urls,
@@ -41,7 +38,7 @@ else:
             "unibus.client.messages": "StartPosition",
             "unibus.client.room": "check_deletable is_deleted",
             "unibus.client.setup.bootstrap": "create_bus",
-            "unibus.client._config.identity_file": "load_identity",
+            "unibus.client._config.identity_file": "load_identity new_identity",
             "unibus.client._config.profiles": (
                 "draft_profile known_node_urls profile_to_json resolve_profile tls_context_for"
             ),

@@ -50,7 +50,7 @@ class TemporaryBus:
         with ExitStack() as stack:
             stack.callback(self.stop)
             self.start()
-            identity = unibus.profiles.new_identity(self.profile(admin).identity)
+            identity = _facade.new_identity(self.profile(admin).identity)
             token = (self._directory / "data" / "bootstrap-token").read_text()
             with ThreadPoolExecutor(1) as thread:  # this thread may already have an event loop
                 thread.submit(asyncio.run, _facade.create_bus(self.url, identity, token, admin)).result()
@@ -72,7 +72,7 @@ class TemporaryBus:
     def add_user(self, handle: str) -> unibus.Profile:
         """Add a user to the bus, but not to the room, and return their settings."""
         profile = self.profile(handle)
-        self._admin.admin.add_user(handle, unibus.profiles.new_identity(profile.identity).card())
+        self._admin.admin.add_user(handle, _facade.new_identity(profile.identity).card())
         return profile
 
     @contextmanager

@@ -9,10 +9,9 @@ from pathlib import Path
 import segno
 
 from unibus import Alert, Profile, Room, connect
-from unibus._facade import create_bus
+from unibus._facade import create_bus, new_identity
 from unibus._util.tasks import cancel_tasks
 from unibus._util.text import MARKDOWN
-from unibus.profiles import new_identity
 
 BOT = "opsbot"
 _OTHERS = ("bob", "carol", BOT)

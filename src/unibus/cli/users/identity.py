@@ -4,7 +4,6 @@ import os
 
 import click
 
-import unibus
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
 from unibus.errors import KeyStoreError
@@ -22,10 +21,12 @@ def new(cli: CliContext) -> None:
 
     Only you can read the file. An existing identity is never overwritten.
     """
-    identity = unibus.profiles.new_identity(cli.identity_path)
+    from unibus._facade import new_identity
+
+    identity = new_identity(cli.identity_path)
     cli.print_result(
-        {"device": identity.device_id, "path": str(cli.identity_path)},
-        f"created {identity.device_id}",
+        {"device": identity.device.nkey, "path": str(cli.identity_path)},
+        f"created {identity.device}",
         f"  in {cli.identity_path}",
     )
 

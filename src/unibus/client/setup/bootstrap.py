@@ -5,7 +5,6 @@ import ssl
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import cast
 
 from unibus._errors import BootstrapTokenError, WrongBusError
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
@@ -13,13 +12,13 @@ from unibus.client._http.bus_id import bus_id_from_genesis
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._state.trust_store import TrustStore
-from unibus.crypto.identity import Identity, IdentityKeys
+from unibus.crypto.identity import IdentityKeys
 from unibus.errors import UnibusError
 
 
 async def create_bus(
     url: str,
-    identity: Identity,
+    identity: IdentityKeys,
     token: str,
     handle: str,
     *,
@@ -45,16 +44,15 @@ async def create_bus(
         InvalidInputError: The handle is invalid.
         WrongBusError: `state` is already pinned to a bus.
     """
-    keys = cast("IdentityKeys", identity)
     trust_store = TrustStore(state)
     if trust_store.bus is not None:
         raise WrongBusError(
             f"this identity already belongs to bus {trust_store.bus[:12]}…; a second bus needs another identity"
         )
-    record = RecordSigner(keys, int(time.time()), secrets.token_bytes).create_bus(handle).record
+    record = RecordSigner(identity, int(time.time()), secrets.token_bytes).create_bus(handle).record
     bus_id = bus_id_from_genesis(record)
     trust_store.pin_bus(bus_id)
-    api = ControlApi(url, keys.signing, time.time, timeout, resolve_tls_context(tls, ca))
+    api = ControlApi(url, identity.signing, time.time, timeout, resolve_tls_context(tls, ca))
     await api.open()
     try:
         await api.create_bus(token.strip(), record)  # the token file ends in a newline

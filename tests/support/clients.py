@@ -23,7 +23,7 @@ from unibus.crypto.invites import InviteToken
 TIMEOUT = 30.0  # seconds
 
 
-@dataclass(frozen=True)
+@dataclass
 class BusEndpoint:
     """The URL and data directory of a node, in this process or another.
 

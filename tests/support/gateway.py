@@ -50,7 +50,7 @@ async def populate(url: str, data_dir: Path, directory: Path) -> AppBus:
 
 
 @contextmanager
-def run_bus(directory: Path) -> Iterator[AppBus]:
+def run_app_bus(directory: Path) -> Iterator[AppBus]:
     daemon = CliDaemon(directory)
     try:
         (nats,) = (line.split()[1] for line in daemon.banner if line.startswith("  nats"))

@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from tests.support.gateway import AppBus, run_bus, run_gateway
+from tests.support.gateway import AppBus, run_app_bus, run_gateway
 from tests.support.paths import ROOT
 from unibus._util.tasks import cancel_tasks
 from unibus.deploy.ports import free_ports
@@ -33,7 +33,7 @@ class Gateway:
 
 @pytest.fixture(scope="module")
 def gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
-    with run_bus(tmp_path_factory.mktemp("gateway")) as bus, run_gateway(bus.app, "--timeout", "60") as url:
+    with run_app_bus(tmp_path_factory.mktemp("gateway")) as bus, run_gateway(bus.app, "--timeout", "60") as url:
         yield Gateway(bus, url, bus.add_token("test", "--write", "ops"))
 
 

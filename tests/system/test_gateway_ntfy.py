@@ -18,7 +18,7 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from tests.support.gateway import AppBus, run_bus, serve_gateway
+from tests.support.gateway import AppBus, run_app_bus, serve_gateway
 from tests.support.paths import ROOT
 from unibus.deploy.ports import free_ports
 
@@ -229,7 +229,7 @@ class Server:
 
 @pytest.fixture
 def bus(tmp_path: Path) -> Iterator[AppBus]:
-    with run_bus(tmp_path) as bus:
+    with run_app_bus(tmp_path) as bus:
         yield bus
 
 

@@ -22,7 +22,7 @@ import requests
 from yarl import URL
 
 from tests.support.cli import CliDaemon, CliUser
-from tests.support.gateway import AppBus, run_bus
+from tests.support.gateway import AppBus, run_app_bus
 from tests.support.pki import LocalCA
 from unibus import sync
 
@@ -69,7 +69,7 @@ class Target:
 def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AppBus]:
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(limits[0], 4 * CONNECTIONS), limits[1]))
-    with run_bus(tmp_path_factory.mktemp("strangers")) as bus:
+    with run_app_bus(tmp_path_factory.mktemp("strangers")) as bus:
         yield bus
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 

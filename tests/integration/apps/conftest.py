@@ -2,13 +2,13 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from tests.support.gateway import AppBus, run_bus
+from tests.support.gateway import AppBus, run_app_bus
 from unibus import Room
 
 
 @pytest.fixture(scope="package")
 def app_bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AppBus]:
-    with run_bus(tmp_path_factory.mktemp("apps")) as bus:
+    with run_app_bus(tmp_path_factory.mktemp("apps")) as bus:
         yield bus
 
 

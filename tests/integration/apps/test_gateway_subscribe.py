@@ -12,7 +12,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from tests.support.gateway import AppBus, populate, run_bus, run_gateway, serve_gateway
+from tests.support.gateway import AppBus, populate, run_app_bus, run_gateway, serve_gateway
 from tests.support.ui import run_node
 from unibus import Room, connect
 from unibus.apps.gateway.routes import subscribe
@@ -21,7 +21,7 @@ from unibus.crypto.identity import IdentityKeys
 
 @pytest.fixture(scope="module")
 def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AppBus]:
-    with run_bus(tmp_path_factory.mktemp("subscribe")) as bus:
+    with run_app_bus(tmp_path_factory.mktemp("subscribe")) as bus:
         yield bus
 
 

@@ -12,8 +12,8 @@ from typing import Any
 import aiohttp
 import pytest
 
+from tests.support.bus import run_bus
 from tests.support.gateway import AppBus, populate, run_app_bus, run_gateway, serve_gateway
-from tests.support.ui import run_node
 from unibus import Room, connect
 from unibus.apps.gateway.routes import subscribe
 from unibus.crypto.identity import IdentityKeys
@@ -167,8 +167,8 @@ async def test_open_subscriptions_are_limited(phone: aiohttp.ClientSession, room
 @pytest.mark.system
 async def test_subscribers_get_alerts_after_a_disk_snapshot(tmp_path: Path) -> None:
     data_dir = tmp_path / "data"
-    async with run_node(data_dir) as node, aiohttp.ClientSession() as session:
-        restored = await populate(node.bus.url, data_dir, tmp_path)
+    async with run_bus(data_dir, process=True) as node, aiohttp.ClientSession() as session:
+        restored = await populate(node.url, data_dir, tmp_path)
         token = restored.add_token("reader", "--read", "ops", "--read", "private")
         await node.kill()
         shutil.copytree(data_dir, tmp_path / "snapshot")

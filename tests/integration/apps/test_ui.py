@@ -13,8 +13,9 @@ import pytest_asyncio
 from aiohttp import ClientSession, web
 from yarl import URL
 
+from tests.support.bus import run_bus
 from tests.support.clients import BusEndpoint
-from tests.support.ui import account_of, call, run_node, session_for, wait_phase
+from tests.support.ui import account_of, call, session_for, wait_phase
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.server import serve_ui
 
@@ -23,9 +24,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def bus(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[BusEndpoint]:
-    async with run_node(tmp_path_factory.mktemp("ui") / "data") as node:
-        await node.bus.bootstrap("bob", "carol")
-        yield node.bus
+    async with run_bus(tmp_path_factory.mktemp("ui") / "data", users=["ada", "bob", "carol"], process=True) as node:
+        yield node
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -9,9 +9,10 @@ import pytest_asyncio
 from aiohttp import ClientSession
 
 from tests.support.builders import identity
+from tests.support.bus import run_bus
 from tests.support.clients import BusEndpoint
 from tests.support.directories import read_tree
-from tests.support.ui import account_of, call, run_node, session_for, wait_phase
+from tests.support.ui import account_of, call, session_for, wait_phase
 from unibus.admin import new_recovery_code
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.server import serve_ui
@@ -38,11 +39,10 @@ async def fail(http: ClientSession, path: str, **body: object) -> str:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def bus(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[BusEndpoint]:
-    async with run_node(tmp_path_factory.mktemp("ui") / "data") as node:
-        await node.bus.bootstrap("bob", "carol")
-        async with node.bus.connect_as("ada") as ada:
+    async with run_bus(tmp_path_factory.mktemp("ui") / "data", users=["ada", "bob", "carol"], process=True) as node:
+        async with node.connect_as("ada") as ada:
             await ada.devices.set_recovery_code(CODE)
-        yield node.bus
+        yield node
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -17,8 +17,9 @@ from jeepney.io.asyncio import DBusConnection, open_dbus_connection
 from yarl import URL
 
 from tests.support.broker.cluster import wait_until
+from tests.support.bus import RunningBus, run_bus
 from tests.support.proxies import ProxyState, proxied_nodes
-from tests.support.ui import RestartableNode, account_of, call, run_node, session_for, wait_phase
+from tests.support.ui import account_of, call, session_for, wait_phase
 from unibus import Client, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
@@ -46,18 +47,17 @@ class Team:
 
 
 @pytest.fixture
-async def node(tmp_path: Path) -> AsyncIterator[RestartableNode]:
-    async with run_node(tmp_path / "data") as instance:
-        await instance.bus.bootstrap("bob")
+async def node(tmp_path: Path) -> AsyncIterator[RunningBus]:
+    async with run_bus(tmp_path / "data", users=["ada", "bob"], process=True) as instance:
         yield instance
 
 
 @pytest.fixture
-async def team(node: RestartableNode, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Team]:
+async def team(node: RunningBus, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Team]:
     for name in ("session.MIN_UPDATE_INTERVAL", "session.RETRY_INTERVAL", "feed.RETRY_INTERVAL"):
         monkeypatch.setattr(f"unibus.apps.ui.{name}", 0.05)
     handle = f"u{secrets.token_hex(4)}"
-    async with node.bus.connect_as("ada") as ada, node.bus.connect_as("bob") as bob:
+    async with node.connect_as("ada") as ada, node.connect_as("bob") as bob:
         profile = (await join_profile(await ada.admin.invite_user(), handle, name=handle)).profile
         room = await ada.create_room("ops")
         for member in (handle, "bob"):
@@ -220,7 +220,7 @@ async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPa
     assert "buried" not in await asyncio.to_thread(Path(f"{team.account.profile.state_path}.ui").read_text)
 
 
-async def test_outage_and_revocation_notify(team: Team, node: RestartableNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_outage_and_revocation_notify(team: Team, node: RunningBus, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("unibus.apps.ui.session.MAX_SILENT_OUTAGE", 0.1)
     monkeypatch.setattr("unibus.apps.ui.session.PROBE_TIMEOUT", 3600)
     async with proxied_nodes(*node.ports, 1) as [proxy], run_session(team, proxy.url) as session:
@@ -308,13 +308,13 @@ async def test_the_desktop_is_notified_without_a_tab(
             await daemon.communicate()
 
 
-async def test_an_invite_adds_to_rooms_after_a_restart(node: RestartableNode, tmp_path: Path) -> None:
-    account = account_of("ada", node.bus.url, tmp_path)
+async def test_an_invite_adds_to_rooms_after_a_restart(node: RunningBus, tmp_path: Path) -> None:
+    account = account_of("ada", node.url, tmp_path)
     async with serve_ui(account) as link, session_for(link) as http:
         await wait_phase(http, "ready")
         rooms = [await call(http, "rooms", name=name) for name in ("archived", "chosen", "other")]
         invite = await call(http, "invites", role="member", ttl=600, rooms=rooms[:2])
-        assert invite["local_url"] == node.bus.url
+        assert invite["local_url"] == node.url
         assert (await http.post(f"/api/rooms/{rooms[0]}/archive")).ok
     profile = (await join_profile(invite["token"], "colleague", name="colleague")).profile
     async with serve_ui(account) as link, session_for(link) as http, serve_ui(Account(profile)) as other:

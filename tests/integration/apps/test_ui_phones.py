@@ -15,11 +15,12 @@ from aiohttp import ClientError, ClientSession
 from yarl import URL
 
 from tests.support.advice import advised
+from tests.support.bus import run_bus
 from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
 from tests.support.directories import read_tree
 from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones
-from tests.support.ui import account_of, call, run_node, wait_phase
+from tests.support.ui import account_of, call, wait_phase
 from unibus.admin import new_recovery_code
 from unibus.apps.ui.phones.pairing import CODE_LIFETIME, Pairings
 from unibus.apps.ui.public import ATTEMPT_BURST, COOKIE
@@ -41,11 +42,12 @@ CHAT = """
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def bus(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[BusEndpoint]:
-    async with run_node(tmp_path_factory.mktemp("phones") / "data") as node:
-        await node.bus.bootstrap("bob", "carol", "dave")
-        async with node.bus.connect_as("ada") as ada:
+    async with run_bus(
+        tmp_path_factory.mktemp("phones") / "data", users=["ada", "bob", "carol", "dave"], process=True
+    ) as node:
+        async with node.connect_as("ada") as ada:
             await ada.devices.set_recovery_code(CODE)
-        yield node.bus
+        yield node
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

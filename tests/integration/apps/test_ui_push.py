@@ -11,9 +11,10 @@ from typing import Any
 
 import pytest
 
+from tests.support.bus import RunningBus, run_bus
 from tests.support.phones import ORIGIN, Interface, serve_phones, subscribe
 from tests.support.push_service import PushService, run_push_service
-from tests.support.ui import RestartableNode, account_of, call, run_node
+from tests.support.ui import account_of, call
 from unibus import connect
 from unibus.admin import new_recovery_code
 from unibus.apps.ui.account import Account
@@ -27,7 +28,7 @@ URGENT = {"priority": "5"}
 class Site:
     """bob uses the interface. ada, an admin, owns the room "ops"."""
 
-    node: RestartableNode
+    node: RunningBus
     service: PushService
     account: Account
 
@@ -37,11 +38,11 @@ class Site:
 
 @pytest.fixture
 async def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]:
-    async with run_node(tmp_path / "data") as node, run_push_service(tmp_path) as service:
+    async with run_bus(tmp_path / "data", process=True) as node, run_push_service(tmp_path) as service:
         monkeypatch.setattr("aiohttp.connector._SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=service.ca))
-        await node.bus.bootstrap("bob")
-        account = account_of("bob", node.bus.url, tmp_path)
-        async with node.bus.connect_as("ada") as ada, connect(profile=account.profile) as bob:
+        await node.bootstrap("bob")
+        account = account_of("bob", node.url, tmp_path)
+        async with node.connect_as("ada") as ada, connect(profile=account.profile) as bob:
             await bob.devices.set_recovery_code(new_recovery_code())
             await (await ada.create_room("ops")).add("bob")
         yield Site(node, service, account)
@@ -61,7 +62,7 @@ def test_public_addresses() -> None:
 
 async def test_hostile_endpoints_and_senders(site: Site) -> None:
     service, port = site.service, site.service.url.rpartition(":")[2]
-    async with site.serve() as ui, site.node.bus.connect_as("ada") as ada:
+    async with site.serve() as ui, site.node.connect_as("ada") as ada:
         thief, phone = await ui.pair("thief"), await ui.pair("phone")
         subscriber = service.subscribe((await call(phone, "session"))["push_key"])
         answers = []
@@ -103,7 +104,7 @@ async def test_hostile_endpoints_and_senders(site: Site) -> None:
 @pytest.mark.system
 async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(site: Site) -> None:
     service = site.service
-    async with site.node.bus.connect_as("ada") as ada:
+    async with site.node.connect_as("ada") as ada:
         ops = await ada.room("ops")
         async with site.serve() as ui:
             subscriber = await subscribe(phone := await ui.pair("phone"), service)
@@ -143,15 +144,15 @@ async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(site: Si
 async def test_alerts_arrive_after_a_disk_snapshot(site: Site, tmp_path: Path) -> None:
     node = site.node
     await node.kill()
-    shutil.copytree(node.bus.data_dir, tmp_path / "snapshot")
+    shutil.copytree(node.data_dir, tmp_path / "snapshot")
     await node.start()
-    async with site.serve() as ui, node.bus.connect_as("ada") as ada:
+    async with site.serve() as ui, node.connect_as("ada") as ada:
         subscriber, ops = await subscribe(await ui.pair("phone"), site.service), await ada.room("ops")
         await ops.send("lost", headers=URGENT)
         assert (await subscriber.receive())["body"] == "lost"
         await node.kill()
-        shutil.rmtree(node.bus.data_dir)
-        shutil.copytree(tmp_path / "snapshot", node.bus.data_dir)
+        shutil.rmtree(node.data_dir)
+        shutil.copytree(tmp_path / "snapshot", node.data_dir)
         await node.start()
         await ops.send("restored", headers=URGENT)
         assert (await subscriber.receive())["body"] == "restored"

@@ -8,7 +8,8 @@ import pytest_asyncio
 from playwright.async_api import Browser, Page, expect
 
 from tests.support.browser import launch_chromium
-from tests.support.ui import RestartableNode, account_of, run_node
+from tests.support.bus import RunningBus, run_bus
+from tests.support.ui import account_of
 from tests.system.ui.pages import Chat, OpenPage, see
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.server import serve_ui, write_redirect
@@ -24,8 +25,8 @@ async def browser() -> AsyncIterator[Browser]:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def node(tmp_path: Path) -> AsyncIterator[RestartableNode]:
-    async with run_node(tmp_path / "data") as instance:
+async def node(tmp_path: Path) -> AsyncIterator[RunningBus]:
+    async with run_bus(tmp_path / "data", process=True) as instance:
         yield instance
 
 
@@ -59,13 +60,13 @@ async def open_page(browser: Browser, tmp_path: Path, monkeypatch: pytest.Monkey
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def chat(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> AsyncIterator[Chat]:
-    await node.bus.bootstrap("bob")
-    async with node.bus.connect_as("ada") as ada:
+async def chat(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> AsyncIterator[Chat]:
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as ada:
         await ada.admin.set_role("bob", "admin")  # so that ada needs no invitation
-    async with node.bus.connect_as("bob") as bob:
+    async with node.connect_as("bob") as bob:
         room = await bob.create_room("ops")
         await room.add("ada")
-        page = await open_page(account_of("ada", node.bus.url, tmp_path))
+        page = await open_page(account_of("ada", node.url, tmp_path))
         await see(page, "Welcome to ops")
         yield Chat(page, room)

@@ -12,8 +12,9 @@ from aiohttp import web
 from playwright.async_api import expect
 from yarl import URL
 
+from tests.support.bus import RunningBus
 from tests.support.cluster import open_cluster
-from tests.support.ui import RestartableNode, account_of
+from tests.support.ui import account_of
 from tests.system.ui.pages import (
     OpenPage,
     bodies,
@@ -39,8 +40,8 @@ INJECTION = "<img src=x onerror=window.hacked=1>"
 
 
 @pytest.mark.slow
-async def test_every_screen(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
-    async with sample_bus(node.bus.url, node.bus.token, tmp_path) as profile:
+async def test_every_screen(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    async with sample_bus(node.url, node.token, tmp_path) as profile:
         page = await open_page(Account(profile))
         await see(page, "Slow responses · p99")
         await check_screen(page, "chat", "alice added opsbot as member")
@@ -129,14 +130,14 @@ async def test_every_screen(node: RestartableNode, open_page: OpenPage, tmp_path
 
 
 @pytest.mark.slow
-async def test_screens_without_a_connection(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
+async def test_screens_without_a_connection(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
     page = await open_page(Account(None))
     await press(page, "Set up a new bus")
     await check_screen(page, "create-bus", "Bootstrap token")
-    async with serve_ui(account_of("eve", node.bus.url, tmp_path)) as link:
+    async with serve_ui(account_of("eve", node.url, tmp_path)) as link:
         await page.goto(link)
         await check_screen(page, "cannot-connect", "Cannot connect")
-        await node.bus.bootstrap()
+        await node.bootstrap()
         await check_screen(page, "no-access", "You do not have access")
     await check_screen(page, "stopped", "unibus ui has stopped")
 
@@ -149,14 +150,14 @@ async def test_screens_without_a_connection(node: RestartableNode, open_page: Op
         await see(page, "This page is locked")
 
 
-async def test_deleted_messages_leave_open_pages(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
-    await node.bus.bootstrap("bob")
-    async with node.bus.connect_as("ada") as client:
+async def test_deleted_messages_leave_open_pages(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as client:
         room = await client.create_room("ops")
         await room.add("bob")
         receipt, *_ = await asyncio.gather(*[room.send_nowait(text) for text in ("hunter2", "second", "third")])
         await room.send("oops", reply_to=receipt)
-    ada, bob = [await open_page(account_of(name, node.bus.url, tmp_path)) for name in ("ada", "bob")]
+    ada, bob = [await open_page(account_of(name, node.url, tmp_path)) for name in ("ada", "bob")]
     await expect(bob.locator(".quote")).to_contain_text("hunter2")
     await expect(bob.get_by_role("button", name="Delete")).to_have_count(0)
     await press(ada.locator(".message").first, "Delete")
@@ -174,11 +175,11 @@ async def test_deleted_messages_leave_open_pages(node: RestartableNode, open_pag
     await check_screen(ada, "deleted-messages", "ada deleted a message")
 
 
-async def test_two_users_from_first_run_to_removal(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
+async def test_two_users_from_first_run_to_removal(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
     ada = await open_page(Account.load("ada", {}))
     await check_screen(ada, "first-run", "I have an invite")
     await press(ada, "Set up a new bus")
-    for label, value in {"Server address": node.bus.url, "Bootstrap token": node.bus.token, "handle": "ada"}.items():
+    for label, value in {"Server address": node.url, "Bootstrap token": node.token, "handle": "ada"}.items():
         await ada.get_by_label(label).fill(value)
     await press(ada, "Create the bus", "Create a room")
     await ada.get_by_label("Name").fill("ops")
@@ -241,12 +242,12 @@ async def test_two_users_from_first_run_to_removal(node: RestartableNode, open_p
     await expect(composer(bob).or_(bob.get_by_text("secret"))).to_have_count(0)
 
 
-async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
-    await node.bus.bootstrap("bob", "cyd")
+async def test_hostile_member_and_server(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bootstrap("bob", "cyd")
     await node.kill()
-    await asyncio.to_thread(shutil.copytree, node.bus.data_dir, tmp_path / "old")
+    await asyncio.to_thread(shutil.copytree, node.data_dir, tmp_path / "old")
     await node.start()
-    async with node.bus.connect_as("bob") as bob:
+    async with node.connect_as("bob") as bob:
         room = await bob.create_room(INJECTION)
         await room.add("ada")
         text = f"{INJECTION} [a](javascript:window.hacked=1) ![b](https://tracker.invalid/b.png) http://xn--ib9b.com"
@@ -257,7 +258,7 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
         svg = b'<svg xmlns="http://www.w3.org/2000/svg" onload="window.hacked=1"/>'
         for name in (f"{INJECTION}.html", "a.svg", "svg.png"):
             await room.send("", attachment=await room.put_blob(io.BytesIO(svg), name))
-    page = await open_page(account_of("ada", node.bus.url, tmp_path))
+    page = await open_page(account_of("ada", node.url, tmp_path))
     await page.get_by_role("link", name="from bob").click()
     await check_screen(page, "invitation", "bob invites you to a room")
     await press(page, "Accept")
@@ -267,7 +268,7 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
     await expect(page.locator("[onerror], [href^=javascript], svg, main img")).to_have_count(0)
     assert not await page.evaluate("window.hacked")
 
-    async with node.bus.connect_as("ada") as ada, node.bus.connect_as("cyd") as cyd:
+    async with node.connect_as("ada") as ada, node.connect_as("cyd") as cyd:
         await ada.admin.set_role("cyd", "admin")
         await (await cyd.create_room(INJECTION)).add("ada")
     await expect(page.locator(".rooms a")).to_have_count(2)
@@ -278,24 +279,24 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
     await submit(page, "Cancel")
 
     await node.kill()
-    node.bus.data_dir.rename(tmp_path / "new")
-    (tmp_path / "old").rename(node.bus.data_dir)
+    node.data_dir.rename(tmp_path / "new")
+    (tmp_path / "old").rename(node.data_dir)
     await node.start()
     await check_screen(page, "rollback", "The server has rolled back")
 
 
 @pytest.mark.slow
-async def test_history_notifications_and_retry(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
-    await node.bus.bootstrap("bob")
-    async with node.bus.connect_as("ada") as ada:
+async def test_history_notifications_and_retry(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as ada:
         await ada.admin.set_role("bob", "admin")
-    async with node.bus.connect_as("bob") as bob:
+    async with node.connect_as("bob") as bob:
         busy, quiet = await bob.create_room("busy"), await bob.create_room("quiet")
         for room in (busy, quiet):
             await room.add("ada")
         await asyncio.gather(*(busy.send(f"m{number}") for number in range(70)))
         await quiet.send("earlier")
-        page = await open_page(account_of("ada", node.bus.url, tmp_path))
+        page = await open_page(account_of("ada", node.url, tmp_path))
         await press(page, "Jump to latest")
         await expect(bodies(page).last).to_be_in_viewport()
         await expect(page).to_have_title("(1) unibus")

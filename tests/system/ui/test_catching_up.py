@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Locator, Page, expect
 
-from tests.support.ui import RestartableNode, account_of
+from tests.support.bus import RunningBus
+from tests.support.ui import account_of
 from tests.system.ui.pages import OpenPage, bodies, check_screen, press, see, visit
 from unibus import Client, Room
 
@@ -32,15 +33,15 @@ async def set_focus(page: Page, event: str) -> None:
     await page.evaluate("(name) => dispatchEvent(new Event(name))", event)
 
 
-async def test_only_what_was_seen_is_read(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
-    await node.bus.bootstrap("bob")
-    async with node.bus.connect_as("ada") as ada:
+async def test_only_what_was_seen_is_read(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as ada:
         await ada.admin.set_role("bob", "admin")
-    async with node.bus.connect_as("bob") as bob:
+    async with node.connect_as("bob") as bob:
         await create_room(bob, "general")
         room = await create_room(bob, "ops")
         await fill(room, "old", 3)
-        page = await open_page(account_of("ada", node.bus.url, tmp_path))
+        page = await open_page(account_of("ada", node.url, tmp_path))
         await expect(page).to_have_title("(3) unibus")
         await visit(page, "ops")
         await expect(page).to_have_title("unibus")
@@ -78,11 +79,9 @@ async def test_only_what_was_seen_is_read(node: RestartableNode, open_page: Open
 
 
 @pytest.mark.slow
-async def test_quotes_and_results_jump_to_old_messages(
-    node: RestartableNode, open_page: OpenPage, tmp_path: Path
-) -> None:
-    await node.bus.bootstrap()
-    async with node.bus.connect_as("ada") as ada:
+async def test_quotes_and_results_jump_to_old_messages(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bootstrap()
+    async with node.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await fill(room, "a", 100)
         question = await room.send("the question")
@@ -91,7 +90,7 @@ async def test_quotes_and_results_jump_to_old_messages(
         await fill(room, "c", 400)
         await room.send("with a hint", reply_to=question)
         await room.send("without a hint", reply_to=other.id)
-    page = await open_page(account_of("ada", node.bus.url, tmp_path))
+    page = await open_page(account_of("ada", node.url, tmp_path))
 
     for quote, neighbours in {"the question": ("a99", "b0"), "Find the original": ("b399", "c0")}.items():
         await page.get_by_role("button", name=quote).click()

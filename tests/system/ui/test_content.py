@@ -7,7 +7,7 @@ import pytest
 from playwright.async_api import Locator, expect
 
 from tests.support.builders import identity
-from tests.support.ui import RestartableNode
+from tests.support.bus import RunningBus
 from tests.system.ui.pages import Chat, bodies, check_variants, composer, press, say, see
 from unibus import connect
 from unibus._util.text import MARKDOWN
@@ -147,10 +147,10 @@ async def test_expanding_keeps_the_place(chat: Chat) -> None:
     await expect(bodies(page).get_by_role("link")).to_be_in_viewport()
 
 
-async def test_bot_messages_have_a_badge(chat: Chat, node: RestartableNode) -> None:
+async def test_bot_messages_have_a_badge(chat: Chat, node: RunningBus) -> None:
     page, room = chat
     await room.send("by hand")
-    async with connect(node.bus.url, identity("bob"), bot=True) as bot:
+    async with connect(node.url, identity("bob"), bot=True) as bot:
         await (await bot.room(room.id)).send("by a program")
     await expect(bodies(page)).to_have_count(2)
     await expect(page.get_by_role("article").first.locator(".badge")).to_have_count(0)

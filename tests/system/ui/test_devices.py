@@ -8,8 +8,8 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import Locator, Page, expect
 
+from tests.support.bus import run_bus
 from tests.support.cluster import open_cluster
-from tests.support.ui import run_node
 from tests.system.ui.pages import OpenPage, bodies, check_variants, press, say, see, submit, visit
 from unibus import connect
 from unibus.admin import new_recovery_code
@@ -33,8 +33,8 @@ class EmptyBus:
 @pytest_asyncio.fixture(params=["one node", pytest.param("three nodes", marks=pytest.mark.slow)], loop_scope="module")
 async def bus(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[EmptyBus]:
     if request.param == "one node":
-        async with run_node(tmp_path / "data") as node:
-            yield EmptyBus(node.bus.token, node.bus.url, node.bus.url)
+        async with run_bus(tmp_path / "data", process=True) as node:
+            yield EmptyBus(node.token, node.url, node.url)
     else:
         async with open_cluster(tmp_path / "cluster") as cluster:
             await cluster.start()

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.bus import run_bus
 from tests.support.firefox import Firefox, launch_firefox
-from tests.support.ui import account_of, run_node
+from tests.support.ui import account_of
 from unibus.apps.ui.server import serve_ui, write_redirect
 
 ENTER = "\ue007"  # https://w3c.github.io/webdriver/#keyboard-actions
@@ -44,10 +45,10 @@ async def test_main_story(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
         "permissions.default.desktop-notification": 1,
         "alerts.useSystemBackend": False,
     }
-    async with run_node(tmp_path / "data") as node, launch_firefox(profile, preferences) as firefox:
-        await node.bus.bootstrap("bob")
-        account = account_of("ada", node.bus.url, tmp_path)
-        async with node.bus.connect_as("ada") as ada, node.bus.connect_as("bob") as bob, serve_ui(account) as link:
+    async with run_bus(tmp_path / "data", process=True) as node, launch_firefox(profile, preferences) as firefox:
+        await node.bootstrap("bob")
+        account = account_of("ada", node.url, tmp_path)
+        async with node.connect_as("ada") as ada, node.connect_as("bob") as bob, serve_ui(account) as link:
             await (await ada.create_room("ops")).add("bob")
             room = await bob.room("ops")
             await room.send("sent earlier")

@@ -12,8 +12,9 @@ import pytest_asyncio
 from playwright.async_api import Page, expect
 
 from tests.support.builders import identity
+from tests.support.bus import RunningBus
 from tests.support.devices import random_identity
-from tests.support.ui import RestartableNode, account_of
+from tests.support.ui import account_of
 from tests.system.ui.pages import (
     OpenPage,
     bodies,
@@ -54,14 +55,14 @@ class Team:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def team(node: RestartableNode, tmp_path: Path) -> AsyncIterator[Team]:
-    await node.bus.bootstrap("bob", "bea", "ben")
-    async with node.bus.connect_as("ada") as ada, node.bus.connect_as("bob") as bob:
+async def team(node: RunningBus, tmp_path: Path) -> AsyncIterator[Team]:
+    await node.bootstrap("bob", "bea", "ben")
+    async with node.connect_as("ada") as ada, node.connect_as("bob") as bob:
         rooms = [await ada.create_room(name) for name in ("general", "ops")]
         for room in rooms:
             await room.add("bob")
         await rooms[0].add("bea")
-        yield Team(account_of("ada", node.bus.url, tmp_path), bob, *[await bob.room(room.id) for room in rooms])
+        yield Team(account_of("ada", node.url, tmp_path), bob, *[await bob.room(room.id) for room in rooms])
 
 
 async def record_notifications(page: Page) -> Page:
@@ -152,11 +153,11 @@ async def test_a_mention_is_read_only_if_someone_is_there(
     await expect(flag).to_be_visible()
 
 
-async def test_own_alerts_notify_and_own_chat_does_not(team: Team, node: RestartableNode, open_page: OpenPage) -> None:
+async def test_own_alerts_notify_and_own_chat_does_not(team: Team, node: RunningBus, open_page: OpenPage) -> None:
     page = await record_notifications(await open_page(team.ada))
-    async with node.bus.connect_as("ada") as script, connect(node.bus.url, identity("ada"), bot=True) as agent:
+    async with node.connect_as("ada") as script, connect(node.url, identity("ada"), bot=True) as agent:
         await script.devices.add("phone", phone := random_identity())
-        async with connect(node.bus.url, phone) as other_device:
+        async with connect(node.url, phone) as other_device:
             ops = await other_device.room("ops")
             await ops.send("typed, as a note to @ada")
             await ops.send("3 GiB", headers={"title": "Backup done", "priority": "4"})

@@ -17,11 +17,12 @@ from examples.approval import ask
 from playwright.async_api import Page, expect
 
 from tests.support.browser import launch_chromium
+from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.firefox import launch_firefox
 from tests.support.pki import LocalCA
 from tests.support.push_service import PushService, run_push_service
-from tests.support.ui import RestartableNode, account_of, call, session_for, wait_phase
+from tests.support.ui import account_of, call, session_for, wait_phase
 from tests.support.webkit import launch_webkit
 from tests.system.ui.conftest import TIMEOUT_MS
 from tests.system.ui.pages import bodies, check_screen, composer, press, see, visit
@@ -101,10 +102,10 @@ class Story:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def story(node: RestartableNode, tmp_path: Path) -> AsyncIterator[Story]:
-    await node.bus.bootstrap("bob")
-    ada, (https, port) = CliUser(tmp_path / "ada", node.bus.url), free_ports(2)
-    account_of("ada", node.bus.url, ada.home)
+async def story(node: RunningBus, tmp_path: Path) -> AsyncIterator[Story]:
+    await node.bootstrap("bob")
+    ada, (https, port) = CliUser(tmp_path / "ada", node.url), free_ports(2)
+    account_of("ada", node.url, ada.home)
     chain, key = LocalCA(tmp_path / "site").server()
     options = "{\nadmin off\nauto_https off\nlog {\nlevel fatal\n}\nservers {\nprotocols h1 h2\n}\n}\n"
     site = render_site(Service("ui", "ui", domain="NAME")).partition("http://NAME")[0].replace(":8472", f":{port}")
@@ -123,7 +124,7 @@ async def story(node: RestartableNode, tmp_path: Path) -> AsyncIterator[Story]:
         ada.run_ok("room", "create", "ops")
         ada.run_ok("room", "add", "ops", "bob")
         assert ada.run("recovery", "new", "--file", "code").status == 0
-        bob = await stack.enter_async_context(node.bus.connect_as("bob"))
+        bob = await stack.enter_async_context(node.connect_as("bob"))
         while True:
             assert caddy.returncode is None
             with suppress(ConnectionRefusedError):

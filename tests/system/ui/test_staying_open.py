@@ -10,7 +10,8 @@ from playwright.async_api import expect
 from yarl import URL
 
 from tests.support.broker.cluster import wait_until
-from tests.support.ui import RestartableNode, account_of
+from tests.support.bus import RunningBus
+from tests.support.ui import account_of
 from tests.system.ui.pages import OpenPage, bodies, check_screen, composer, press, say, see, visit
 from unibus import connect
 from unibus.apps._web import serve
@@ -22,20 +23,20 @@ LOG_NOTIFICATIONS = """Notification = class extends Notification {
 }"""
 
 
-async def create_rooms(node: RestartableNode, *names: str) -> None:
-    await node.bus.bootstrap("bob")
-    async with node.bus.connect_as("ada") as ada:
+async def create_rooms(node: RunningBus, *names: str) -> None:
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as ada:
         await ada.admin.set_role("bob", "admin")
-    async with node.bus.connect_as("bob") as bob:
+    async with node.connect_as("bob") as bob:
         for name in names:
             await (await bob.create_room(name)).add("ada")
 
 
 async def test_tab_survives_a_restart_and_tells_an_impostor_nothing(
-    node: RestartableNode, open_page: OpenPage, tmp_path: Path
+    node: RunningBus, open_page: OpenPage, tmp_path: Path
 ) -> None:
     await create_rooms(node, "ops")
-    launch = partial(Instance(tmp_path).serve, account_of("ada", node.bus.url, tmp_path), None, lambda: None)
+    launch = partial(Instance(tmp_path).serve, account_of("ada", node.url, tmp_path), None, lambda: None)
     async with launch() as link:
         page = await open_page(link)
         await see(page, "Connected")
@@ -75,10 +76,10 @@ async def test_tab_survives_a_restart_and_tells_an_impostor_nothing(
 
 
 @pytest.mark.slow
-async def test_eight_tabs_work_and_one_notifies(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
+async def test_eight_tabs_work_and_one_notifies(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
     await create_rooms(node, "general", "ops")
-    account = account_of("ada", node.bus.url, tmp_path)
-    async with Instance(tmp_path).serve(account, None, lambda: None) as link, node.bus.connect_as("bob") as bob:
+    account = account_of("ada", node.url, tmp_path)
+    async with Instance(tmp_path).serve(account, None, lambda: None) as link, node.connect_as("bob") as bob:
         tabs = [await open_page(link) for _ in range(8)]
         console: list[str] = []
         for tab in tabs:
@@ -108,13 +109,13 @@ async def test_eight_tabs_work_and_one_notifies(node: RestartableNode, open_page
 
 
 async def test_order_is_kept_through_failures(
-    node: RestartableNode, open_page: OpenPage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    node: RunningBus, open_page: OpenPage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("unibus.apps.ui.session.connect", partial(connect, send_timeout=1))
     monkeypatch.setattr("unibus.apps.ui.session.REQUEST_TIMEOUT", 2)
     monkeypatch.setattr("unibus.apps.ui.session.RETRY_INTERVAL", 5)  # so that the page tries before it knows better
     await create_rooms(node, "ops")
-    page = await open_page(account_of("ada", node.bus.url, tmp_path))
+    page = await open_page(account_of("ada", node.url, tmp_path))
     await composer(page).fill("A")
     await node.kill()
     async with page.expect_response(lambda response: response.url.endswith("/messages") and response.status == 503):

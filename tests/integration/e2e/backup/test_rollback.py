@@ -16,11 +16,11 @@ import pytest
 
 from tests.support.advice import follow
 from tests.support.builders import identity, user
+from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.clients import TIMEOUT, tail
 from tests.support.internals import state_of
 from tests.support.restore import restore_backdated
-from tests.support.ui import RestartableNode, run_node
 from tests.support.users import add_users
 from unibus import Bot, Client, Message, Profile, Room, connect
 from unibus._errors import LogForkedError, UnreachableError
@@ -39,30 +39,30 @@ COMMAND = "unibus rollback accept"
 class Scenario:
     """ada owns the rooms "ops" and "dev", whose members are app and eve."""
 
-    node: RestartableNode
+    node: RunningBus
     ada: Client
     ops: Room
     app: CliUser
     directory: Path
 
     def profile(self, name: str) -> Profile:
-        return Profile(name, self.node.bus.url, self.app.identity if name == "app" else self.directory / f"{name}.nk")
+        return Profile(name, self.node.url, self.app.identity if name == "app" else self.directory / f"{name}.nk")
 
     async def take_snapshot(self) -> None:
         await self.node.kill()
-        shutil.copytree(self.node.bus.data_dir, self.directory / "snapshot")
+        shutil.copytree(self.node.data_dir, self.directory / "snapshot")
         await self.node.start()
 
     async def restore_snapshot(self) -> None:
         await self.node.kill()
-        shutil.rmtree(self.node.bus.data_dir)
-        shutil.copytree(self.directory / "snapshot", self.node.bus.data_dir)
+        shutil.rmtree(self.node.data_dir)
+        shutil.copytree(self.directory / "snapshot", self.node.data_dir)
         await self.node.start()
 
     async def restore_backup(self) -> None:
         await self.node.kill()
-        shutil.rmtree(self.node.bus.data_dir)
-        await restore_backdated(self.directory / "backup", self.node.bus.data_dir)
+        shutil.rmtree(self.node.data_dir)
+        await restore_backdated(self.directory / "backup", self.node.data_dir)
         await self.node.start()
 
     async def send(self, numbers: range) -> list[str]:
@@ -111,12 +111,11 @@ class Scenario:
 
 @pytest.fixture
 async def bus(data_dir: Path, tmp_path: Path) -> AsyncIterator[Scenario]:
-    async with run_node(data_dir) as node:
-        await node.bus.bootstrap("app", "eve")
-        app = CliUser(tmp_path / "app", node.bus.url)
+    async with run_bus(data_dir, users=["ada", "app", "eve"], process=True) as node:
+        app = CliUser(tmp_path / "app", node.url)
         save_identity(identity("app"), app.identity)
         save_identity(identity("ada"), tmp_path / "ada.nk")
-        async with connect(node.bus.url, tmp_path / "ada.nk") as ada:
+        async with connect(node.url, tmp_path / "ada.nk") as ada:
             rooms = [await ada.create_room(name) for name in ("ops", "dev")]
             for room in rooms:
                 await room.add("app")
@@ -330,7 +329,7 @@ async def test_restored_rooms_are_rotated_unless_a_removed_user_would_get_the_ke
         "did not rotate the key of room news: only a member with write access can rotate the room key",
         "rotated the key of room ops",
     ]
-    async with bus.node.bus.connect_as("ada") as ada:
+    async with bus.node.connect_as("ada") as ada:
         assert [len(state_of(await ada.room(name)).epochs) for name in ("ops", "dev", "news")] == [
             epochs[0] + 1,
             *epochs[1:],
@@ -355,7 +354,7 @@ async def test_listed_commands_take_back_the_access_that_a_restore_returned(bus:
 
     logs = await accept_rollback(agree, bus.profile("ada"))
     assert (user("ada"), "stolen") in [(item.user_id, item.device_name) for log in logs for item in log.undone]
-    ada = CliUser(bus.directory, bus.node.bus.url)
+    ada = CliUser(bus.directory, bus.node.url)
     for command in ("device revoke", "user revoke", "user role"):
         await asyncio.to_thread(follow, ada, rows, command, "--identity", "ada.nk")
     assert {entry.handle: entry.role for entry in await bus.ada.users()} == {
@@ -366,7 +365,7 @@ async def test_listed_commands_take_back_the_access_that_a_restore_returned(bus:
     await bus.ops.send("without the thief")
     assert [message.text for message in await bus.ops.history()] == ["without the thief"]
     with pytest.raises(UnknownUserError):
-        async with connect(bus.node.bus.url, identity("ada's stolen laptop")):
+        async with connect(bus.node.url, identity("ada's stolen laptop")):
             pass
 
 
@@ -391,7 +390,7 @@ async def test_readers_wait_while_the_bus_is_empty(bus: Scenario, caplog: pytest
     async with connect(profile=bus.profile("app"), timeout=1) as app, tail(await app.room("ops")) as reader:
         await reader.wait_for(1)
         await bus.node.kill()
-        shutil.rmtree(bus.node.bus.data_dir)
+        shutil.rmtree(bus.node.data_dir)
         await bus.node.start()
         caplog.set_level("DEBUG", "unibus.client")
         await wait_until(lambda: caplog.text.count("cannot connect to NATS") >= 2)

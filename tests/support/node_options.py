@@ -1,4 +1,4 @@
-"""Options for an in-process node, and the types of the fixtures that start nodes."""
+"""Options for an in-process node, and the type of the fixture that starts daemons."""
 
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -6,9 +6,7 @@ from pathlib import Path
 from tests.support.daemon import Daemon
 from unibus.deploy.ports import free_ports
 from unibus.server.daemon.config.options import Options
-from unibus.server.daemon.node import Node
 
-StartNode = Callable[..., Awaitable[Node]]
 StartDaemon = Callable[..., Awaitable[Daemon]]
 
 

@@ -1,16 +1,15 @@
 """Fixtures that run in-process nodes and daemon processes on free ports."""
 
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.support.clients import BusEndpoint
+from tests.support.bus import RunningBus, run_bus
 from tests.support.daemon import Daemon, Launcher, fork
-from tests.support.node_options import StartDaemon, StartNode, node_options
-from tests.support.processes import nats_server_pids, wait_nats_server_exit
-from unibus.server.daemon.node import Node, open_node
+from tests.support.node_options import StartDaemon
+from tests.support.processes import wait_nats_server_exit
+from unibus.server.daemon.node import Node
 
 
 @pytest.fixture
@@ -20,21 +19,16 @@ def data_dir(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-async def node_stack(data_dir: Path) -> AsyncIterator[AsyncExitStack]:
-    """Owns the nodes from `start_node`. Close it to stop them before the test ends."""
-    async with AsyncExitStack() as stack:
-        yield stack
-    assert nats_server_pids(data_dir) == []
+async def endpoint(data_dir: Path) -> AsyncIterator[RunningBus]:
+    """An in-process node with no bus yet."""
+    async with run_bus(data_dir) as bus:
+        yield bus
 
 
 @pytest.fixture
-def start_node(data_dir: Path, node_stack: AsyncExitStack) -> StartNode:
-    """A factory for in-process nodes."""
-
-    async def start(bus_auth: str = "enforce") -> Node:
-        return await node_stack.enter_async_context(open_node(node_options(data_dir, bus_auth)))
-
-    return start
+def server(endpoint: RunningBus) -> Node:
+    """The internals of the node at `endpoint`."""
+    return endpoint.node
 
 
 @pytest.fixture
@@ -54,16 +48,3 @@ async def start_daemon(data_dir: Path) -> AsyncIterator[StartDaemon]:
             await daemon.kill()
     if daemons:
         await wait_nats_server_exit(data_dir)
-
-
-@pytest.fixture
-async def node(start_node: StartNode, data_dir: Path) -> tuple[Node, BusEndpoint]:
-    """An in-process node and its endpoint."""
-    node = await start_node()
-    return node, BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
-
-
-@pytest.fixture
-def endpoint(node: tuple[Node, BusEndpoint]) -> BusEndpoint:
-    """The endpoint of an in-process node."""
-    return node[1]

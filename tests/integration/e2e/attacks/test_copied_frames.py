@@ -46,9 +46,8 @@ async def test_copy_from_another_sender_is_invalid(endpoint: BusEndpoint) -> Non
             assert type(rejection.error) is FrameInvalidError
 
 
-async def test_copy_from_the_same_sender_is_a_replay(node: tuple[Node, BusEndpoint]) -> None:
+async def test_copy_from_the_same_sender_is_a_replay(server: Node, endpoint: BusEndpoint) -> None:
     """A malicious server can bypass deduplication by omitting the message ID."""
-    server, endpoint = node
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")

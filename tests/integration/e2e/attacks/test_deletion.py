@@ -39,8 +39,7 @@ class Scenario:
 
 
 @pytest.fixture
-async def scenario(node: tuple[Node, BusEndpoint]) -> AsyncIterator[Scenario]:
-    server, endpoint = node
+async def scenario(server: Node, endpoint: BusEndpoint) -> AsyncIterator[Scenario]:
     await endpoint.bootstrap("bob", "eve")
     async with AsyncExitStack() as stack:
         ada, bob, eve = [await stack.enter_async_context(endpoint.connect_as(name)) for name in ("ada", "bob", "eve")]

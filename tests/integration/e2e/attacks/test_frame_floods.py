@@ -64,9 +64,8 @@ async def flood(mallory: Client, room: Room, kind: str) -> None:
     ],
 )
 async def test_invalid_frames_do_not_amplify_requests(
-    node: tuple[Node, BusEndpoint], kind: str, addresses: int, error: type[UnibusError] | None
+    server: Node, endpoint: BusEndpoint, kind: str, addresses: int, error: type[UnibusError] | None
 ) -> None:
-    server, endpoint = node
     await endpoint.bootstrap("bob", "mallory")
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(asyncio.timeout(TIMEOUT))

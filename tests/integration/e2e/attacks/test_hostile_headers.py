@@ -39,8 +39,7 @@ class Scenario:
 
 
 @pytest.fixture
-async def scenario(node: tuple[Node, BusEndpoint]) -> AsyncIterator[Scenario]:
-    server, endpoint = node
+async def scenario(server: Node, endpoint: BusEndpoint) -> AsyncIterator[Scenario]:
     await endpoint.bootstrap("mallory")
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(asyncio.timeout(TIMEOUT))

@@ -10,9 +10,8 @@ from unibus.server.daemon.node import Node
 ROUNDS = 20
 
 
-async def test_guessed_ids_cannot_suppress_messages(node: tuple[Node, BusEndpoint]) -> None:
+async def test_guessed_ids_cannot_suppress_messages(server: Node, endpoint: BusEndpoint) -> None:
     """Mallory sees every message ID so far, and publishes her guesses for the next one first."""
-    server, endpoint = node
     bus_id = await endpoint.bootstrap("mallory")
     mallory = MemberConnection(Member.named("mallory", bus_id))
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:

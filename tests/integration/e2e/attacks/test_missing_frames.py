@@ -66,8 +66,7 @@ def rejections(reader: Tail) -> Rejections:
 
 
 @pytest.fixture
-async def scenario(node: tuple[Node, BusEndpoint]) -> AsyncIterator[Scenario]:
-    server, endpoint = node
+async def scenario(server: Node, endpoint: BusEndpoint) -> AsyncIterator[Scenario]:
     await endpoint.bootstrap("bob", "cyd")
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(asyncio.timeout(TIMEOUT))

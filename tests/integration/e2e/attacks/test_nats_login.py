@@ -79,8 +79,7 @@ async def test_a_stock_client_cannot_load_an_identity_file(tmp_path: Path) -> No
         await extract_signature("nonce", nkeys_seed=str(tmp_path / "identity"))
 
 
-async def test_a_login_for_another_bus_cannot_be_relayed(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_a_login_for_another_bus_cannot_be_relayed(server: Node, endpoint: BusEndpoint) -> None:
     bus_id, port = await endpoint.bootstrap(), server.broker.client_port
     member, foreign_member = Member.named("ada", bus_id), Member.named("ada", BUS)
     assert await try_login(port, login_of(member)) == "PONG"

@@ -14,8 +14,7 @@ from unibus.server.broker.stream.rooms_stream import set_numbering
 from unibus.server.daemon.node import Node
 
 
-async def test_reply_keeps_its_question(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_reply_keeps_its_question(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")

@@ -35,9 +35,8 @@ class FrameInjector:
 
 
 @pytest.fixture
-async def scenario(node: tuple[Node, BusEndpoint]) -> AsyncIterator[tuple[BusEndpoint, FrameInjector]]:
+async def scenario(server: Node, endpoint: BusEndpoint) -> AsyncIterator[tuple[BusEndpoint, FrameInjector]]:
     """A room shared by ada and bob."""
-    server, endpoint = node
     await endpoint.bootstrap("bob", "cyd")
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(asyncio.timeout(TIMEOUT))

@@ -6,7 +6,7 @@ import re
 import stat
 import time
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,10 +17,11 @@ from yarl import URL
 
 from tests.support.archives import tar_members
 from tests.support.builders import identity, user, with_flipped_bit
+from tests.support.bus import RunningBus, run_bus
 from tests.support.clients import BusEndpoint, join_bus, tail
 from tests.support.internals import context_of
 from tests.support.load import assert_delivered_once_in_order, send_numbered
-from tests.support.node_options import StartDaemon, StartNode, node_options
+from tests.support.node_options import StartDaemon, node_options
 from tests.support.restore import restore_backdated
 from unibus._errors import (
     BootstrapTokenError,
@@ -84,8 +85,7 @@ async def dump_store(node: Node) -> dict[str, Any]:
 
 
 @pytest.mark.system
-async def test_backup_under_load_is_consistent(node: tuple[Node, BusEndpoint], tmp_path: Path) -> None:
-    server, endpoint = node
+async def test_backup_under_load_is_consistent(server: Node, endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap("bob", "eve")
     data = os.urandom(300_000)
     (tmp_path / "source").write_bytes(data)
@@ -133,8 +133,7 @@ async def _create_rooms(endpoint: BusEndpoint) -> None:
 
 
 @pytest.mark.system
-async def test_idle_backup_restores_identical_state(node: tuple[Node, BusEndpoint], tmp_path: Path) -> None:
-    server, endpoint = node
+async def test_idle_backup_restores_identical_state(server: Node, endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap("bob")
     state = tmp_path / "bob.state"
     async with endpoint.connect_as("ada") as ada:
@@ -179,9 +178,8 @@ async def test_client_with_newer_state_detects_the_rollback(endpoint: BusEndpoin
 
 @pytest.mark.system
 async def test_used_signatures_and_bootstrap_token_stay_invalid(
-    node_stack: AsyncExitStack, node: tuple[Node, BusEndpoint], tmp_path: Path
+    server: Node, endpoint: RunningBus, tmp_path: Path
 ) -> None:
-    server, endpoint = node
     token = endpoint.token
     await endpoint.bootstrap("bob")
     async with endpoint.connect_as("ada") as ada:
@@ -204,7 +202,7 @@ async def test_used_signatures_and_bootstrap_token_stay_invalid(
                 return "accepted" if response.status == 200 else str(body["type"]).rpartition(":")[2]
 
         assert [await send(headers) for headers in (slow, on_time, fast)] == ["accepted"] * 3
-        await node_stack.aclose()
+        await endpoint.stop()
         await restore_backdated(tmp_path / "backup", tmp_path / "soon", ago=0)
         async with open_node(replace(node_options(tmp_path / "soon"), http_port=port)) as cooling_node:
             replayed = [await send(headers) for headers in (slow, on_time, fast, sign(time.time(), 4))]
@@ -222,8 +220,7 @@ async def test_used_signatures_and_bootstrap_token_stay_invalid(
             assert not ready_node.state.data_dir.token_path.exists()
 
 
-async def test_backup_contains_no_nonces(node: tuple[Node, BusEndpoint], tmp_path: Path) -> None:
-    server, endpoint = node
+async def test_backup_contains_no_nonces(server: Node, endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     secret = os.urandom(16).hex()
     assert await server.state.store.claim(f"nonce/{secret}", 2**40)
@@ -235,8 +232,7 @@ async def test_backup_contains_no_nonces(node: tuple[Node, BusEndpoint], tmp_pat
         assert "directory" in [log for log, _, _ in snapshot.heads()]
 
 
-async def test_backup_is_admin_only_and_exclusive(node: tuple[Node, BusEndpoint], tmp_path: Path) -> None:
-    server, endpoint = node
+async def test_backup_is_admin_only_and_exclusive(server: Node, endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap("bob")
     async with endpoint.connect_as("bob") as bob, endpoint.connect_as("ada") as ada:
         with pytest.raises(ForbiddenError):
@@ -327,7 +323,7 @@ async def test_restore_rejects_a_locked_or_occupied_directory(endpoint: BusEndpo
 @pytest.mark.parametrize("moved", [(), ("nats",), ("nats", "blobs"), ("nats", "blobs", "unibus.sqlite3")])
 @pytest.mark.system
 async def test_committed_restore_is_completed_at_startup(
-    start_node: StartNode, data_dir: Path, tmp_path: Path, moved: tuple[str, ...]
+    data_dir: Path, tmp_path: Path, moved: tuple[str, ...]
 ) -> None:
     async with open_node(node_options(tmp_path / "first")) as first:
         endpoint = BusEndpoint(f"http://127.0.0.1:{first.http_port}", tmp_path / "first")
@@ -338,17 +334,17 @@ async def test_committed_restore_is_completed_at_startup(
     (data_dir / "restored").mkdir()
     for name in {"nats", "blobs", "unibus.sqlite3"} - set(moved):
         (data_dir / name).rename(data_dir / "restored" / name)
-    node = await start_node()
-    assert node.state.cache.directory.by_handle("bob") is not None
-    assert not (data_dir / "restored").exists()
+    async with run_bus(data_dir) as bus:
+        assert bus.node.state.cache.directory.by_handle("bob") is not None
+        assert not (data_dir / "restored").exists()
 
 
-async def test_interrupted_restore_is_rolled_back_at_startup(start_node: StartNode, data_dir: Path) -> None:
+async def test_interrupted_restore_is_rolled_back_at_startup(data_dir: Path) -> None:
     (data_dir / "restoring" / "nats").mkdir(parents=True)
     (data_dir / "restoring" / "unibus.sqlite3").write_bytes(b"half of it")
-    node = await start_node()
-    assert not node.state.initialized
-    assert not (data_dir / "restoring").exists()
+    async with run_bus(data_dir) as bus:
+        assert not bus.node.state.initialized
+        assert not (data_dir / "restoring").exists()
 
 
 @pytest.mark.system

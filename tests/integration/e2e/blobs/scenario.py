@@ -7,9 +7,9 @@ from pathlib import Path
 
 from yarl import URL
 
+from tests.support.bus import run_bus
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
-from tests.support.node_options import StartNode
 from unibus import Client, Room
 
 
@@ -43,11 +43,9 @@ class BlobScenario:
 
 
 @asynccontextmanager
-async def blob_scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[BlobScenario]:
-    node = await start_node()
-    endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
-    await endpoint.bootstrap("bob", "eve", "rex")
+async def blob_scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
     async with (
+        run_bus(data_dir, users=["ada", "bob", "eve", "rex"]) as endpoint,
         endpoint.connect_as("ada") as ada,
         endpoint.connect_as("bob") as bob,
         endpoint.connect_as("eve") as eve,

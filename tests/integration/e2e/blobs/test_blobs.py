@@ -16,7 +16,6 @@ import pytest
 from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
 from tests.support.builders import identity
 from tests.support.internals import context_of, directory_of, state_of
-from tests.support.node_options import StartNode
 from tests.support.seccomp import forbid_links
 from unibus.client._blobs.manifests import seal_manifest
 from unibus.crypto.blobs import CHUNK_BYTES, sealed_size
@@ -32,8 +31,8 @@ BLOB_ID = b64u(sha256(CIPHERTEXT).digest())
 
 
 @pytest.fixture
-async def scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[BlobScenario]:
-    async with blob_scenario(start_node, data_dir) as scenario:
+async def scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
+    async with blob_scenario(data_dir) as scenario:
         yield scenario
 
 

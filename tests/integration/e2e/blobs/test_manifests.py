@@ -13,7 +13,6 @@ from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, li
 from tests.support.builders import SIGNED_AT, seal_chunks
 from tests.support.gcm_collision import colliding_chunk
 from tests.support.internals import context_of, directory_of, state_of
-from tests.support.node_options import StartNode
 from unibus._errors import BlobInvalidError
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import commitment
@@ -29,8 +28,8 @@ ManifestFactory = Callable[[str], str]
 
 
 @pytest.fixture
-async def scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[BlobScenario]:
-    async with blob_scenario(start_node, data_dir) as scenario:
+async def scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
+    async with blob_scenario(data_dir) as scenario:
         yield scenario
 
 

@@ -11,7 +11,6 @@ import pytest
 
 from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
 from tests.support.builders import seal_chunks, user
-from tests.support.node_options import StartNode
 from unibus._errors import BlobInvalidError
 from unibus.client._blobs.manifests import key_of
 from unibus.client.messages import RejectedFrame
@@ -20,8 +19,8 @@ from unibus.errors import InvalidInputError, NotFoundError
 
 
 @pytest.fixture
-async def scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[BlobScenario]:
-    async with blob_scenario(start_node, data_dir) as scenario:
+async def scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
+    async with blob_scenario(data_dir) as scenario:
         yield scenario
 
 

@@ -1,7 +1,6 @@
 """These tests add and revoke devices themselves, so their users start with one."""
 
 from collections.abc import AsyncIterator
-from dataclasses import replace
 
 import pytest
 import pytest_asyncio
@@ -14,7 +13,8 @@ from unibus.server.daemon.node import open_node
 
 @pytest.fixture
 def endpoint(endpoint: BusEndpoint) -> BusEndpoint:
-    return replace(endpoint, single_device=True)
+    endpoint.single_device = True
+    return endpoint
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -41,9 +41,8 @@ async def send_all(room: Room) -> list[Position]:
 )
 @pytest.mark.system
 async def test_each_message_is_stored_once_and_in_order(
-    node: tuple[Node, BusEndpoint], kind: FrameAction, indexes: set[int]
+    server: Node, endpoint: BusEndpoint, kind: FrameAction, indexes: set[int]
 ) -> None:
-    server, endpoint = node
     await endpoint.bootstrap("bob")
 
     def action(number: int) -> FrameAction:
@@ -71,8 +70,7 @@ def rejection(code: int, **details: object) -> bytes:
     return json.dumps({"error": {"code": code, "description": "the limit is 7", **details}}).encode()
 
 
-async def test_rate_limited_frame_is_retried_after_the_requested_delay(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_rate_limited_frame_is_retried_after_the_requested_delay(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap()
     attempts: list[float] = []
 
@@ -96,8 +94,7 @@ async def test_rate_limited_frame_is_retried_after_the_requested_delay(node: tup
 
 
 @pytest.mark.system
-async def test_rejections_name_the_limit_and_leave_no_gap(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_rejections_name_the_limit_and_leave_no_gap(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap()
     cases: list[tuple[list[FrameAction], type[UnibusError], str]] = [
         ([rejection(403)], ForbiddenError, "the limit is 7$"),
@@ -130,8 +127,7 @@ async def test_rejections_name_the_limit_and_leave_no_gap(node: tuple[Node, BusE
             assert reader.rejected == []
 
 
-async def test_failed_send_is_not_reported_as_a_gap(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_failed_send_is_not_reported_as_a_gap(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     drop_frames = True
     async with (
@@ -164,9 +160,8 @@ async def test_failed_send_is_not_reported_as_a_gap(node: tuple[Node, BusEndpoin
 
 
 @pytest.mark.system
-async def test_frame_is_not_retried_after_the_deduplication_window(node: tuple[Node, BusEndpoint]) -> None:
+async def test_frame_is_not_retried_after_the_deduplication_window(server: Node, endpoint: BusEndpoint) -> None:
     """A laptop suspends before the acknowledgement arrives. A retry after it resumes could store a duplicate."""
-    server, endpoint = node
     await endpoint.bootstrap()
     now = unix_ms()
     actions: list[FrameAction] = ["drop-ack"]

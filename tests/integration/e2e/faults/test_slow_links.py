@@ -18,8 +18,7 @@ STALL_TIMEOUT = 3.0  # seconds without an acknowledgement
 
 
 @pytest.mark.system
-async def test_slow_upload_does_not_reconnect_or_resend(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_slow_upload_does_not_reconnect_or_resend(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap()
     async with (
         asyncio.timeout(TIMEOUT),
@@ -43,8 +42,7 @@ async def test_slow_upload_does_not_reconnect_or_resend(node: tuple[Node, BusEnd
 
 
 @pytest.mark.system
-async def test_slow_download_does_not_reconnect(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_slow_download_does_not_reconnect(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     # The first message outlasts the consumer's idle timeout; both large ones outlast the PING timeout.
     texts = ["a" * 900_000, "b" * 400_000, "c"]

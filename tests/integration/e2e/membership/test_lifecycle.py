@@ -60,9 +60,9 @@ async def test_messaging_and_removal(start_daemon: StartDaemon, data_dir: Path) 
 
 
 async def test_room_keys_reach_neither_the_disk_nor_removed_members(
-    node: tuple[Node, BusEndpoint],
+    server: Node,
+    endpoint: BusEndpoint,
 ) -> None:
-    server, endpoint = node
     await endpoint.bootstrap("bob", "cyd")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops", "since-join")
@@ -81,9 +81,8 @@ async def test_room_keys_reach_neither_the_disk_nor_removed_members(
     assert not any(key in on_disk for key in keys.values())
 
 
-async def test_removed_member_cannot_bypass_the_client(node: tuple[Node, BusEndpoint]) -> None:
+async def test_removed_member_cannot_bypass_the_client(server: Node, endpoint: BusEndpoint) -> None:
     """The attacker uses NATS and HTTP directly, with their own credentials."""
-    server, endpoint = node
     await endpoint.bootstrap("bob", "cyd")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("cyd") as cyd:
         room = await ada.create_room("ops")
@@ -124,8 +123,7 @@ async def test_removed_member_cannot_bypass_the_client(node: tuple[Node, BusEndp
             await client.close()
 
 
-async def test_unknown_user_is_rejected(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_unknown_user_is_rejected(server: Node, endpoint: BusEndpoint) -> None:
     login = identity("stranger").nats_login(await endpoint.bootstrap(), user("stranger"))
     with pytest.raises(UnknownUserError):
         async with endpoint.connect_as("stranger"):

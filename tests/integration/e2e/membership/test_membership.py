@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-from dataclasses import replace
 from pathlib import Path
 
 import aiohttp
@@ -201,8 +200,7 @@ async def test_retention_is_enforced(endpoint: BusEndpoint) -> None:
             assert [text[0] for text in await bob_reader.wait_for(2)] == ["2", "3"]
 
 
-async def test_audit_log_records_actor_action_origin_and_outcome(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_audit_log_records_actor_action_origin_and_outcome(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
@@ -269,8 +267,7 @@ async def test_logs_contain_no_secrets_or_messages(start_daemon: StartDaemon, da
     assert [secret for secret in secrets if secret in log_text] == []
 
 
-async def test_rejected_nats_connection_is_audited_and_counted(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_rejected_nats_connection_is_audited_and_counted(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
@@ -312,7 +309,7 @@ async def test_rejected_nats_connection_is_audited_and_counted(node: tuple[Node,
 
 
 async def test_unverified_signatures_are_not_counted_as_authenticated(endpoint: BusEndpoint) -> None:
-    await replace(endpoint, single_device=True).bootstrap()  # which signs no request
+    await BusEndpoint(endpoint.url, endpoint.data_dir, single_device=True).bootstrap()  # which signs no request
     async with aiohttp.ClientSession(headers={"Signature": "made up"}) as session:
         for path, status in (("/livez", 200), ("/v1/nothing", 404), ("/v1/rooms", 401)):
             async with session.get(endpoint.url + path) as response:

@@ -8,11 +8,9 @@ import pytest
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.internals import context_of
 from unibus.client.messages import frame_of
-from unibus.server.daemon.node import Node
 
 
-async def test_outdated_logs_cause_a_retry(node: tuple[Node, BusEndpoint]) -> None:
-    _, endpoint = node
+async def test_outdated_logs_cause_a_retry(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "eve")
     async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         context = context_of(bob)
@@ -26,11 +24,8 @@ async def test_outdated_logs_cause_a_retry(node: tuple[Node, BusEndpoint]) -> No
 
 
 @pytest.mark.parametrize(("is_early", "max_age", "epoch"), [(False, inf, 2), (True, 0, 2), (True, inf, 1)])
-async def test_removal_before_the_login(
-    node: tuple[Node, BusEndpoint], max_age: float, epoch: int, *, is_early: bool
-) -> None:
+async def test_removal_before_the_login(endpoint: BusEndpoint, max_age: float, epoch: int, *, is_early: bool) -> None:
     """Only a message that is older than the removal may use the old key, and then it is still read."""
-    _, endpoint = node
     await endpoint.bootstrap("bob", "cyd")
     async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         shared = await ada.create_room("shared")
@@ -46,9 +41,8 @@ async def test_removal_before_the_login(
         assert [frame_of(message).envelope.epoch for message in await shared.history()] == [2, epoch]
 
 
-async def test_removal_during_the_first_fetch(node: tuple[Node, BusEndpoint], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_removal_during_the_first_fetch(endpoint: BusEndpoint, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its announcement is ignored, because the room is not open yet."""
-    _, endpoint = node
     await endpoint.bootstrap("bob", "cyd")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         shared = await ada.create_room("shared")

@@ -76,8 +76,7 @@ async def test_request_resolves_a_member_added_while_disconnected(endpoint: BusE
 
 
 @pytest.mark.system
-async def test_concurrent_changes_do_not_conflict(node: tuple[Node, BusEndpoint]) -> None:
-    server, endpoint = node
+async def test_concurrent_changes_do_not_conflict(server: Node, endpoint: BusEndpoint) -> None:
     names = [f"user-{number}" for number in range(40)]
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:

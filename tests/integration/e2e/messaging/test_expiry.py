@@ -8,7 +8,6 @@ import pytest
 
 from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario
 from tests.support.broker.harness import eventually
-from tests.support.node_options import StartNode
 from unibus import Room
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.frames import FrameContent
@@ -20,8 +19,8 @@ MAX_AGE = 3600
 
 
 @pytest.fixture
-async def scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[BlobScenario]:
-    async with blob_scenario(start_node, data_dir) as scenario:
+async def scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
+    async with blob_scenario(data_dir) as scenario:
         yield scenario
 
 
@@ -57,9 +56,7 @@ async def test_readers_skip_expired_content_that_the_server_still_has(
     assert await read(bob) == (["expired", "within the margin", "new"], ["expired", "within the margin"])
 
 
-async def test_the_daemon_deletes_expired_blobs(
-    start_node: StartNode, data_dir: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_daemon_deletes_expired_blobs(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("unibus.server.daemon.node.DEFAULT_INTERVAL", 0.05)
     finish_upload = FileBlobStore.finish_upload
 
@@ -68,7 +65,7 @@ async def test_the_daemon_deletes_expired_blobs(
     ) -> BlobInfo:
         return await finish_upload(store, key, metadata, stored_at - MAX_AGE - 1, blob)
 
-    async with blob_scenario(start_node, data_dir) as scenario:
+    async with blob_scenario(data_dir) as scenario:
         room, other = scenario.rooms["ada"], await scenario.clients["ada"].create_room("unlimited")
         await room.put_blob(io.BytesIO(b"x"), "new")
         monkeypatch.setattr(FileBlobStore, "finish_upload", finish_earlier)

@@ -14,9 +14,9 @@ from nats.aio.msg import Msg
 from tests.integration.e2e.signals.listeners import SignalListener, listen_for_signals, serve_requests
 from tests.support.broker.harness import Member, MemberConnection
 from tests.support.builders import identity, user, user_key
+from tests.support.bus import run_bus
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, directory_of, state_of
-from tests.support.node_options import StartNode
 from unibus import Client, Room
 from unibus._errors import FrameInvalidError, FrameReplayedError, LogRolledBackError, OldEpochError, SignalStaleError
 from unibus.client._signals.rules import (
@@ -89,12 +89,13 @@ class Scenario:
 
 
 @pytest.fixture
-async def scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scenario]:
+async def scenario(data_dir: Path) -> AsyncIterator[Scenario]:
     """A room on a bus with authorization off."""
-    node = await start_node("off")
-    endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
-    await endpoint.bootstrap("bob", "cyd")
-    async with AsyncExitStack() as stack, asyncio.timeout(TIMEOUT):
+    async with (
+        run_bus(data_dir, users=["ada", "bob", "cyd"], bus_auth="off") as endpoint,
+        AsyncExitStack() as stack,
+        asyncio.timeout(TIMEOUT),
+    ):
         ada = await stack.enter_async_context(endpoint.connect_as("ada"))
         bob = await stack.enter_async_context(endpoint.connect_as("bob"))
         plans = await ada.create_room("plans")

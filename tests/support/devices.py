@@ -26,7 +26,6 @@ from unibus.model.api.schemas import AppendRequest, HeadView
 from unibus.model.bodies import InviteCreate, Role, StrictModel, UserRekey
 from unibus.model.directory.state import FIRST_DEVICE_NAME
 from unibus.model.records import Record
-from unibus.server.daemon.node import Node
 
 
 def random_identity() -> IdentityKeys:
@@ -81,15 +80,6 @@ class Machine:
 
     def revoke(self, *others: "Machine") -> None:
         self.append(self.revocation(*others))
-
-
-@dataclass(frozen=True)
-class SharedBus:
-    """A node that several tests use, and a client of its admin."""
-
-    node: Node
-    url: str
-    admin: Client
 
 
 @dataclass(frozen=True)

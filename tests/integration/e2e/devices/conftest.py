@@ -5,10 +5,10 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
+from tests.support.bus import RunningBus, run_bus
 from tests.support.clients import BusEndpoint
-from tests.support.devices import SharedBus, Theft, stage_theft
-from tests.support.node_options import node_options
-from unibus.server.daemon.node import open_node
+from tests.support.devices import Theft, stage_theft
+from unibus import Client
 
 
 @pytest.fixture
@@ -18,18 +18,20 @@ def endpoint(endpoint: BusEndpoint) -> BusEndpoint:
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def bus(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[SharedBus]:
+async def bus(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[RunningBus]:
     """One node for a module, to which each test adds its own users."""
-    data_dir = tmp_path_factory.mktemp("devices") / "data"
-    async with open_node(node_options(data_dir)) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
-        await endpoint.bootstrap()
-        async with endpoint.connect_as("ada") as admin:
-            yield SharedBus(node, endpoint.url, admin)
+    async with run_bus(tmp_path_factory.mktemp("devices") / "data", users=["ada"]) as bus:
+        yield bus
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def admin(bus: RunningBus) -> AsyncIterator[Client]:
+    async with bus.connect_as("ada") as admin:
+        yield admin
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def theft(bus: SharedBus, request: pytest.FixtureRequest) -> AsyncIterator[Theft]:
+async def theft(bus: RunningBus, admin: Client, request: pytest.FixtureRequest) -> AsyncIterator[Theft]:
     """A user whose first device is stolen, or with the parameter "later" their second."""
-    async with stage_theft(bus.admin, bus.url, bus.url, first=getattr(request, "param", "first") == "first") as theft:
+    async with stage_theft(admin, bus.url, bus.url, first=getattr(request, "param", "first") == "first") as theft:
         yield theft

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 from yarl import URL
 
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint, join_bus
-from tests.support.devices import SharedBus, Theft, before_each_append, race_recovery, random_identity, stage_theft
+from tests.support.devices import Theft, before_each_append, race_recovery, random_identity, stage_theft
 from tests.support.internals import context_of, directory_of
 from tests.support.node_options import node_options
 from tests.support.removals import race_removal
@@ -72,10 +73,10 @@ async def test_substituted_request_is_not_approved(theft: Theft) -> None:
     assert device_names(owner) == ["first", "second"]
 
 
-async def test_token_cannot_be_used_as_the_other_kind(bus: SharedBus, theft: Theft) -> None:
+async def test_token_cannot_be_used_as_the_other_kind(admin: Client, theft: Theft) -> None:
     token, invite, new = (
         await theft.owner.devices.invite("phone"),
-        await bus.admin.admin.invite_user(),
+        await admin.admin.invite_user(),
         random_identity(),
     )
     with pytest.raises(InvalidInputError, match="a link token, not an invite"):
@@ -87,7 +88,7 @@ async def test_token_cannot_be_used_as_the_other_kind(bus: SharedBus, theft: The
         await join_bus(replace(read_token(token.text), user=None), new, "carol")
     with pytest.raises(ForbiddenError):
         await redeem_token(
-            replace(read_token(invite.text), user=bus.admin.user_id, handle="ada"), new, None, on_digits=pytest.fail
+            replace(read_token(invite.text), user=admin.user_id, handle="ada"), new, None, on_digits=pytest.fail
         )
 
 
@@ -99,7 +100,7 @@ async def test_token_that_claims_another_handle_is_detected(theft: Theft) -> Non
         await joining
 
 
-async def test_used_token_gives_nothing(bus: SharedBus, theft: Theft) -> None:
+async def test_used_token_gives_nothing(bus: RunningBus, theft: Theft) -> None:
     token = await theft.owner.devices.invite("phone")
     digits, joining = await request_link(token, random_identity())
     await theft.owner.devices.approve(token, "phone", digits)
@@ -112,7 +113,7 @@ async def test_used_token_gives_nothing(bus: SharedBus, theft: Theft) -> None:
 
 
 async def test_spares_from_before_and_during_a_revocation_do_not_survive(
-    bus: SharedBus, theft: Theft, monkeypatch: pytest.MonkeyPatch
+    bus: RunningBus, theft: Theft, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     spare, names = random_identity(), ["during"]
     await theft.thief.devices.add("tablet", random_identity())
@@ -131,7 +132,7 @@ async def test_spares_from_before_and_during_a_revocation_do_not_survive(
     assert device_names(theft.owner) == ["second", "tablet"]
 
 
-async def test_recovery_after_the_thief_has_used_up_every_limit(bus: SharedBus, theft: Theft) -> None:
+async def test_recovery_after_the_thief_has_used_up_every_limit(bus: RunningBus, theft: Theft) -> None:
     thief, key = theft.thief, await create_recovery_key(theft.owner)
     await thief.devices.revoke("second")
     for number in range(MAX_DEVICES - 1):
@@ -155,7 +156,7 @@ async def test_recovery_after_the_thief_has_used_up_every_limit(bus: SharedBus, 
 
 
 async def test_thief_who_keeps_appending_cannot_starve_a_recovery(
-    bus: SharedBus, theft: Theft, monkeypatch: pytest.MonkeyPatch
+    bus: RunningBus, theft: Theft, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with connect(bus.url, await create_recovery_key(theft.owner)) as recovery:
         assert await race_recovery(recovery, context_of(theft.thief).identity, [bus.url], monkeypatch) == [bus.url]
@@ -164,9 +165,9 @@ async def test_thief_who_keeps_appending_cannot_starve_a_recovery(
 
 @pytest.mark.parametrize("action", ["remove", "demote", "revoke", "lock"])
 async def test_member_who_keeps_appending_cannot_starve_their_removal(
-    bus: SharedBus, theft: Theft, action: str, monkeypatch: pytest.MonkeyPatch
+    bus: RunningBus, admin: Client, theft: Theft, action: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    room, handle, admin = theft.admin_room, theft.handle, bus.admin
+    room, handle = theft.admin_room, theft.handle
     await room.set_role(handle, "member")
     await create_recovery_key(theft.owner)
     remove, log = {
@@ -178,7 +179,9 @@ async def test_member_who_keeps_appending_cannot_starve_their_removal(
     assert await race_removal(admin, remove, theft.thief, log, [bus.url], monkeypatch) == [bus.url]
 
 
-async def test_recovery_from_an_unreadable_user_key_keeps_the_history(bus: SharedBus, theft: Theft) -> None:
+async def test_recovery_from_an_unreadable_user_key_keeps_the_history(
+    bus: RunningBus, admin: Client, theft: Theft
+) -> None:
     key, context, new = await create_recovery_key(theft.owner), context_of(theft.thief), random_identity()
     await theft.admin_room.send("before")
     await theft.thief.users()
@@ -186,14 +189,14 @@ async def test_recovery_from_an_unreadable_user_key_keeps_the_history(bus: Share
     assert honest is not None
     garbage = {"sealed": dict.fromkeys(honest.sealed, b64u(bytes(SEALED_BYTES))), "previous": ""}
     await context.writer.append_directory(lambda: honest.model_copy(update=garbage))
-    await bus.admin.users()
+    await admin.users()
     await theft.admin_room.send("under the thief's key")
 
     async with connect(bus.url, key) as recovery:
         (outcome,) = (await recover(context_of(recovery), "new", new)).rooms
     assert outcome.status == "failed", "a rotation now could not link to the history"
     assert "wait until another member sends a message" in str(outcome.error)
-    await bus.admin.users()
+    await admin.users()
     await theft.admin_room.send("after")
     async with connect(bus.url, new) as owner:
         messages = await (await owner.room(theft.admin_room.id)).history()

@@ -14,8 +14,9 @@ from yarl import URL
 from tests.integration.e2e.signals.listeners import listen_for_signals
 from tests.support.archives import Forgery
 from tests.support.broker.harness import Member, login_of, try_login
+from tests.support.bus import RunningBus
 from tests.support.clients import tail
-from tests.support.devices import SharedBus, Theft, random_identity, stage_theft
+from tests.support.devices import Theft, random_identity, stage_theft
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import context_of, directory_of, state_of
 from unibus import Client, Room
@@ -65,7 +66,7 @@ async def read(room: Room) -> tuple[list[str], list[Exception]]:
 
 
 @first_or_later
-async def test_requests_logins_and_deliveries_end(bus: SharedBus, theft: Theft) -> None:
+async def test_requests_logins_and_deliveries_end(bus: RunningBus, theft: Theft) -> None:
     async def log_in(client: Client) -> str:
         return await try_login(
             bus.node.broker.client_port, login_of(Member(context_of(client).identity.signing, client.id))
@@ -88,7 +89,7 @@ async def test_requests_logins_and_deliveries_end(bus: SharedBus, theft: Theft) 
 
 
 @pytest.mark.parametrize("method", ["PUT", "PATCH"], ids=["buffered", "streamed"])
-async def test_body_that_was_held_back_is_rejected(bus: SharedBus, theft: Theft, method: str) -> None:
+async def test_body_that_was_held_back_is_rejected(bus: RunningBus, admin: Client, theft: Theft, method: str) -> None:
     """Only the request names the device here, as neither body is signed on its own."""
     start = b'{"size":100}'
     body = start if method == "PUT" else bytes(50)
@@ -102,7 +103,7 @@ async def test_body_that_was_held_back_is_rejected(bus: SharedBus, theft: Theft,
             yield body[1:]
 
         key, nonce = context_of(theft.thief).identity.signing, b64u(secrets.token_bytes(16))
-        headers = dict(httpsig.sign(key, method, url, body, bus=bus.admin.id, created=int(time.time()), nonce=nonce))
+        headers = dict(httpsig.sign(key, method, url, body, bus=admin.id, created=int(time.time()), nonce=nonce))
         headers["Content-Length"] = str(len(body))
         headers["Content-Type"] = "application/json" if method == "PUT" else "application/octet-stream"
         async with aiohttp.request(method, url, data=chunks(), headers=headers) as response:
@@ -125,7 +126,7 @@ async def test_download_is_cut_off(theft: Theft) -> None:
 
 
 @first_or_later
-async def test_frames_are_rejected(bus: SharedBus, theft: Theft) -> None:
+async def test_frames_are_rejected(bus: RunningBus, theft: Theft) -> None:
     thief, room = context_of(theft.thief).identity, theft.owner_room
     await theft.thief_room.send("before")
     backdated = await seal(thief, theft.thief, theft.thief_room, "backdated")
@@ -143,7 +144,7 @@ async def test_frames_are_rejected(bus: SharedBus, theft: Theft) -> None:
     assert all("a device that was not active" in str(error) for error in errors[:2])
 
 
-async def test_frame_under_a_key_that_is_stale_at_its_heads_is_rejected(bus: SharedBus, theft: Theft) -> None:
+async def test_frame_under_a_key_that_is_stale_at_its_heads_is_rejected(bus: RunningBus, theft: Theft) -> None:
     owner, room = theft.owner, theft.owner_room
     await context_of(owner).writer.replace_user_key(keep=())  # does not rotate
     await inject_frame(
@@ -157,13 +158,13 @@ async def test_frame_under_a_key_that_is_stale_at_its_heads_is_rejected(bus: Sha
 
 
 @first_or_later
-async def test_signal_is_rejected(bus: SharedBus, theft: Theft) -> None:
+async def test_signal_is_rejected(admin: Client, theft: Theft) -> None:
     room, purpose = theft.owner_room, signal_purpose(ALL)
     backdated = await seal(
         context_of(theft.thief).identity, theft.thief, theft.thief_room, "backdated", purpose=purpose
     )
     await theft.revoke()
-    await bus.admin.users()
+    await admin.users()
     connection = await context_of(theft.owner).connections.acquire(room.id)  # stands in for the server
     async with listen_for_signals(theft.admin_room) as listener:
         for frame in (
@@ -193,8 +194,8 @@ async def test_manifest_is_rejected(theft: Theft, monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize("first", [True, False], ids=["first", "later"])
-async def test_backup_is_rejected(bus: SharedBus, tmp_path: Path, first: bool) -> None:
-    async with stage_theft(bus.admin, bus.url, bus.url, first=first, role="admin") as theft:
+async def test_backup_is_rejected(bus: RunningBus, admin: Client, tmp_path: Path, first: bool) -> None:
+    async with stage_theft(admin, bus.url, bus.url, first=first, role="admin") as theft:
         await theft.revoke()
         await theft.owner.admin.backup(tmp_path / "backup")
     forgery = Forgery(tmp_path / "backup", tmp_path)
@@ -209,7 +210,7 @@ async def test_backup_is_rejected(bus: SharedBus, tmp_path: Path, first: bool) -
         )
 
 
-async def test_fork_evidence_ends_with_the_device(bus: SharedBus, theft: Theft) -> None:
+async def test_fork_evidence_ends_with_the_device(bus: RunningBus, theft: Theft) -> None:
     frame = await seal(context_of(theft.thief).identity, theft.thief, theft.thief_room, "", epoch=1000)
     await inject_frame(bus.node, theft.admin_room.id, theft.thief.user_id, frame)
     await read(theft.admin_room)
@@ -220,7 +221,7 @@ async def test_fork_evidence_ends_with_the_device(bus: SharedBus, theft: Theft) 
     await theft.admin_room.send("no longer blocked")
 
 
-async def test_copied_session_id_does_not_displace_a_frame(bus: SharedBus, theft: Theft) -> None:
+async def test_copied_session_id_does_not_displace_a_frame(bus: RunningBus, theft: Theft) -> None:
     room, session = theft.owner_room, secrets.token_bytes(16)
     for client, text in ((theft.thief, "copy"), (theft.owner, "original")):
         frame = await seal(context_of(client).identity, theft.owner, room, text, session=session)
@@ -238,8 +239,8 @@ async def test_backdated_room_record_is_rejected(theft: Theft) -> None:
             await sender.api.append(change.log, change.record, change.sealed)
 
 
-async def test_wait_for_the_audit_log_ends(bus: SharedBus) -> None:
-    async with stage_theft(bus.admin, bus.url, bus.url, first=True, role="admin") as theft:
+async def test_wait_for_the_audit_log_ends(bus: RunningBus, admin: Client) -> None:
+    async with stage_theft(admin, bus.url, bus.url, first=True, role="admin") as theft:
         entries = await theft.thief.admin.audit_log()
 
         async def follow() -> None:

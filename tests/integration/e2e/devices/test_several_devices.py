@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.integration.e2e.signals.listeners import listen_for_signals, serve_requests
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, tail
-from tests.support.devices import SharedBus, Theft, before_each_append, random_identity
+from tests.support.devices import Theft, before_each_append, random_identity
 from tests.support.internals import context_of, directory_of, state_of
-from unibus import connect
+from unibus import Client, connect
 from unibus.admin import new_recovery_code
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import ReplyTimeoutError, RequestDeclinedError
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 async def test_new_devices_are_reported_until_confirmed_or_revoked(
-    bus: SharedBus, theft: Theft, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    bus: RunningBus, theft: Theft, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     identity, state = context_of(theft.owner).identity, tmp_path / "state"
     async with connect(bus.url, identity, state=state) as owner:
@@ -43,7 +44,7 @@ async def test_new_devices_are_reported_until_confirmed_or_revoked(
 
 
 async def test_device_is_known_to_other_processes_before_it_is_added(
-    bus: SharedBus, theft: Theft, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    bus: RunningBus, theft: Theft, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """So a crash after sending the record causes no false alarm."""
     new, state = random_identity(), tmp_path / "state"
@@ -58,12 +59,12 @@ async def test_device_is_known_to_other_processes_before_it_is_added(
     assert known == [True]
 
 
-async def test_events_report_only_the_users_own_devices(bus: SharedBus, theft: Theft) -> None:
+async def test_events_report_only_the_users_own_devices(admin: Client, theft: Theft) -> None:
     async with aclosing(theft.owner.events(devices=True)) as events, asyncio.timeout(TIMEOUT):
         first = asyncio.ensure_future(anext(events))
-        await bus.admin.devices.add("unrelated", random_identity())
+        await admin.devices.add("unrelated", random_identity())
         await theft.thief.devices.add("spare", random_identity())
-        await bus.admin.devices.lock(theft.handle, keep=["first", "second"])
+        await admin.devices.lock(theft.handle, keep=["first", "second"])
         received = [await first, await anext(events)]
     assert [(event.kind, event.device_name, event.actor) for event in received] == [
         ("device_added", "spare", theft.handle),
@@ -78,21 +79,21 @@ async def test_revoked_devices_idempotency_key_suppresses_nothing(theft: Theft) 
     assert [message.text for message in await theft.admin_room.history(2)] == ["planted", "real"]
 
 
-async def test_running_device_replaces_the_key_after_a_lock(bus: SharedBus, theft: Theft) -> None:
+async def test_running_device_replaces_the_key_after_a_lock(admin: Client, theft: Theft) -> None:
     async with tail(theft.owner_room) as reader:
         await theft.admin_room.send("before")
         await reader.wait_for(1)
-        await bus.admin.devices.lock(theft.handle, keep=["second"])
+        await admin.devices.lock(theft.handle, keep=["second"])
         async with asyncio.timeout(TIMEOUT):
-            while theft.owner.user_id in directory_of(bus.admin).exposed:
-                await bus.admin.users()
+            while theft.owner.user_id in directory_of(admin).exposed:
+                await admin.users()
                 await asyncio.sleep(0.02)
         await theft.admin_room.send("after")
         assert await reader.wait_for(2) == ["before", "after"]
     assert state_of(theft.admin_room).epoch.number == 2
 
 
-async def test_requests_work_both_ways_across_a_rekey(bus: SharedBus, theft: Theft) -> None:
+async def test_requests_work_both_ways_across_a_rekey(admin: Client, theft: Theft) -> None:
     async def exchange() -> None:
         for server, caller, handle in (
             (theft.owner_room, theft.admin_room, theft.handle),
@@ -103,7 +104,7 @@ async def test_requests_work_both_ways_across_a_rekey(bus: SharedBus, theft: The
 
     await exchange()
     await theft.revoke()
-    await bus.admin.room(theft.admin_room.id)
+    await admin.room(theft.admin_room.id)
     await exchange()
 
 

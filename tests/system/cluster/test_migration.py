@@ -6,11 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clients import BusEndpoint
+from tests.support.bus import run_bus
 from tests.support.cluster import Cluster, open_cluster
 from tests.support.migration import SourceBus, assert_migrated, export_for_import, populate_bus
-from tests.support.node_options import node_options
-from unibus.server.daemon.node import open_node
 from unibus.server.store.sqlite.snapshot import read_snapshot
 
 pytestmark = pytest.mark.timeout(180)
@@ -18,8 +16,8 @@ pytestmark = pytest.mark.timeout(180)
 
 async def create_source_bus(home: Path) -> SourceBus:
     """Create and populate a SQLite bus, then stop its daemon."""
-    async with open_node(node_options(home / "data")) as node:
-        return await populate_bus(BusEndpoint(f"http://127.0.0.1:{node.http_port}", home / "data"), home)
+    async with run_bus(home / "data") as endpoint:
+        return await populate_bus(endpoint, home)
 
 
 def read_replica(nodes: Cluster, name: str) -> dict[str, list[tuple[int, bytes, dict[str, bytes]]]]:
@@ -53,8 +51,7 @@ async def test_migrate_to_three_nodes(tmp_path: Path) -> None:
 
 async def test_restore_to_three_nodes(tmp_path: Path) -> None:
     backup = tmp_path / "bus.backup"
-    async with open_node(node_options(tmp_path / "data")) as old_node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{old_node.http_port}", tmp_path / "data")
+    async with run_bus(tmp_path / "data") as endpoint:
         original = await populate_bus(endpoint, tmp_path)
         async with endpoint.connect_as("ada") as ada:
             await ada.admin.backup(backup)

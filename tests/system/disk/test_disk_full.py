@@ -13,16 +13,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.bus import run_bus
 from tests.support.cli import UNIBUS
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon
 from tests.support.health_checks import assert_serving, get_health, is_healthy, populate_bus, wait_for_health
 from tests.support.migration import export_for_import
-from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus._errors import BrokerUnavailableError
 from unibus.errors import LimitReachedError
-from unibus.server.daemon.node import open_node
 
 DISK_SIZE = 24 * 2**20
 FREE_BYTES = 2**20
@@ -125,8 +124,7 @@ async def test_full_disk_is_reported_and_recovers(daemon: Daemon) -> None:
 @pytest.mark.faults
 async def test_import_reports_a_too_small_disk(data_dir: Path, nats_dir: Path, tmp_path: Path) -> None:
     source = tmp_path / "source"
-    async with open_node(node_options(source)) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", source)
+    async with run_bus(source) as endpoint:
         await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada:
             await (await ada.create_room("ops")).put_blob(io.BytesIO(os.urandom(DISK_SIZE)), "large")
@@ -142,8 +140,7 @@ async def test_import_reports_a_too_small_disk(data_dir: Path, nats_dir: Path, t
 async def test_conversion_checks_the_disk(data_dir: Path, tmp_path: Path, disk: str, fits: bool) -> None:
     """On the larger disk, the blob exceeds the default share for blobs, but messages leave enough room."""
     source = tmp_path / "source"
-    async with open_node(node_options(source)) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", source)
+    async with run_bus(source) as endpoint:
         await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada:
             await (await ada.create_room("ops")).put_blob(io.BytesIO(bytes(45 * 2**20)), "large")

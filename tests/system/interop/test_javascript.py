@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import device, identity, user
+from tests.support.bus import run_bus
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.daemon import Daemon
 from tests.support.frame_injection import inject_frame
@@ -217,8 +218,7 @@ async def test_works_as_a_linked_device(client: JsClient, endpoint: BusEndpoint,
 
 
 async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: Path, jay: Path) -> None:
-    async with asyncio.timeout(TIMEOUT), open_node(node_options(tmp_path / "bus")) as server, AsyncExitStack() as stack:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{server.http_port}", tmp_path / "bus")
+    async with asyncio.timeout(TIMEOUT), run_bus(tmp_path / "bus") as endpoint, AsyncExitStack() as stack:
         await endpoint.bootstrap()
         ada = await stack.enter_async_context(endpoint.connect_as("ada"))
         await join(client, ada, jay)
@@ -227,7 +227,7 @@ async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: 
         seal = await new_sealer(ada, room).prepare(False)
         frames = [seal([f"m{number}".encode()]).data for number in range(7)]
         for number in (0, 2, 1, 4, 3, 6, 2):
-            await inject_frame(server, room.id, ada.user_id, frames[number])
+            await inject_frame(endpoint.node, room.id, ada.user_id, frames[number])
         result = await client.call("read", file=str(jay), room="ops", count=10)
         assert [item["text"] for item in result["messages"]] == ["m0", "m2", "m4", "m6"]
         assert result["rejected"] == ["frame-missing", "frame-reordered"] * 2 + ["frame-missing", "frame-replayed"]

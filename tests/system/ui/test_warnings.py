@@ -2,54 +2,44 @@
 
 import asyncio
 import shutil
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 from playwright.async_api import expect
 
-from tests.support.clients import BusEndpoint
+from tests.support.bus import run_bus
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer
-from tests.support.node_options import node_options
 from tests.support.ui import account_of
 from tests.system.ui.pages import OpenPage, bodies, check_screen, press
-from unibus.server.daemon.node import Node, open_node
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
 
 
-@asynccontextmanager
-async def open_bus(data_dir: Path) -> AsyncIterator[tuple[Node, BusEndpoint]]:
-    async with open_node(node_options(data_dir, "enforce")) as node:
-        yield node, BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
-
-
 async def test_withheld_message_and_fork(open_page: OpenPage, tmp_path: Path) -> None:
-    async with open_bus(tmp_path / "data") as (_, bus):
+    async with run_bus(tmp_path / "data") as bus:
         await bus.bootstrap("bob")
         async with bus.connect_as("ada") as ada:
             await (await ada.create_room("ops")).add("bob")
     await asyncio.to_thread(shutil.copytree, tmp_path / "data", tmp_path / "fork")
-    async with open_bus(tmp_path / "fork") as (_, bus), bus.connect_as("ada") as ada:
+    async with run_bus(tmp_path / "fork") as bus, bus.connect_as("ada") as ada:
         room = await ada.room("ops")
         await room.set_topic("what ada is shown")
         forked = (await new_sealer(ada, room).prepare(False))([b"from the other history"]).data
 
-    async with open_bus(tmp_path / "data") as (node, bus), bus.connect_as("ada") as ada:
+    async with run_bus(tmp_path / "data") as bus, bus.connect_as("ada") as ada:
         room = await ada.room("ops")
         await room.set_topic("what bob is shown")
         page = await open_page(account_of("bob", bus.url, tmp_path))
         seal = await new_sealer(ada, room).prepare(False)
         first, _withheld, third = (seal([text]).data for text in (b"first", b"second", b"third"))
         for frame in (first, third):
-            await inject_frame(node, room.id, ada.user_id, frame)
+            await inject_frame(bus.node, room.id, ada.user_id, frame)
         await expect(bodies(page)).to_have_text(["first", "third"])
         await check_screen(page, "missing-message", "Messages are missing in ops")
         await press(page, "Dismiss")
         await expect(page.get_by_role("alert")).to_have_count(0)
 
-        await inject_frame(node, room.id, ada.user_id, forked)
+        await inject_frame(bus.node, room.id, ada.user_id, forked)
         await check_screen(page, "fork", "The server is showing a conflicting history in ops")
         await expect(bodies(page)).to_have_text(["first", "third"])

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.bus import run_bus
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.node_options import node_options
 from tests.support.restore import restore_backdated
@@ -188,18 +189,17 @@ async def test_interrupted_erasure_is_finished_at_start(
             return len(json.loads((data_dir / ERASURES_FILE).read_bytes())["done"]) == 2
         return False
 
-    async with open_node(node_options(data_dir)) as server:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{server.http_port}", data_dir)
+    async with run_bus(data_dir) as endpoint:
         await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada:
             room = await ada.create_room("ops")
             (pending,), (erased,) = await send(room, "a"), await send(room, "b")
             await erased.delete()
-            monkeypatch.setattr(server.broker, "erase_frame", crash)
+            monkeypatch.setattr(endpoint.node.broker, "erase_frame", crash)
             await pending.delete()
             assert await read(room) == []
             await ada.admin.backup(tmp_path / "backup")
-        frame = await read_frame(server, pending.position.sequence)
+        frame = await read_frame(endpoint.node, pending.position.sequence)
         assert frame is not None
     if restored:
         await restore_backdated(tmp_path / "backup", data_dir := tmp_path / "restored")

@@ -57,8 +57,7 @@ def ignore_progress(*_: object) -> None:
 @asynccontextmanager
 async def run_restored_node(data_dir: Path) -> AsyncIterator[BusEndpoint]:
     """Run a node on a restored directory and wait for the cooldown to pass."""
-    async with open_node(node_options(data_dir)) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
+    async with run_bus(data_dir) as endpoint:
         async with asyncio.timeout(TIMEOUT):
             while True:
                 try:
@@ -325,8 +324,7 @@ async def test_restore_rejects_a_locked_or_occupied_directory(endpoint: BusEndpo
 async def test_committed_restore_is_completed_at_startup(
     data_dir: Path, tmp_path: Path, moved: tuple[str, ...]
 ) -> None:
-    async with open_node(node_options(tmp_path / "first")) as first:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{first.http_port}", tmp_path / "first")
+    async with run_bus(tmp_path / "first") as endpoint:
         await endpoint.bootstrap("bob")
         async with endpoint.connect_as("ada") as ada:
             await fetch_backup(context_of(ada), tmp_path / "backup", ignore_progress)

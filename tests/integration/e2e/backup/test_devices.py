@@ -11,11 +11,11 @@ from yarl import URL
 from tests.integration.e2e.backup.test_backup import ignore_progress, run_restored_node
 from tests.support.archives import Forgery
 from tests.support.builders import first_identity, identity, user
-from tests.support.clients import BusEndpoint
+from tests.support.bus import run_bus
 from tests.support.daemon import fork
 from tests.support.health_checks import is_healthy, wait_for_health
 from tests.support.migration import export_for_import
-from tests.support.node_options import StartDaemon, node_options
+from tests.support.node_options import StartDaemon
 from tests.support.restore import restore_backdated
 from unibus import Client, connect
 from unibus._errors import BackupInvalidError
@@ -23,7 +23,6 @@ from unibus.admin import new_recovery_code
 from unibus.errors import UnknownUserError
 from unibus.profiles import recover_profile
 from unibus.server.backup.verify_file import verify_backup
-from unibus.server.daemon.node import open_node
 
 pytestmark = pytest.mark.system
 
@@ -47,8 +46,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> StoppedBus:
     (home / "plan").write_bytes(b"the plan")
 
     async def populate() -> str:
-        async with open_node(node_options(home / "data")) as node:
-            endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", home / "data")
+        async with run_bus(home / "data") as endpoint:
             await endpoint.bootstrap("bob")
             async with endpoint.connect_as("bob") as bob:
                 room = await bob.create_room("hall", "since-join")

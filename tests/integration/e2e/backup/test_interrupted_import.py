@@ -10,8 +10,8 @@ import pytest
 
 from tests.integration.e2e.backup.test_conversion import convert, healthy_node
 from tests.support.broker.external import jetstream_config
+from tests.support.bus import run_bus
 from tests.support.cli import CliUser
-from tests.support.clients import BusEndpoint
 from tests.support.cluster import open_cluster
 from tests.support.daemon import Daemon, fork
 from tests.support.health_checks import is_healthy, wait_for_health
@@ -20,7 +20,6 @@ from tests.support.nats_server import nats_server
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus.server.daemon.config.broker import parse_url
-from unibus.server.daemon.node import open_node
 from unibus.server.services.state_cache import MIGRATION_IN_PROGRESS
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
@@ -35,8 +34,7 @@ def source_bus(tmp_path_factory: pytest.TempPathFactory) -> SourceBus:
     home = tmp_path_factory.mktemp("source")
 
     async def populate() -> SourceBus:
-        async with open_node(node_options(home / "data")) as node:
-            endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", home / "data")
+        async with run_bus(home / "data") as endpoint:
             source_bus = await populate_bus(endpoint, home)
             async with endpoint.connect_as("ada", source_bus.states / "ada") as ada:
                 bulk, purged = await ada.create_room("bulk"), await ada.create_room("purged")
@@ -44,7 +42,7 @@ def source_bus(tmp_path_factory: pytest.TempPathFactory) -> SourceBus:
                     await bulk.send(os.urandom(MESSAGE_BYTES))
                 await purged.send("gap")
                 await bulk.send("last")
-                assert await node.broker.messages.purge_room(purged.id) == 1
+                assert await endpoint.node.broker.messages.purge_room(purged.id) == 1
             return source_bus
 
     return asyncio.run(populate())

@@ -10,9 +10,8 @@ import pytest
 
 from tests.support.archives import Forgery, Mutation, pack_member, tar_members
 from tests.support.builders import identity, user
-from tests.support.clients import BusEndpoint
+from tests.support.bus import run_bus
 from tests.support.internals import context_of, directory_of, state_of
-from tests.support.node_options import node_options
 from tests.support.snapshots import CONSUMER_ENTRY, END, archive_start, compress
 from unibus._errors import BackupInvalidError, NodeOutdatedError, StartupError
 from unibus.client._admin.backup import fetch_backup
@@ -26,7 +25,6 @@ from unibus.server.backup.archive import Manifest
 from unibus.server.backup.restore import restore
 from unibus.server.backup.verify_file import verify_backup
 from unibus.server.broker.process import binary
-from unibus.server.daemon.node import open_node
 from unibus.server.store.interface import Append
 
 
@@ -36,10 +34,9 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
     home = tmp_path_factory.mktemp("home")
 
     async def create() -> None:
-        async with open_node(node_options(home / "data")) as node:
-            offset = BusEndpoint(f"http://127.0.0.1:{node.http_port}", home / "data")
-            await offset.bootstrap("bob", "eve")
-            async with offset.connect_as("ada") as ada:
+        async with run_bus(home / "data") as endpoint:
+            await endpoint.bootstrap("bob", "eve")
+            async with endpoint.connect_as("ada") as ada:
                 room = await ada.create_room("ops")
                 await room.add("bob")
                 (home / "source").write_bytes(b"a plan")
@@ -382,8 +379,7 @@ async def test_nats_server_version_is_recorded_but_not_digested(backup: Path, tm
 
 
 async def test_node_does_not_call_an_upgraded_room_damaged(tmp_path: Path) -> None:
-    async with open_node(node_options(tmp_path / "data")) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path / "data")
+    async with run_bus(tmp_path / "data") as endpoint:
         await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada:
             room, key, body = await ada.create_room("ops"), identity("ada").signing, LogUpgrade(level=2)
@@ -391,7 +387,9 @@ async def test_node_does_not_call_an_upgraded_room_damaged(tmp_path: Path) -> No
             upgrade = write_record(
                 key, ada.id, log, state_of(room).head, body, at=now, directory=directory_of(ada).head
             )
-            await node.state.store.append(Append(log, None, upgrade), Append(log, None, b"no record of level 1"))
+            await endpoint.node.state.store.append(
+                Append(log, None, upgrade), Append(log, None, b"no record of level 1")
+            )
             with pytest.raises(NodeOutdatedError, match="upgrade this node"):
                 await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)
-        assert node.state.damage.summary is None
+        assert endpoint.node.state.damage.summary is None

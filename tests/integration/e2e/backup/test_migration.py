@@ -12,6 +12,7 @@ import pytest
 
 from tests.support.archives import without_triggers
 from tests.support.builders import identity
+from tests.support.bus import run_bus
 from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon, fork, run_until_exit
@@ -26,14 +27,12 @@ from tests.support.migration import (
     populate_bus,
     start_export,
 )
-from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus import connect
 from unibus._errors import StorageUnavailableError
 from unibus.client._http.health import fetch_health
 from unibus.client.setup.bootstrap import create_bus
 from unibus.server.backup.migration_source import export_bus
-from unibus.server.daemon.node import open_node
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 
@@ -47,8 +46,8 @@ def source_bus(tmp_path_factory: pytest.TempPathFactory) -> SourceBus:
     home = tmp_path_factory.mktemp("kept")
 
     async def populate() -> SourceBus:
-        async with open_node(node_options(home / "data")) as node:
-            return await populate_bus(BusEndpoint(f"http://127.0.0.1:{node.http_port}", home / "data"), home)
+        async with run_bus(home / "data") as endpoint:
+            return await populate_bus(endpoint, home)
 
     return asyncio.run(populate())
 
@@ -125,10 +124,7 @@ async def test_target_filled_from_another_copy_is_rejected(
     source_bus: SourceBus, start_named_daemon: Start, tmp_path: Path
 ) -> None:
     source, rehearsal = source_bus.copy(tmp_path / "source"), source_bus.copy(tmp_path / "rehearsal")
-    async with (
-        open_node(node_options(source)) as old_node,
-        connect(f"http://127.0.0.1:{old_node.http_port}", identity("ada")) as ada,
-    ):
+    async with run_bus(source) as old_node, old_node.connect_as("ada") as ada:
         await ada.admin.revoke_user("bob")
     node = await start_named_daemon("node", **await export_for_import(rehearsal))
     await wait_imported(node)
@@ -237,10 +233,7 @@ async def test_rejected_import_leaves_the_target_usable(
     source_bus: SourceBus, start_named_daemon: Start, tmp_path: Path
 ) -> None:
     source = source_bus.copy(tmp_path / "source")
-    async with (
-        open_node(node_options(source)) as old_node,
-        connect(f"http://127.0.0.1:{old_node.http_port}", identity("ada")) as ada,
-    ):
+    async with run_bus(source) as old_node, old_node.connect_as("ada") as ada:
         await (await ada.room("hall")).put_blob(io.BytesIO(bytes(30 * 2**20)), "large")
     settings = await export_for_import(source)
     status, stderr = await run_until_exit(tmp_path / "sqlite", **settings)

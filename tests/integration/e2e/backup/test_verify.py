@@ -13,22 +13,20 @@ import pytest
 
 from tests.support.archives import without_triggers
 from tests.support.builders import with_flipped_bit
-from tests.support.clients import BusEndpoint
-from tests.support.node_options import node_options
+from tests.support.bus import run_bus
 from unibus import Client
 from unibus._errors import DataDamagedError, StorageUnavailableError
 from unibus.server.backup.verify_file import verify_backup
-from unibus.server.daemon.node import Node, open_node
+from unibus.server.daemon.node import Node
 
 
 @asynccontextmanager
 async def run_node(data_dir: Path) -> AsyncIterator[tuple[Node, Client]]:
-    async with open_node(node_options(data_dir)) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
-        if not node.state.initialized:
+    async with run_bus(data_dir) as endpoint:
+        if not endpoint.node.state.initialized:
             await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada:
-            yield node, ada
+            yield endpoint.node, ada
 
 
 async def health_reasons(node: Node) -> str:

@@ -1,22 +1,18 @@
 """A thief spends a user's daily quota on a real node, and the owner still undoes the damage."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from tests.support.clients import BusEndpoint
+from tests.support.bus import run_bus
 from tests.support.devices import random_identity, stage_theft
-from tests.support.node_options import node_options
 from unibus.admin import new_recovery_code
 from unibus.errors import LimitReachedError
-from unibus.server.daemon.node import open_node
 from unibus.server.services.record_quota import RecordLimits
 
 
 async def test_owner_repairs_after_the_quota_is_spent(tmp_path: Path) -> None:
-    async with open_node(replace(node_options(tmp_path / "data"), records=RecordLimits(records=25))) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path / "data")
+    async with run_bus(tmp_path / "data", records=RecordLimits(records=25)) as endpoint:
         await endpoint.bootstrap()
         async with (
             endpoint.connect_as("ada") as admin,

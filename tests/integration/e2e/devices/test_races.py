@@ -8,11 +8,10 @@ from pathlib import Path
 import pytest
 from yarl import URL
 
-from tests.support.bus import RunningBus
-from tests.support.clients import TIMEOUT, BusEndpoint, join_bus
+from tests.support.bus import RunningBus, run_bus
+from tests.support.clients import TIMEOUT, join_bus
 from tests.support.devices import Theft, before_each_append, race_recovery, random_identity, stage_theft
 from tests.support.internals import context_of, directory_of
-from tests.support.node_options import node_options
 from tests.support.removals import race_removal
 from unibus import Client, connect
 from unibus._errors import InviteRevokedError, InviteUsedError, RecoveryCodeRequiredError, http_status
@@ -36,7 +35,6 @@ from unibus.errors import (
     VerificationError,
 )
 from unibus.model.bodies import MAX_DEVICES, LogNote, UserRevoke
-from unibus.server.daemon.node import open_node
 from unibus.server.http.limits import HttpLimits
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -215,9 +213,8 @@ async def test_recovery_code_that_became_an_ordinary_device_is_an_error(
 
 
 async def test_thief_cannot_use_up_the_owners_rate_limit(tmp_path: Path) -> None:
-    options = replace(node_options(tmp_path), limits=HttpLimits(appends_per_user=1, append_burst=5))
-    async with open_node(options) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path, single_device=True)
+    async with run_bus(tmp_path, limits=HttpLimits(appends_per_user=1, append_burst=5)) as endpoint:
+        endpoint.single_device = True
         await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada, stage_theft(ada, endpoint.url, endpoint.url, first=True) as theft:
 

@@ -1,35 +1,27 @@
 """A user's total of records and number of rooms are bounded on a real node, and repairs still work."""
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import replace
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 import pytest
 
 from tests.support.builders import identity
+from tests.support.bus import RunningBus, run_bus
 from tests.support.clients import BusEndpoint
 from tests.support.devices import random_identity
-from tests.support.node_options import node_options
 from unibus import Room
 from unibus.cli.node.health import summary_rows
 from unibus.client._http.health import add_heavy_users, fetch_health
 from unibus.errors import LimitReachedError
 from unibus.model.api.health import Health
-from unibus.server.daemon.node import open_node
 from unibus.server.services.record_quota import RecordLimits
 
 QUOTA = 100_000
 
 
-@asynccontextmanager
-async def run_node(tmp_path: Path, limits: RecordLimits) -> AsyncIterator[BusEndpoint]:
+def run_node(tmp_path: Path, limits: RecordLimits) -> AbstractAsyncContextManager[RunningBus]:
     is_new = not (tmp_path / "data").exists()
-    async with open_node(replace(node_options(tmp_path / "data"), records=limits)) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path / "data")
-        if is_new:
-            await endpoint.bootstrap("mallory", "bob")
-        yield endpoint
+    return run_bus(tmp_path / "data", users=["ada", "mallory", "bob"] if is_new else [], records=limits)
 
 
 async def health_for(endpoint: BusEndpoint, name: str) -> Health:

@@ -2,17 +2,15 @@
 
 import asyncio
 import os
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from tests.support.clients import TIMEOUT, BusEndpoint, tail
-from tests.support.node_options import node_options
+from tests.support.bus import run_bus
+from tests.support.clients import TIMEOUT, tail
 from unibus import Room
 from unibus.errors import QuotaExceededError
 from unibus.server.daemon.config.broker import NatsLimits
-from unibus.server.daemon.node import open_node
 
 STORE_SIZE, MESSAGE_SIZE = 64 << 20, 500_000
 
@@ -24,9 +22,8 @@ async def send_forever(room: Room) -> None:
 
 @pytest.mark.system
 async def test_quota_blocks_sending_until_retention_frees_space(data_dir: Path) -> None:
-    small_store = replace(node_options(data_dir), nats_limits=NatsLimits(store=STORE_SIZE))
-    async with open_node(small_store) as node, asyncio.timeout(TIMEOUT):
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
+    small_store = NatsLimits(store=STORE_SIZE)
+    async with run_bus(data_dir, nats_limits=small_store) as endpoint, asyncio.timeout(TIMEOUT):
         await endpoint.bootstrap("bob")
         async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
             room = await ada.create_room("ops")

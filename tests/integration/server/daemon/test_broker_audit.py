@@ -10,12 +10,10 @@ import pytest
 
 from tests.support.broker.harness import Member, MemberConnection, login_of, try_login
 from tests.support.builders import device, user
-from tests.support.clients import BusEndpoint
-from tests.support.node_options import node_options
-from tests.support.processes import wait_nats_server_exit
+from tests.support.bus import run_bus
 from unibus.model.api.schemas import AuditEntry
 from unibus.server.broker.connections.traffic import MESSAGE_BURST
-from unibus.server.daemon.node import Node, open_node
+from unibus.server.daemon.node import Node
 from unibus.server.services.log_throttle import ACTOR_BURST
 
 TOKEN = "t" * 22
@@ -25,11 +23,8 @@ ROOM = "a" * 26
 @pytest.fixture
 async def node(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Node]:
     """A node with the users ada and eve. The optional parameter is the auth mode."""
-    data_dir = tmp_path / "data"
-    async with open_node(node_options(data_dir, getattr(request, "param", "enforce"))) as node:
-        await BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir).bootstrap("eve")
-        yield node
-    await wait_nats_server_exit(data_dir)
+    async with run_bus(tmp_path / "data", users=["ada", "eve"], bus_auth=getattr(request, "param", "enforce")) as bus:
+        yield bus.node
 
 
 def member_of(node: Node, name: str) -> Member:

@@ -7,12 +7,11 @@ import aiohttp
 import pytest
 
 from tests.support.builders import user
-from tests.support.clients import BusEndpoint
+from tests.support.bus import run_bus
 from tests.support.internals import context_of
-from tests.support.node_options import node_options
 from unibus._errors import DataDamagedError
 from unibus.model.subjects import room_messages
-from unibus.server.daemon.node import Node, open_node
+from unibus.server.daemon.node import Node
 from unibus.server.data_dir import COMMITTED_BLOBS, DataDir
 
 
@@ -25,15 +24,14 @@ async def scrape(node: Node) -> dict[str, float]:
 
 async def test_metrics_follow_the_node(tmp_path: Path) -> None:
     data_dir, started_at = tmp_path / "data", int(time.time())
-    async with open_node(node_options(data_dir)) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
+    async with run_bus(data_dir) as endpoint:
         await endpoint.bootstrap()
         async with endpoint.connect_as("ada") as ada:
             room = await ada.create_room("ops")
             connection = await context_of(ada).connections.acquire(room.id)
             for frame in (b"frame", b"frame", bytes(2**20)):  # stored, deduplicated, too large
                 await connection.request(room_messages(room.id, user("ada")), frame, timeout=30)
-            metrics = await scrape(node)
+            metrics = await scrape(endpoint.node)
             assert (metrics["ingested_frames_total"], metrics["ingested_bytes_total"]) == (1, 5)
             assert metrics['rejected_frames_total{reason="too-large"}'] == 1
             assert [metrics[f'posture{{control="{name}"}}'] for name in ("enforce", "acl", "tls")] == [1, 1, 0]
@@ -47,11 +45,11 @@ async def test_metrics_follow_the_node(tmp_path: Path) -> None:
             blob.write_bytes(intact[:50_000] + bytes(16) + intact[50_016:])
             with pytest.raises(DataDamagedError):
                 await ada.admin.backup(tmp_path / "backup")
-            metrics = await scrape(node)
+            metrics = await scrape(endpoint.node)
             assert (metrics["data_damaged"], metrics["last_backup_timestamp_seconds"]) == (1, 0)
 
             blob.write_bytes(intact)
             await ada.admin.backup(tmp_path / "backup")
-            metrics = await scrape(node)
+            metrics = await scrape(endpoint.node)
             assert metrics["data_damaged"] == 0
     assert DataDir(data_dir).last_backup() == metrics["last_backup_timestamp_seconds"] >= started_at

@@ -11,11 +11,10 @@ from typing import Any
 from tests.integration.server.http.attacks import HeaderEdit, build_request, unchanged
 from tests.integration.server.http.raw_server import RawResponse, RunningServer, raw_request
 from tests.support.builders import DirectoryBuilder, RoomBuilder, SignedChange, first_identity, identity
-from tests.support.clients import BusEndpoint
+from tests.support.bus import RunningBus
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.model.bodies import RoomRole
 from unibus.model.records import read_record
-from unibus.server.daemon.node import Node
 from unibus.server.http.limits import HttpLimits
 
 LIMITS = HttpLimits(body_timeout=1)
@@ -29,10 +28,10 @@ class ApiHarness:
     `dir_builder` and `room` mirror the logs, so that tests can sign the next record.
     """
 
-    def __init__(self, node: Node, endpoint: BusEndpoint) -> None:
-        self.node = node
+    def __init__(self, endpoint: RunningBus) -> None:
+        self.node = endpoint.node
         self.endpoint = endpoint
-        self.server = RunningServer(node.http_port, [])
+        self.server = RunningServer(self.node.http_port, [])
         self.dir_builder = DirectoryBuilder(at=int(time.time()))
         self.room = RoomBuilder(self.dir_builder)
 

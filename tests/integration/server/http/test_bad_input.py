@@ -3,7 +3,6 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,10 +11,8 @@ import pytest_asyncio
 from tests.integration.server.http.bad_requests import CASES, Case, room_change
 from tests.integration.server.http.harness import LIMITS, ApiHarness
 from tests.support.builders import ANY_DIGEST
-from tests.support.clients import BusEndpoint
-from tests.support.node_options import node_options
+from tests.support.bus import run_bus
 from unibus.model.bodies import RoomRetention
-from unibus.server.daemon.node import open_node
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -24,8 +21,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 async def harness(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[ApiHarness]:
     """One node for all cases, since none changes it."""
     data_dir = tmp_path_factory.mktemp("bad") / "data"
-    async with open_node(replace(node_options(data_dir), limits=LIMITS)) as node:
-        harness = ApiHarness(node, BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir))
+    async with run_bus(data_dir, limits=LIMITS) as bus:
+        harness = ApiHarness(bus)
         await harness.populate()
         yield harness
 
@@ -69,8 +66,8 @@ async def test_conflict_returns_the_head(harness: ApiHarness) -> None:
 
 
 async def test_append_is_idempotent(tmp_path: Path) -> None:
-    async with open_node(node_options(tmp_path / "data")) as node:
-        harness = ApiHarness(node, BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path / "data"))
+    async with run_bus(tmp_path / "data") as bus:
+        harness = ApiHarness(bus)
         await harness.populate()
         before, rotation = harness.snapshot(), harness.room.sign_rotate()
         responses = [await harness.send(harness.change_room(rotation)) for _ in range(3)]
@@ -84,8 +81,8 @@ async def test_append_is_idempotent(tmp_path: Path) -> None:
 
 
 async def test_one_of_concurrent_appends_wins(tmp_path: Path) -> None:
-    async with open_node(node_options(tmp_path / "data")) as node:
-        harness = ApiHarness(node, BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path / "data"))
+    async with run_bus(tmp_path / "data") as bus:
+        harness = ApiHarness(bus)
         await harness.populate()
         changes = [harness.room.sign("ada", RoomRetention(seconds=3600 + number)) for number in range(8)]
         responses = await asyncio.gather(*(harness.send(harness.change_room(change)) for change in changes))
@@ -93,4 +90,4 @@ async def test_one_of_concurrent_appends_wins(tmp_path: Path) -> None:
         assert sorted(response.status for response in responses if response) == [201] + [409] * 7
         assert {response.problem for response in responses if response} == {None, "head-conflict"}
         assert len(heads) == 1
-        assert (await node.state.cache.room(harness.room.id)).head.sequence == heads.pop()[0]
+        assert (await bus.node.state.cache.room(harness.room.id)).head.sequence == heads.pop()[0]

@@ -1,25 +1,19 @@
 """Pages of very large records are limited in bytes, and a client still reads the whole log."""
 
-from dataclasses import replace
 from pathlib import Path
 
 from tests.integration.server.http.harness import ApiHarness
-from tests.support.clients import BusEndpoint
+from tests.support.bus import run_bus
 from tests.support.internals import state_of
-from tests.support.node_options import node_options
 from unibus.crypto.jws import MAX_BYTES
 from unibus.model.bodies import MAX_NOTE_LENGTH, LogNote
-from unibus.server.daemon.node import open_node
 from unibus.server.services.record_quota import RecordLimits
 from unibus.server.store.interface import PAGE_BYTES
 
 
 async def test_page_size_is_bounded(tmp_path: Path) -> None:
-    async with open_node(
-        replace(node_options(tmp_path / "data"), records=RecordLimits(directory_bytes=2 << 20))
-    ) as node:
-        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", tmp_path / "data")
-        harness = ApiHarness(node, endpoint)
+    async with run_bus(tmp_path / "data", records=RecordLimits(directory_bytes=2 << 20)) as endpoint:
+        harness = ApiHarness(endpoint)
         await harness.populate()
         for _ in range(100):
             change = harness.room.sign("ada", LogNote(name="large", data="A" * MAX_NOTE_LENGTH))

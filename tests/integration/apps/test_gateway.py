@@ -21,7 +21,7 @@ from yarl import URL
 
 from tests.support.advice import follow
 from tests.support.builders import identity
-from tests.support.daemon import Daemon, fork
+from tests.support.bus import run_bus
 from tests.support.gateway import AppBus, populate, run_gateway
 from tests.support.pki import LocalCA
 from unibus import Room, connect
@@ -345,25 +345,17 @@ async def test_https_and_shutdown_with_an_open_stream(app_bus: AppBus, gateway: 
 
 @pytest.mark.system
 async def test_outage_is_a_503_at_startup_and_later(tmp_path: Path) -> None:
-    data = tmp_path / "data"
-    daemon = Daemon(await fork(data), data)
-    try:
-        await daemon.wait_ready()
-        bus = await populate(daemon.url, data, tmp_path)
+    async with run_bus(tmp_path / "data", process=True) as node:
+        bus = await populate(node.url, node.data_dir, tmp_path)
         headers = bearer(bus.add_token("all", "--read", "ops", "--write", "ops"))
-        binds = f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
-        await daemon.stop()
+        await node.stop()
         with run_gateway(bus.app, "--timeout", "1.5") as url:
             async with aiohttp.ClientSession(url, headers=headers) as http:
                 assert (await post(http, "/ops", data="before"))[0] == 503
-                daemon = Daemon(await fork(data, *binds), data)
-                await daemon.wait_ready()
+                await node.start()
                 while (status := (await post(http, "/ops", data="stored"))[0]) != 200:
                     assert status == 503  # the timeout is short for a busy machine
-                await daemon.stop()
+                await node.stop()
                 assert (await post(http, "/ops", data="after"))[0] == 503
                 async with http.get("/ops/sse") as response:
                     assert response.status == 503
-    finally:
-        if daemon.process.returncode is None:
-            await daemon.stop()

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from yarl import URL
 
 from tests.support.builders import first_identity, identity
-from tests.support.daemon import Daemon, fork
+from tests.support.bus import run_bus
 from tests.support.gateway import AppBus, populate, serve_gateway
 from tests.support.pki import LocalCA
 from tests.support.users import add_moved_user
@@ -112,18 +112,14 @@ async def test_health_gives_the_reason(
             await asyncio.sleep(0.05)
 
     monkeypatch.setattr(health, "CHECK_INTERVAL", 0.1)
-    daemon = Daemon(await fork(data := tmp_path / "data"), data)
-    try:
-        await daemon.wait_ready()
-        bus = await populate(daemon.url, data, tmp_path)
+    async with run_bus(tmp_path / "data", process=True) as node:
+        bus = await populate(node.url, node.data_dir, tmp_path)
         bus.add_token("cron", "--read=ops", "--write=private")
         async with serve_gateway(bus, "", timeout=2) as http:
             await wait_for(None)
-            await daemon.stop()
+            await node.stop()
             await wait_for("bus-unreachable")
-            binds = f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
-            daemon = Daemon(await fork(data, *binds), data)
-            await daemon.wait_ready()
+            await node.start()
             await wait_for(None)
             async with connect(bus.url, bus.ada) as ada:
                 room = await ada.room("private")
@@ -137,9 +133,6 @@ async def test_health_gives_the_reason(
                 await wait_for("revoked")
         async with serve_gateway(bus, "") as http:
             await wait_for("revoked")
-    finally:
-        if daemon.process.returncode is None:
-            await daemon.stop()
     for text in ("unhealthy (bus-unreachable)", "healthy again", "its tokens in private", "unhealthy (revoked)"):
         assert text in caplog.text
 

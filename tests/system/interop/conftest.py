@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clients import BusEndpoint
-from tests.support.daemon import Daemon, fork
-from tests.support.processes import wait_nats_server_exit
+from tests.support.bus import RunningBus, run_bus
+from tests.support.daemon import Daemon
 from tests.system.interop.js_client import HERE, JsClient, start
 from tests.system.interop.nodejs import has_nodejs
 
@@ -42,18 +41,13 @@ async def client(node: str) -> AsyncIterator[JsClient]:
 
 
 @pytest.fixture
-async def daemon(tmp_path: Path) -> AsyncIterator[Daemon]:
+async def endpoint(tmp_path: Path) -> AsyncIterator[RunningBus]:
     """A daemon with no bus yet."""
-    data_dir = tmp_path / "data"
-    daemon = Daemon(await fork(data_dir), data_dir)
-    try:
-        await daemon.wait_ready()
-        yield daemon
-    finally:
-        await daemon.stop()
-    await wait_nats_server_exit(data_dir)
+    async with run_bus(tmp_path / "data", process=True) as bus:
+        yield bus
+        await bus.stop()
 
 
 @pytest.fixture
-def endpoint(daemon: Daemon) -> BusEndpoint:
-    return BusEndpoint(daemon.url, daemon.data_dir)
+def daemon(endpoint: RunningBus) -> Daemon:
+    return endpoint.daemon

@@ -16,8 +16,9 @@ import pytest_asyncio
 from yarl import URL
 
 from tests.support.builders import identity, user
+from tests.support.bus import run_bus
 from tests.support.clients import TIMEOUT, BusEndpoint, nats_url, tail
-from tests.support.daemon import Daemon, fork
+from tests.support.daemon import Daemon
 from tests.support.internals import context_of
 from tests.support.nats_server import nats_server
 from tests.support.pki import LocalCA
@@ -41,13 +42,10 @@ HTTP_CONNECTIONS = 12
 
 @contextlib.asynccontextmanager
 async def run_daemon(data_dir: Path, *flags: str) -> AsyncIterator[Daemon]:
-    daemon = Daemon(await fork(data_dir, *flags), data_dir)
-    try:
-        await daemon.wait_ready()
-        yield daemon
-    finally:
-        await daemon.stop()
-    assert "Traceback" not in daemon.stderr
+    async with run_bus(data_dir, *flags, process=True) as bus:
+        yield bus.daemon
+        await bus.stop()
+    assert "Traceback" not in bus.daemon.stderr
 
 
 @pytest.fixture(scope="module")

@@ -12,9 +12,9 @@ import pytest
 from openapi_spec_validator import OpenAPIV31SpecValidator
 
 from tests.support.builders import identity, seal_chunks
+from tests.support.bus import run_bus
 from tests.support.clients import BusEndpoint
-from tests.support.daemon import Daemon, fork
-from tests.support.processes import wait_nats_server_exit
+from tests.support.daemon import Daemon
 from unibus._errors import BY_CODE, http_status
 from unibus._util.version import __version__, build_id
 from unibus.model.api.problem import Problem, to_problem
@@ -25,11 +25,9 @@ HTTP_METHODS = {"get", "head", "post", "put", "patch", "delete"}
 @pytest.fixture
 async def daemon(tmp_path: Path) -> AsyncIterator[Daemon]:
     """A daemon process on free ports."""
-    running = Daemon(await fork(tmp_path / "data"), tmp_path / "data")
-    await running.wait_ready()
-    yield running
-    await running.stop()
-    await wait_nats_server_exit(tmp_path / "data")
+    async with run_bus(tmp_path / "data", process=True) as bus:
+        yield bus.daemon
+        await bus.stop()
 
 
 async def fetch(daemon: Daemon, path: str) -> tuple[bytes, dict[str, str]]:

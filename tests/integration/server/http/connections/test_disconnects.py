@@ -12,8 +12,8 @@ import pytest
 
 from tests.integration.server.http.raw_server import raw_request, read_response
 from tests.support.builders import identity
-from tests.support.clients import BusEndpoint
-from tests.support.daemon import Daemon, fork
+from tests.support.bus import run_bus
+from tests.support.daemon import Daemon
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 
@@ -66,17 +66,12 @@ class BlobHarness:
 async def harness(tmp_path: Path) -> AsyncIterator[BlobHarness]:
     data_dir, source = tmp_path / "data", tmp_path / "source"
     source.write_bytes(bytes(SIZE))
-    daemon = Daemon(await fork(data_dir), data_dir)
-    try:
-        await daemon.wait_ready()
-        endpoint = BusEndpoint(daemon.url, data_dir)
-        await endpoint.bootstrap()
+    async with run_bus(data_dir, users=["ada"], process=True) as endpoint:
         async with endpoint.connect_as("ada") as ada:
             room = await ada.create_room("ops")
             blob = await room.put_blob(source, "source")
-            yield BlobHarness(daemon, ada.id, f"/v1/rooms/{room.id}/blobs/{blob.id}")
-    finally:
-        await daemon.stop()
+            yield BlobHarness(endpoint.daemon, ada.id, f"/v1/rooms/{room.id}/blobs/{blob.id}")
+        await endpoint.stop()
 
 
 async def test_aborted_download_counts_as_499(harness: BlobHarness) -> None:

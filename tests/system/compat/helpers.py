@@ -5,20 +5,18 @@ import io
 import json
 from collections.abc import AsyncIterator
 from concurrent.futures import Executor
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import asynccontextmanager
 from pathlib import Path
 
-from tests.support.builders import identity
+from tests.support.bus import RunningBus
 from tests.support.cli import CliUser, CommandResult
 from tests.support.clients import TIMEOUT
-from tests.support.daemon import Daemon, fork
 from tests.support.gateway import AppBus, populate
 from tests.support.next_release.additions import with_next_settings
 from tests.support.next_release.programs import NextClient, next_environment
 from tests.support.users import add_users
-from unibus import Bot, Client, Message, Position, Profile, Room, connect
+from unibus import Bot, Client, Message, Position, Profile, Room
 from unibus._util.tasks import cancel_tasks
-from unibus.deploy.ports import free_ports
 
 PAUSE = 0.05  # seconds between the operations of each kind of traffic
 
@@ -54,34 +52,21 @@ class Traffic:
                 await asyncio.sleep(PAUSE)
 
 
-class Node:
-    """One data directory and address. Its bus has the admin ada, the members bob and carol, and `apps`."""
+class Node(RunningBus):
+    """A daemon of either release. Its bus has the admin ada, the members bob and carol, and `apps`."""
 
     apps: AppBus
 
     def __init__(self, base: Path, process: Executor) -> None:
-        self.data_dir, self.trace = base / "data", base / "trace"
-        http, nats = (f"127.0.0.1:{port}" for port in free_ports(2))
-        self.url = f"http://{http}"
-        self._env = {"UNIBUS_HTTP_BIND": http, "UNIBUS_NATS_BIND": nats, "UNIBUS_HTTP_RATE_PER_USER": "0"}
-        self._process = process
-        self.daemon: Daemon | None = None
+        super().__init__(base / "data", "--http-rate-per-user=0", process=True)
+        self.trace, self._executor = base / "trace", process
 
-    async def start(self, *, next_release: bool) -> None:
-        env = self._env | (next_environment(self.trace) if next_release else {})
-        self.daemon = Daemon(await fork(self.data_dir, **env), self.data_dir)
-        await self.daemon.wait_ready()
-
-    async def stop(self) -> None:
-        if self.daemon is not None and self.daemon.process.returncode is None:
-            assert await self.daemon.stop() == 0, self.daemon.stderr
-
-    def connect_as(self, name: str, state: Path | None = None) -> AbstractAsyncContextManager[Client]:
-        """Connect today's client."""
-        return connect(self.url, identity(name), state=state)
+    async def start(self, *, next_release: bool = False) -> None:
+        self.environment = next_environment(self.trace) if next_release else {}
+        await super().start()
 
     def next_client(self, name: str = "ada") -> NextClient:
-        return NextClient(self._process, self.url, name)
+        return NextClient(self._executor, self.url, name)
 
 
 @asynccontextmanager

@@ -157,7 +157,6 @@ async def test_downgrade_with_notes_and_upgraded_room(own_node: Node) -> None:
     with pytest.raises(NodeOutdatedError, match="upgrade this node"):
         await following.run(actions.expel_member, "future", "bob")
     await node.stop()
-    assert node.daemon is not None
     assert "damaged" not in node.daemon.stderr
     assert_next_stream_settings(node.data_dir)
 

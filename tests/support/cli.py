@@ -8,7 +8,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, Self
 
 from click import NoSuchOption
 
@@ -132,7 +132,10 @@ def interrupt(process: subprocess.Popen[bytes]) -> None:
 
 
 class CliDaemon:
-    """A daemon process on free ports. `banner` contains the lines it printed at startup."""
+    """A daemon as a user starts it, in `home`, for tests without an event loop. Others use `run_bus`.
+
+    `banner` contains the lines it printed at startup. As a context manager, it must stop cleanly on exit.
+    """
 
     def __init__(self, home: Path, *flags: str) -> None:
         self.data_dir = home / "local_files"
@@ -154,6 +157,12 @@ class CliDaemon:
             raise AssertionError("the daemon did not start")
         (address,) = (line.split()[1] for line in self.banner if line.startswith("  http"))
         self.url = f"http://{address}"
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        assert self.stop() == 0
 
     @property
     def pid(self) -> int:

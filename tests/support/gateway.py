@@ -51,13 +51,10 @@ async def populate(url: str, data_dir: Path, directory: Path) -> AppBus:
 
 @contextmanager
 def run_app_bus(directory: Path) -> Iterator[AppBus]:
-    daemon = CliDaemon(directory)
-    try:
+    with CliDaemon(directory) as daemon:
         (nats,) = (line.split()[1] for line in daemon.banner if line.startswith("  nats"))
         bus = asyncio.run(populate(daemon.url, daemon.data_dir, directory))
         yield replace(bus, nats_port=int(nats.rpartition(":")[2]))
-    finally:
-        daemon.stop()
 
 
 @asynccontextmanager

@@ -78,8 +78,7 @@ def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AppBus]:
 def run_target(program: str, bus: AppBus, ca: LocalCA) -> Iterator[Target]:
     tls = [f"--tls-{name}={path}" for name, path in zip(("cert", "key"), ca.server(), strict=True)]
     if program == "daemon":
-        daemon = CliDaemon(ca.home, *tls)
-        try:
+        with CliDaemon(ca.home, *tls) as daemon:
             user = CliUser(ca.home / "ada", str(url := URL(daemon.url).with_scheme("https")))
             user.run_ok(f"--ca={ca.ca}", "init", "ada", f"--token-file={daemon.data_dir / 'bootstrap-token'}")
 
@@ -88,8 +87,6 @@ def run_target(program: str, bus: AppBus, ca: LocalCA) -> Iterator[Target]:
                     return bool(client.users())
 
             yield Target(daemon.pid, url, "/openapi.json", lists_users)
-        finally:
-            daemon.stop()
         return
     process = bus.app.start("--json", program, "--port=0", *(tls if program == "gateway" else ["--no-browser"]))
     try:

@@ -21,11 +21,8 @@ ROOM_COUNT = 70
 @pytest.fixture(scope="session")
 def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliDaemon]:
     """The shared daemon."""
-    daemon = CliDaemon(tmp_path_factory.mktemp("daemon"))
-    try:
+    with CliDaemon(tmp_path_factory.mktemp("daemon")) as daemon:
         yield daemon
-    finally:
-        assert daemon.stop() == 0
 
 
 @pytest.fixture(scope="session")

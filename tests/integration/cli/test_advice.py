@@ -101,8 +101,7 @@ def test_new_bus_moves_from_a_private_ca_to_a_public_one(tmp_path: Path) -> None
     private, public = LocalCA(tmp_path / "pki", "private"), LocalCA(tmp_path / "pki", "public")
     chain, key = private.server()
     machine = CliUser(tmp_path)
-    daemon = CliDaemon(tmp_path, f"--tls-cert={chain}", f"--tls-key={key}")
-    try:
+    with CliDaemon(tmp_path, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
         url = daemon.url.replace("http:", "https:")
         root = Person(machine, "--identity", "work.nk", "--url", url, "--ca", str(private.ca))
         root.follow(root.fail("whoami"), "init", HANDLE="root")
@@ -119,8 +118,6 @@ def test_new_bus_moves_from_a_private_ca_to_a_public_one(tmp_path: Path) -> None
         machine.environment |= {"SSL_CERT_FILE": str(public.ca), "PYTHONUTF8": "1"}  # read when an interpreter starts
         root.follow(error, "profile save")
         root.succeed("send", "ops", "hello")
-    finally:
-        daemon.stop()
 
 
 @pytest.mark.system
@@ -196,11 +193,8 @@ def test_gateway_setup(ada: CliUser, person: PersonFactory) -> None:
 @pytest.mark.system
 def test_sqlite_node_is_converted_for_the_kv_store(tmp_path: Path) -> None:
     root = Person(CliUser(tmp_path))
-    daemon = CliDaemon(tmp_path)
-    try:
+    with CliDaemon(tmp_path) as daemon:
         root.succeed("--url", daemon.url, "init", "root")
-    finally:
-        daemon.stop()
     data_dir = daemon.data_dir.rename(tmp_path / "my bus")
     with pytest.raises(UnibusError) as raised:
         check_data_dir(data_dir, "kv", in_cluster=False, external=False)
@@ -211,8 +205,7 @@ def test_sqlite_node_is_converted_for_the_kv_store(tmp_path: Path) -> None:
 @pytest.mark.system
 def test_reports_name_the_cause(ada: CliUser, daemon: CliDaemon, tmp_path: Path) -> None:
     (closed_port,) = free_ports(1)
-    broken = CliDaemon(tmp_path, "--nats-advertise", f":{closed_port}", "--nats-relay", "off")
-    try:
+    with CliDaemon(tmp_path, "--nats-advertise", f":{closed_port}", "--nats-relay", "off") as broken:
         root = Person(CliUser(tmp_path), "--identity", "work.nk", "--url", broken.url)
         root.succeed("init", "root")
         (root.machine.identity.parent / "current-profile").unlink()
@@ -227,8 +220,6 @@ def test_reports_name_the_cause(ada: CliUser, daemon: CliDaemon, tmp_path: Path)
 
         checks = ada.run("--url", f"{daemon.url},{broken.url}", "doctor").out  # only the second node is degraded
         assert "stored data is damaged" in Person(ada).report(checks, "health")
-    finally:
-        broken.stop()
 
 
 def test_program_is_told_which_options_the_command_needs(

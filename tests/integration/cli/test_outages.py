@@ -16,11 +16,8 @@ from tests.support.processes import kill_nats_server, nats_server_pids
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[CliDaemon]:
     """A dedicated daemon, because these tests pause it."""
-    daemon = CliDaemon(tmp_path, "--data-dir", str(tmp_path / "local_files"))
-    try:
+    with CliDaemon(tmp_path, "--data-dir", str(tmp_path / "local_files")) as daemon:
         yield daemon
-    finally:
-        assert daemon.stop() == 0
 
 
 @pytest.mark.system
@@ -65,13 +62,10 @@ def test_audit_follow_resumes(daemon: CliDaemon, tmp_path: Path) -> None:
 
 @pytest.mark.system
 async def test_send_retry_waits_for_a_restart(tmp_path: Path) -> None:
-    first = CliDaemon(tmp_path)
-    ada = CliUser(tmp_path / "ada", first.url)
-    try:
+    with CliDaemon(tmp_path) as first:
+        ada = CliUser(tmp_path / "ada", first.url)
         ada.run_ok("init", "ada", "--token-file", str(first.data_dir / "bootstrap-token"))
         ada.run_ok("room", "create", "ops")
-    finally:
-        first.stop()
     patient = ada.start("send", "ops", "--retry", "1m", "waited")
     assert first.url in ada.run_error("send", "ops", "--retry", "7s", "gave up")  # outlasts a send without --retry
     second = Daemon(await fork(first.data_dir, "--http-bind", first.url.removeprefix("http://")), first.data_dir)

@@ -46,8 +46,8 @@ def test_commands_repeat_no_request(tmp_path: Path) -> None:
         "device add spare --file spare.nk": 6,
         "device revoke spare --yes": 12,  # the last three are for the review
     }
-    daemon, excess = CliDaemon(tmp_path), {}
-    try:
+    excess = {}
+    with CliDaemon(tmp_path) as daemon:
         ada = CliUser(tmp_path / "ada", daemon.url, program=tmp_path / "ada" / "unibus")
         ada.write("unibus", PROGRAM, 0o700)
         ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
@@ -58,6 +58,4 @@ def test_commands_repeat_no_request(tmp_path: Path) -> None:
             assert result.status == {"queue": 124, "request": 1}.get(command.split()[0], 0), result
             if not 2 <= (count := count_requests(daemon) - before) <= limit:
                 excess[command] = count
-    finally:
-        daemon.stop()
     assert excess == {}

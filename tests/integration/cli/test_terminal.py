@@ -156,8 +156,7 @@ def test_degraded_health_exits_with_1(tmp_path: Path) -> None:
     authority = LocalCA(tmp_path / "pki")
     chain, key = authority.server(expires_in=timedelta(days=6))
     (home := tmp_path / "daemon").mkdir()
-    daemon = CliDaemon(home, f"--tls-cert={chain}", f"--tls-key={key}")
-    try:
+    with CliDaemon(home, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
         cli_user = CliUser(tmp_path / "person", daemon.url.replace("http://", "https://"))
         result = cli_user.run("--ca", str(authority.ca), "health")
         assert result.status == 1
@@ -167,8 +166,6 @@ def test_degraded_health_exits_with_1(tmp_path: Path) -> None:
         assert result.err == ""
         health = cli_user.run("--json", "--ca", str(authority.ca), "health")
         assert (health.status, health.json[0]["status"]) == (1, "degraded")
-    finally:
-        assert daemon.stop() == 0
 
 
 async def test_malformed_health_is_rejected(tmp_path: Path) -> None:

@@ -25,11 +25,8 @@ def mtls_daemon(tmp_path: Path, authority: LocalCA) -> Iterator[CliDaemon]:
     chain, key = authority.server()
     home = tmp_path / "daemon"
     home.mkdir()
-    daemon = CliDaemon(home, f"--tls-cert={chain}", f"--tls-key={key}", f"--tls-client-ca={authority.ca}")
-    try:
+    with CliDaemon(home, f"--tls-cert={chain}", f"--tls-key={key}", f"--tls-client-ca={authority.ca}") as daemon:
         yield daemon
-    finally:
-        assert daemon.stop() == 0
 
 
 def test_tls_environment_applies_to_all_commands(mtls_daemon: CliDaemon, authority: LocalCA, tmp_path: Path) -> None:
@@ -98,16 +95,13 @@ def test_gateway_with_tls_rejects_an_http_url(authority: LocalCA, tmp_path: Path
 
 
 def test_nats_port_is_detected(tmp_path: Path) -> None:
-    daemon = CliDaemon(tmp_path)
-    try:
+    with CliDaemon(tmp_path) as daemon:
         (nats,) = (line.split()[1] for line in daemon.banner if line.startswith("  nats"))
         cli_user = CliUser(tmp_path / "eve", f"http://{nats}")
         for command in (["health"], ["cluster", "posture"]):
             output = cli_user.run(*command).err
             assert output.endswith("the response is not HTTP; use the daemon's HTTP port, not the NATS port\n")
             assert output.count("\n") == 1
-    finally:
-        daemon.stop()
 
 
 def test_missing_tls_option_is_named(mtls_daemon: CliDaemon, authority: LocalCA, tmp_path: Path) -> None:

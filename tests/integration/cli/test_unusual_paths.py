@@ -19,8 +19,7 @@ NAME = "file:josé 🚌'\"$HOME?a=b#%41%s\\u0041[*,\n\t\b\x01" + os.fsdecode(b"\
 def test_create_backup_and_restore(tmp_path: Path) -> None:
     home = tmp_path / NAME
     ada = CliUser(home)
-    daemon = CliDaemon(home, "--data-dir", NAME)
-    try:
+    with CliDaemon(home, "--data-dir", NAME) as daemon:
         ada.environment |= {"UNIBUS_URL": daemon.url, "TMPDIR": str(home)}
         suggested = daemon.banner[-1].partition("YOUR-HANDLE")[2]
         subprocess.run(
@@ -34,8 +33,6 @@ def test_create_backup_and_restore(tmp_path: Path) -> None:
         assert (home / f"{NAME}.out").read_text() == "content"
         assert ada.run_json("backup", f"{NAME}.backup")[0]["path"] == f"{NAME}.backup"
         ada.run_ok("health")
-    finally:
-        daemon.stop()
     assert {"unibus.sqlite3", "nats"} <= {path.name for path in (home / NAME).iterdir() if path.stat().st_size}
     ada.run_ok("verify", f"{NAME}.backup")
     (restored,) = ada.run_json("restore", f"{NAME}.backup", "--data-dir", f"{NAME}.new/bus")
@@ -59,13 +56,10 @@ def test_health_reason_with_path_is_serializable() -> None:
 @pytest.mark.timeout(300)
 async def test_migration_of_restored_bus_keeps_positions(tmp_path: Path) -> None:
     ada = CliUser(tmp_path / NAME)
-    daemon = CliDaemon(ada.home)
-    try:
+    with CliDaemon(ada.home) as daemon:
         ada.environment["UNIBUS_URL"] = daemon.url
         for command in ("init ada", "room create ops", "send ops kept", "backup saved", "send ops lost"):
             ada.run_ok(*command.split())
-    finally:
-        daemon.stop()
     ada.run_ok("restore", "saved", "--data-dir", NAME)
     (exported,) = ada.run_json("migrate-to-kv", "--from", NAME, "--export", f"{NAME}.export")
     async with open_cluster(ada.home / "cluster") as nodes:

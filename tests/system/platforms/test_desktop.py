@@ -61,13 +61,10 @@ class WindowsUser:
 @pytest.fixture(scope="module")
 def ada(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliUser]:
     home = tmp_path_factory.mktemp("ada")
-    daemon = CliDaemon(home)
-    try:
+    with CliDaemon(home) as daemon:
         ada = CliUser(home, daemon.url)
         ada.run_ok("init", "ada")
         yield ada
-    finally:
-        daemon.stop()
 
 
 @pytest.fixture(scope="module")

@@ -24,13 +24,10 @@ MachineFactory = Callable[..., Machine]
 
 @pytest.fixture(scope="package")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliUser]:
-    daemon = CliDaemon(tmp_path_factory.mktemp("daemon"))
-    try:
+    with CliDaemon(tmp_path_factory.mktemp("daemon")) as daemon:
         root = CliUser(tmp_path_factory.mktemp("root"), daemon.url)
         root.run_ok("init", "root", "--token-file", str(daemon.data_dir / "bootstrap-token"))
         yield root
-    finally:
-        assert daemon.stop() == 0
 
 
 @pytest.fixture

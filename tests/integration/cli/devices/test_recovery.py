@@ -130,8 +130,7 @@ def test_only_admin_recovers_with_a_private_ca(tmp_path: Path) -> None:
     authority = LocalCA(tmp_path / "pki")
     chain, key = authority.server()
     old, new = CliUser(tmp_path / "old"), CliUser(tmp_path / "new")
-    daemon = CliDaemon(tmp_path, f"--tls-cert={chain}", f"--tls-key={key}")
-    try:
+    with CliDaemon(tmp_path, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
         url, ca = ("--url", daemon.url.replace("http://", "https://")), ("--ca", str(authority.ca))
         old.run_ok(*url, *ca, "init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
         old.run_ok("room", "create", "ops")
@@ -156,8 +155,6 @@ def test_only_admin_recovers_with_a_private_ca(tmp_path: Path) -> None:
         for options, name in (((), "recovered"), (url, "recovered-2"), (("--profile", "again"), "recovered-3")):
             succeed(old, "recovery", "use", *FROM_FILE, *options)
             assert active_devices(old, *options) == ["recovery code", name]
-    finally:
-        assert daemon.stop() == 0
 
 
 @pytest.mark.system

@@ -38,8 +38,7 @@ def test_ca_is_never_replaced(tmp_path: Path) -> None:
 @pytest.mark.system
 def test_printed_commands_work_and_certificate_is_renewed_while_running(tmp_path: Path) -> None:
     ada, bob = CliUser(tmp_path), CliUser(tmp_path / "bob")
-    daemon = CliDaemon(tmp_path, "--tls", "auto")
-    try:
+    with CliDaemon(tmp_path, "--tls", "auto") as daemon:
         (init,) = (line for line in daemon.banner if "YOUR-HANDLE" in line)
         ada.run_ok(*shlex.split(init.replace("YOUR-HANDLE", "ada"))[1:])
         bob.run_ok("join", ada.run("--json", "user", "invite", "--handle", "bob").json[0]["token"])
@@ -52,5 +51,3 @@ def test_printed_commands_work_and_certificate_is_renewed_while_running(tmp_path
             time.sleep(1)
         bob.run_ok("room", "create", "ops")
         bob.run_ok("send", "ops", "hello")
-    finally:
-        daemon.stop()

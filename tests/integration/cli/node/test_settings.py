@@ -3,7 +3,6 @@
 import os
 import subprocess
 import sys
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -91,9 +90,7 @@ def test_ineffective_service_settings(text: str, environment: dict[str, str], me
 
 @pytest.mark.system
 def test_client_warns_about_ignored_settings(tmp_path: Path) -> None:
-    with ExitStack() as stack:
-        daemon = CliDaemon(tmp_path)
-        stack.callback(daemon.stop)
+    with CliDaemon(tmp_path) as daemon:
         ada = CliUser(tmp_path, daemon.url)
         ada.run_ok("init", "ada")
         assert "does not use TLS" in ada.run("--ca", str(LocalCA(tmp_path / "pki").ca), "whoami").err
@@ -104,9 +101,7 @@ def test_client_warns_about_ignored_settings(tmp_path: Path) -> None:
 @pytest.mark.system
 def test_client_needs_no_home_or_account(tmp_path: Path) -> None:
     program = "import os; os.getuid = lambda: 1234567; from unibus.cli.start import command; command()"
-    with ExitStack() as stack:
-        daemon = CliDaemon(tmp_path)
-        stack.callback(daemon.stop)
+    with CliDaemon(tmp_path) as daemon:
         for words in ("init ada", "room create ops", "send ops hi", "doctor"):
             options = f"--url {daemon.url} --identity ada.nk --state state {words}".split()
             subprocess.run([sys.executable, "-c", program, *options], cwd=tmp_path, env={}, check=True, timeout=60)
@@ -114,12 +109,9 @@ def test_client_needs_no_home_or_account(tmp_path: Path) -> None:
 
 @pytest.mark.system
 async def test_converted_node_starts_as_before_and_invites_to_its_public_url(tmp_path: Path) -> None:
-    first = CliDaemon(tmp_path)
-    ada = CliUser(tmp_path, first.url)
-    try:
+    with CliDaemon(tmp_path) as first:
+        ada = CliUser(tmp_path, first.url)
         ada.run_ok("init", "ada")
-    finally:
-        first.stop()
     ada.run_ok("migrate-to-kv")
     daemon = Daemon(await fork(first.data_dir, "--public-url", "https://bus.example"), first.data_dir)
     try:

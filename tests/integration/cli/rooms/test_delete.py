@@ -54,8 +54,7 @@ def test_all_positions_are_checked_first(ada: CliUser, room: str, add_user: Call
 
 @pytest.mark.system
 def test_failure_says_what_was_deleted(tmp_path: Path) -> None:
-    daemon = CliDaemon(tmp_path, "--record-quota-count=5")
-    try:
+    with CliDaemon(tmp_path, "--record-quota-count=5") as daemon:
         ada = CliUser(tmp_path / "ada", daemon.url)
         ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
         ada.run_ok("room", "create", "ops")
@@ -63,8 +62,6 @@ def test_failure_says_what_was_deleted(tmp_path: Path) -> None:
         positions = read_positions(ada, "ops")
         result = ada.run("delete", "ops", *positions, "--yes")
         kept = read_positions(ada, "ops")
-    finally:
-        daemon.stop()
     assert result.status == 1
     assert f"deleted: {' '.join(positions[: -len(kept)])}; still to delete: {' '.join(kept)}\n" in result.err
 

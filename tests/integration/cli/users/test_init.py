@@ -16,11 +16,8 @@ def fresh_daemon(tmp_path: Path) -> Iterator[CliDaemon]:
     """A daemon whose bus is not initialized yet."""
     home = tmp_path / "host"
     home.mkdir()
-    daemon = CliDaemon(home)
-    try:
+    with CliDaemon(home) as daemon:
         yield daemon
-    finally:
-        daemon.stop()
 
 
 def test_suggested_init_command_works(fresh_daemon: CliDaemon, tmp_path: Path) -> None:

@@ -27,12 +27,9 @@ def admin(authority: LocalCA, tmp_path_factory: pytest.TempPathFactory) -> Itera
     chain, key = authority.server()
     admin = CliUser(tmp_path_factory.mktemp("admin"))
     admin.write("ca.pem", authority.ca.read_bytes() + key.read_bytes())
-    daemon = CliDaemon(admin.home, f"--tls-cert={chain}", f"--tls-key={key}")
-    try:
+    with CliDaemon(admin.home, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
         admin.run_ok("init", "root", "--url", daemon.url.replace("http:", "https:"), "--ca", "ca.pem")
         yield admin
-    finally:
-        daemon.stop()
 
 
 def invite(admin: CliUser, handle: str, *options: str) -> DecodedToken:

@@ -30,13 +30,10 @@ class Reading(BaseModel):
 
 @pytest.fixture(scope="module")
 def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BusEndpoint]:
-    daemon = CliDaemon(tmp_path_factory.mktemp("daemon"))
-    try:
+    with CliDaemon(tmp_path_factory.mktemp("daemon")) as daemon:
         endpoint = BusEndpoint(daemon.url, daemon.data_dir)
         asyncio.run(endpoint.bootstrap("bob", "cyd"))
         yield endpoint
-    finally:
-        assert daemon.stop() == 0
 
 
 @pytest.fixture

@@ -21,6 +21,7 @@ from unibus.client._config.identity_file import save_identity
 from unibus.deploy.health import describe_damage, parse_health
 from unibus.errors import ConstraintError
 from unibus.model.api.damage import DamageReport
+from unibus.server.broker.session.monitor import UNRESPONSIVE_TIMEOUT
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -62,7 +63,9 @@ async def readiness(nodes: Cluster, node: ClusterNode) -> str:
 
 async def wait_intact(nodes: Cluster) -> None:
     await nodes.wait_for(
-        lambda health: health["status"] == "ok" and list(states(health).values()) == ["intact"] * 9, timeout=2 * TIMEOUT
+        lambda health: health["status"] == "ok" and list(states(health).values()) == ["intact"] * 9,
+        # nats-server 2.15.1 often hangs after it starts on damaged files, until the daemon restarts it.
+        timeout=UNRESPONSIVE_TIMEOUT + 2 * TIMEOUT,
     )
 
 

@@ -16,8 +16,8 @@ from tests.system.interop.nodejs import MIN_NODE_VERSION, has_nodejs
 EXTENDED = tuple(
     f"tests/integration/{path}"
     for path in (
-        *("e2e/backup/", "e2e/blobs/", "e2e/daemon/", "e2e/devices/", "e2e/signals/"),
-        *("server/backup/", "server/broker/", "server/store/"),
+        *("e2e/blobs/", "e2e/daemon/", "e2e/signals/", "server/store/"),
+        *("server/broker/attacks/", "server/broker/process/", "server/broker/stream/", "server/broker/test_"),
         *("programs/test_bot.py", "programs/test_queue.py"),
     )
 )

@@ -6,9 +6,9 @@ import re
 import pytest
 
 from unibus import _errors, errors
+from unibus._util.characters import reveal
 from unibus._util.text import MARKDOWN
 from unibus.apps.ui.rendering.body import COLLAPSED, EXPANDED, JSON, MAX_BLOCK_CHARS, choose_content_type, render_body
-from unibus.apps.ui.rendering.characters import reveal
 from unibus.apps.ui.trust import Warnings
 
 

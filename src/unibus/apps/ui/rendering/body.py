@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import nh3
 
+from unibus._util.characters import reveal
 from unibus._util.text import MARKDOWN
-from unibus.apps.ui.rendering.characters import reveal
 from unibus.apps.ui.rendering.code import indent_json, render_code
 from unibus.apps.ui.rendering.markdown import formats_only_code, render_markdown, render_plain
 

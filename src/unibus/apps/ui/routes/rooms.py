@@ -3,7 +3,7 @@
 import time
 
 from unibus import History, RoomInvitation, RoomRole
-from unibus.apps.ui.rendering.characters import reveal
+from unibus._util.characters import reveal
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.people import user_views
 from unibus.apps.ui.views.rooms import ChangeView, RoomDetailsView, change_views, room_details_view

@@ -4,8 +4,8 @@ import time
 from pathlib import PurePath
 
 from unibus import Attachment, Client, Message
+from unibus._util.characters import excerpt, reveal
 from unibus.apps.ui.rendering.body import EXPANDED, render_body
-from unibus.apps.ui.rendering.characters import excerpt, reveal
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
 from unibus.apps.ui.views import View
 

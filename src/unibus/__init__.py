@@ -11,6 +11,9 @@ if TYPE_CHECKING:
     from unibus import profiles as profiles
     from unibus import queues as queues
     from unibus import sync as sync
+    from unibus.client._attention.asker import Decision as Decision
+    from unibus.client._attention.items import OpenItems as OpenItems
+    from unibus.client._attention.items import QuestionState as QuestionState
     from unibus.client._blobs.manifests import Blob as Blob
     from unibus.client._bots.chains import BotChains as BotChains
     from unibus.client._config.profiles import Profile as Profile
@@ -43,6 +46,7 @@ if TYPE_CHECKING:
     from unibus.model.bodies import Role as Role
     from unibus.model.bodies import RoomRole as RoomRole
     from unibus.model.headers import Attachment as Attachment
+    from unibus.model.questions import Question as Question
 else:
     # Lazy, so that the daemon and `unibus --help` do not load the client. If type checkers saw `__getattr__`, they
     # would accept any name.
@@ -50,6 +54,8 @@ else:
         __name__,
         {
             "unibus": "admin errors profiles queues sync",
+            "unibus.client._attention.asker": "Decision",
+            "unibus.client._attention.items": "OpenItems QuestionState",
             "unibus.client._blobs.manifests": "Blob",
             "unibus.client._bots.chains": "BotChains",
             "unibus.client._config.profiles": "Profile",
@@ -71,6 +77,7 @@ else:
             "unibus.model.alerts": "Alert",
             "unibus.model.bodies": "History Role RoomRole",
             "unibus.model.headers": "Attachment",
+            "unibus.model.questions": "Question",
         },
     )
 

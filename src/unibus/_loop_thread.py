@@ -22,6 +22,7 @@ from unibus._util.tasks import cancel_tasks, running_loop
 from unibus.errors import InvalidInputError
 
 CLOSE_TIMEOUT = 5.0  # seconds
+_CANCEL_TIMEOUT = 2.0  # seconds for a cancelled call to clean up, before its caller may close the client
 _LOG_TIMEOUT = 0.25  # seconds; waiting this long keeps the records in order unless a handler is blocked
 _MAX_PENDING_RECORDS = 1000
 _CLOSED = "this client is closed: connect again"
@@ -100,6 +101,8 @@ class LoopThread:
                 get_result = outcome.get()
             except BaseException:
                 self.call_soon(lambda: [task.cancel() for task in tasks])
+                with suppress(queue.Empty):
+                    outcome.get(timeout=_CANCEL_TIMEOUT)
                 raise
             return get_result()
         finally:

@@ -13,7 +13,7 @@ import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import copy_context
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from datetime import datetime
 from functools import wraps
 from operator import attrgetter
@@ -278,6 +278,10 @@ def _messages(source: _Wrapper[Any], messages: list[unibus.Message]) -> list[Mes
     return [_message(source, message) for message in messages]
 
 
+def _decision(source: _Wrapper[Any], decision: unibus.Decision) -> unibus.Decision:
+    return replace(decision, reply=decision.reply and _message(source, decision.reply))
+
+
 def _request(source: _Wrapper[Any], request: unibus.Request) -> Request:
     return Request(*[*_values(request), source._thread])
 
@@ -326,6 +330,10 @@ class Room(_Wrapper[unibus.Room]):
     wait_writable = _blocking(unibus.Room.wait_writable)
     flush = _blocking(unibus.Room.flush)
     delete_message = _blocking(unibus.Room.delete_message)
+    ask = _converted(unibus.Room.ask, _decision)
+    ask_text = _blocking(unibus.Room.ask_text)
+    send_question = _blocking(unibus.Room.send_question)
+    wait_for_decision = _converted(unibus.Room.wait_for_decision, _decision)
     signal = _blocking(unibus.Room.signal)
     request = _blocking(unibus.Room.request)
     listen = _blocking(unibus.Room.listen)

@@ -16,8 +16,19 @@ from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import FrameMissingError, InvalidInputError, LimitReachedError, UnibusError
 from unibus.model.alerts import Alert
-from unibus.model.headers import MESSAGE_ID, QUEUE_EVENT, Attachment, HeaderBlock, add_headers, split_headers
+from unibus.model.headers import (
+    MAX_SOURCE_CHARS,
+    MESSAGE_ID,
+    QUEUE_EVENT,
+    Attachment,
+    HeaderBlock,
+    TextWithMembers,
+    add_headers,
+    is_valid_source,
+    split_headers,
+)
 from unibus.model.numbering import MAX_NUMBER
+from unibus.model.questions import Closing, Question
 from unibus.model.room.deletions import Deletions
 
 Payload = str | bytes | dict[str, Any] | list[Any] | BaseModel | Alert
@@ -134,6 +145,7 @@ class SendOptions(TypedDict, total=False):
     reply_to: "Message | Receipt | str | None"
     attachment: Attachable | None
     headers: Mapping[str, str] | None
+    source: str | None
 
 
 class BotMark(NamedTuple):
@@ -158,8 +170,11 @@ def encode_message(
     reply_to: "Message | Receipt | str | None" = None,
     attachment: Attachable | None = None,
     headers: Mapping[str, str] | None = None,
+    source: str | None = None,
 ) -> bytes:
     """Serialize the arguments of `Room.send`."""
+    if source is not None and not is_valid_source(source):
+        raise InvalidInputError(f"invalid source {source!r:.80}: use 1 to {MAX_SOURCE_CHARS} printable characters")
     if isinstance(data, dict | list | BaseModel):
         try:
             data = data.model_dump_json(by_alias=True) if isinstance(data, BaseModel) else dump_json(data)
@@ -175,6 +190,8 @@ def encode_message(
         "attachment": attachment and {"id": attachment.id, "name": attachment.name, "size": attachment.size},
         "idempotency_key": key,
         "headers": dict(headers) if headers else None,
+        "source": source,
+        **(data.members if isinstance(data, TextWithMembers) else {}),
         **({} if bot_mark is None else {"bot_depth": bot_mark.depth, "bot_chain": bot_mark.chain}),
     }
     return add_headers(fields, to_bytes(data)) if any(fields.values()) else to_bytes(data)
@@ -209,12 +226,13 @@ class MessageRoom(Protocol):
 
 
 class FrameInfo(NamedTuple):
-    """What the messages of one frame share. `size` is their number."""
+    """What the messages of one frame share. `size` is their number, and `room_head` the last record that it names."""
 
     id: str = ""
     envelope: Envelope = Envelope(0, DeviceId(""), b"", 0)
     checkpoint: Checkpoint = NO_CHECKPOINT
     size: int = 0
+    room_head: int = 0
 
 
 @dataclass(slots=True, unsafe_hash=True)  # a frozen dataclass takes several times as long to create
@@ -291,6 +309,23 @@ class Message:
         Without a link of its own, `link` is that of a view action or `attach`. Nothing in `text` is checked.
         """
         return Alert._decode(self.data, self._block) if self._block else None  # noqa: SLF001 - not public
+
+    @property
+    def question(self) -> Question | None:
+        """What the message asks, or None if it is not from `Room.ask`. To answer, `reply` with a choice."""
+        if self._block is None or self._block.question is None:
+            return None
+        return Question._decode(self.text, self._block.question, self.sent_at)  # noqa: SLF001 - not public
+
+    @property
+    def source(self) -> str | None:
+        """For whom the sender relayed this, such as a gateway's token. None if for nobody, and empty if it is invalid.
+
+        It is only the sender's word, so show it beside `handle`.
+        """
+        if self._block is None or (name := self._block.source) is None:
+            return None
+        return str(name) if is_valid_source(name) else ""
 
     @property
     def idempotency_key(self) -> str | None:
@@ -389,6 +424,12 @@ def queue_of(message: Message) -> str | None:
     """Return the name of the queue whose event `message` is, or None for an ordinary message."""
     block = message._block  # noqa: SLF001 - same module
     return block.queue or "" if block and block.kind == QUEUE_EVENT else None
+
+
+def closing_of(message: Message) -> Closing | None:
+    """Return how `message` claims to close the question that it replies to, if it does."""
+    block = message._block  # noqa: SLF001 - same module
+    return Closing.decode(block.closing) if block else None
 
 
 StartPosition = Position | Message | datetime | str

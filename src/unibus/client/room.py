@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, BinaryIO, Unpack
 from pydantic import ValidationError
 
 from unibus.client._bots.chains import next_mark
+from unibus.client._bots.handlers import extend_timeout
 from unibus.client._context import ClientContext
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.topic import check_topic
@@ -39,9 +40,11 @@ from unibus.client.values import Retention, TransferProgress, ignore_progress
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError, NotFoundError, RollbackError, VerificationError
 from unibus.model.bodies import History, RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
+from unibus.model.questions import DEFAULT_CHOICES, DEFAULT_TIMEOUT, Question
 from unibus.model.room.rules import check_may_delete
 
 if TYPE_CHECKING:  # imported on first use, so that a program that only sends starts quickly
+    from unibus.client._attention.asker import Asker, Decision
     from unibus.client._blobs.blobs import RoomBlobs
     from unibus.client._blobs.manifests import Blob
     from unibus.client._logs.history import RoomChange
@@ -174,7 +177,8 @@ class Room:
                 To know that after a restart, a client's first use of a key reads the last hour of the room. Clients
                 that run at the same time do not see each other's later keys. At most 50,000 keys are remembered.
             **options: Headers, which are encrypted with the payload: `content_type`, `reply_to` (a message, its
-                receipt or its id), `attachment` (a `Blob` of this room) and `headers` (your own, a mapping of strings).
+                receipt or its id), `attachment` (a `Blob` of this room), `headers` (your own, a mapping of strings)
+                and `source` (if you relay what someone else wrote, a name for them; see `Message.source`).
 
         Returns:
             The message's position, with its id as `id`.
@@ -408,6 +412,103 @@ class Room:
 
         reader = RoomReader(self._context, self.id, on_rejected, start, follow=follow, source=self)
         return self._session.reading(reader)
+
+    async def ask(
+        self,
+        text: str,
+        approvers: Sequence[str] = (),
+        *,
+        choices: Sequence[str] = DEFAULT_CHOICES,
+        timeout: float = DEFAULT_TIMEOUT,
+        allow_self: bool = False,
+    ) -> "Decision":
+        """Ask people, and wait for the first signed answer, also through outages. Cancelling withdraws the question.
+
+        Inside a handler, `timeout` is added to the `handler_timeout`.
+
+        Args:
+            text: What is to be decided, in at most 1,700 characters and 22 lines. Invisible characters are escaped.
+            approvers: The handles of those who may answer. In a direct room, it defaults to the other user.
+            choices: Two to six labels of at most 32 characters. Only the first approves.
+            timeout: Seconds to wait, at most seven days.
+            allow_self: Accept this identity's own user in `approvers`. Any program with that identity can then answer.
+
+        Returns:
+            The decision, which is true only for the first choice.
+
+        Raises:
+            InvalidInputError: An argument is invalid, or an approver cannot write in the room.
+            NotFoundError: An approver is not in the room.
+            UnibusError: The question could not be sent; see `send`.
+        """
+        question = await self._build_question(text, approvers, choices, timeout, allow_self=allow_self)
+        extend_timeout(timeout)
+        receipt = await self.send(question._encode())  # noqa: SLF001 - not public
+        return await self._asker(receipt.id).wait(receipt, question)
+
+    async def ask_text(
+        self, text: str, approvers: Sequence[str] = (), *, timeout: float = DEFAULT_TIMEOUT, allow_self: bool = False
+    ) -> str | None:
+        """Ask for a free answer, which is no approval. The arguments and errors are those of `ask`.
+
+        Returns:
+            The first answer, or None if there was none.
+        """
+        return (await self.ask(text, approvers, choices=(), timeout=timeout, allow_self=allow_self)).answer
+
+    async def send_question(
+        self,
+        text: str,
+        approvers: Sequence[str] = (),
+        *,
+        choices: Sequence[str] = DEFAULT_CHOICES,
+        timeout: float = DEFAULT_TIMEOUT,
+        source: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Receipt:
+        """Do the first half of `ask`, for a program that cannot wait in one call. Provisional.
+
+        The arguments and errors are those of `ask` and `send`. Without `choices`, any text is an answer.
+
+        Returns:
+            The receipt, whose `id` is for `wait_for_decision`.
+        """
+        question = await self._build_question(text, approvers, choices, timeout, allow_self=False)
+        return await self.send(question._encode(), source=source, idempotency_key=idempotency_key)  # noqa: SLF001
+
+    async def wait_for_decision(self, question_id: str, *, source: str | None = None) -> "Decision":
+        """Do the second half of `ask`, in any process of this user. Cancelling leaves the question open. Provisional.
+
+        An answer counts only if a call accepts it before the deadline. Later calls return the same decision, unless
+        the answer has ceased to count, as when its device was revoked.
+
+        Args:
+            question_id: The id from `send_question`, at most eight days ago.
+            source: The `source` that it was sent with.
+
+        Returns:
+            The decision. Check that its `question` is the one that you mean.
+
+        Raises:
+            NotFoundError: This user and source asked no such question, or it was deleted.
+            UnavailableError: The room cannot be read to find the question. Later outages are waited out.
+        """
+        return await self._asker(question_id, source).resume()
+
+    async def _build_question(
+        self, text: str, approvers: Sequence[str], choices: Sequence[str], timeout: float, *, allow_self: bool
+    ) -> Question:
+        from unibus.client._attention.asker import build_question
+
+        context = self._context
+        await context.replica.catch_up(self.id, context.replica.recent)
+        asker, room, directory = context.user, self._log.state, context.directory
+        return build_question(text, approvers, choices, timeout, asker, room, directory, allow_self=allow_self)
+
+    def _asker(self, question_id: str, source: str | None = None) -> "Asker":
+        from unibus.client._attention.asker import Asker
+
+        return Asker(self._context, Room(self._context, self._session, bot=True), question_id, source)
 
     def queue(self, name: str, *, workers: Sequence[str] = ()) -> "Queue":
         """Open a queue group, whose workers share this room's messages.

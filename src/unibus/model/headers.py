@@ -4,7 +4,7 @@ A message with headers is a two-byte big-endian length, that many bytes of JSON,
 """
 
 import json
-from typing import Annotated
+from typing import Annotated, Self
 
 from pydantic import ConfigDict, Field, ValidationError
 
@@ -17,6 +17,7 @@ from unibus.model.bodies import Digest, StrictModel
 from unibus.model.numbering import MAX_NUMBER
 
 MAX_HEADER_BYTES = 16 * 1024
+MAX_SOURCE_CHARS = 64
 MESSAGE_ID = r"^[0-9a-f]{40}-(0|[1-9][0-9]{0,5})$"
 """A frame's id and the message's offset in it."""
 HEADER_NAME = r"^[\x21-\x7e]{1,64}$"
@@ -61,6 +62,27 @@ class HeaderBlock(StrictModel):
     idempotency_key: _Name | None = None
     queue: _Name | None = None
     headers: dict[_Name, _Value] | None = None
+    # Older clients accept any contents in these, so they must not make a frame invalid. Their readers check them.
+    source: object = None
+    question: object = None
+    closing: object = None
+
+
+class TextWithMembers(str):
+    """A payload that brings its own members of the header block."""
+
+    members: dict[str, object]
+
+    def __new__(cls, text: str, **members: object) -> Self:
+        """Attach `members` to `text`."""
+        self = super().__new__(cls, text)
+        self.members = members
+        return self
+
+
+def is_valid_source(name: object) -> bool:
+    """Return whether `name` can be shown as a message's source."""
+    return isinstance(name, str) and 0 < len(name) <= MAX_SOURCE_CHARS and name.isprintable()
 
 
 def add_headers(fields: dict[str, object], payload: bytes) -> MessageWithHeaders:

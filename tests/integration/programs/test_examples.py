@@ -6,16 +6,16 @@ import runpy
 import shlex
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from examples import approval, heartbeat, test_echo, thermometer
+from examples import heartbeat, test_echo, thermometer
 
 import unibus.sync
 from tests.support.cli import UNIBUS
 from tests.support.paths import ROOT
 from unibus._util.tasks import cancel_tasks
-from unibus.errors import NotFoundError
 from unibus.testing import TemporaryBus
 
 EXAMPLES = ROOT / "examples"
@@ -60,47 +60,17 @@ def test_thermometer(bus: TemporaryBus, capsys: pytest.CaptureFixture[str]) -> N
     assert capsys.readouterr().out == "temperature 21.5\nbob declined the request: unknown sensor\n"
 
 
-async def test_approval(bus: TemporaryBus, room: unibus.sync.Room, handle: str) -> None:
-    async with (
-        unibus.connect(profile=bus.profile(handle), bot=True) as agent,
-        unibus.connect(profile=bus.profile("alice"), bot=True) as alices_bot,
-        unibus.connect(profile=bus.profile("bob")) as bob,
-    ):
-        room.add("bob")
-        agents_room, bobs_room = await agent.room(room.id), await bob.room(room.id)
-
-        async def ask(*approvers: str) -> tuple[asyncio.Task[bool], unibus.Message]:
-            marker = await agents_room.send("marker")
-            task = asyncio.create_task(approval.ask(agent, agents_room, "restart", approvers))
-            (question,) = [message async for message in agents_room.messages(marker, limit=1)]
-            return task, question
-
-        task, first = await ask("alice")
-        room.send("Approve", reply_to=first)
-        assert await task
-
-        task, second = await ask("alice")
-        room.send("approve", reply_to=first)
-        room.send("approve")
-        room.send("do not approve", reply_to=second)
-        await second.reply("approve")
-        await bobs_room.send("approve", reply_to=second, headers={"handle": "alice"})
-        await (await alices_bot.room(room.id)).send("approve", reply_to=second)
-        room.send("deny", reply_to=second)
-        room.send("approve", reply_to=second)
-        assert not await task
-
-        task, third = await ask("alice", "bob")
-        # Blocking calls, so the agent gets the approval late, as if the server had held it back.
-        with unibus.sync.connect(profile=bus.profile("bob")) as removed:
-            removed.room(room.id).send("approve", reply_to=third)
-        room.remove("bob")
-        room.send("deny", reply_to=third)
-        assert not await task
-
-        assert not await approval.ask(agent, agents_room, "restart", ["alice"], timeout=0.1)
-        with pytest.raises(NotFoundError):
-            await approval.ask(agent, agents_room, "restart", ["nobody"])
+@pytest.mark.parametrize(("answer", "output"), [("Approve.", "restarting db-1\n"), ("deny", "not approved: refused\n")])
+def test_approval(bus: TemporaryBus, capsys: pytest.CaptureFixture[str], answer: str, output: str) -> None:
+    unibus.profiles.save_profile(bus.profile("bob"))
+    unibus.profiles.use_profile("bob")
+    with unibus.sync.connect(profile=bus.profile("alice")) as alice, ThreadPoolExecutor() as threads:
+        room = alice.room("ops")
+        questions = room.messages(room.send("marker"), timeout=30)
+        agent = threads.submit(runpy.run_path, str(EXAMPLES / "approval.py"))
+        next(questions).reply(answer)
+        agent.result()
+    assert capsys.readouterr().out == output
 
 
 async def test_heartbeat(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 import pytest_asyncio
 import segno
-from examples.approval import ask
 from playwright.async_api import Page, expect
 
 from tests.support.browser import launch_chromium
@@ -26,7 +25,7 @@ from tests.support.ui import account_of, call, session_for, wait_phase
 from tests.support.webkit import launch_webkit
 from tests.system.ui.conftest import TIMEOUT_MS
 from tests.system.ui.pages import bodies, check_screen, composer, press, see, visit
-from unibus import Client, Room
+from unibus import Client, Decision, Room
 from unibus.deploy.ports import free_ports
 from unibus.deploy.services.caddy import render_site
 from unibus.deploy.services.units import Service
@@ -92,8 +91,8 @@ class Story:
             process.kill()
             assert "internal error" not in self.ada.finish(process).err
 
-    def ask(self) -> "asyncio.Task[bool]":
-        return asyncio.create_task(ask(self.bob, self.room, "restart db-1", ["ada"], STORY_TIMEOUT))
+    def ask(self) -> "asyncio.Task[Decision]":
+        return asyncio.create_task(self.room.ask("May I restart db-1?", ["ada"], timeout=STORY_TIMEOUT))
 
     async def received_photo(self) -> bool:
         return (

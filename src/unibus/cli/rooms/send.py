@@ -101,7 +101,7 @@ def command(
     async def send(client: "Client") -> "tuple[int, Receipt | None]":
         if text and file is None:
             _facade.connect_early(client, room)
-        target = await _open_room(client, room)
+        target = await open_room(client, room)
         if whole:
             messages = _single_message(await read_whole(sys.stdin.fileno()))
         elif text or file is not None:
@@ -122,7 +122,8 @@ def command(
         print_line(f"sent {count} messages, the last at {position}" if count else "nothing to send")
 
 
-async def _open_room(client: "Client", name: str) -> "Room":
+async def open_room(client: "Client", name: str) -> "Room":
+    """Open a room to write in. A direct room is created if necessary."""
     room = await (client.direct(name[1:]) if name.startswith("@") else client.room(name))
     if room.is_direct and room.invited:
         print_note(f"{', '.join(room.invited)} has not accepted your invitation yet, and can read this afterwards")

@@ -5,6 +5,7 @@ import sys
 from collections import deque
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, aclosing, suppress
+from dataclasses import asdict
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
@@ -13,11 +14,13 @@ import click
 
 import unibus
 from unibus import _facade
+from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks
 from unibus._util.text import join
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
 from unibus.cli.output import (
     examples,
+    format_time,
     local_time,
     print_json,
     print_line,
@@ -31,7 +34,7 @@ from unibus.cli.users.invite import parse_time
 from unibus.errors import BusRestoredError, InvalidInputError
 
 if TYPE_CHECKING:
-    from unibus import Message, Position, RejectedFrame, Room, Signal, UnibusError
+    from unibus import Client, Message, Position, RejectedFrame, Room, Signal, UnibusError
     from unibus._facade import StartPosition
 
 DEFAULT_LAST = 10
@@ -98,7 +101,7 @@ def command(
         start = "now" if since is None else parse_since(since, started)
         printed_count, day, watcher = 0, datetime.now().astimezone().date(), _DeletionWatcher()
         async with AsyncExitStack() as stack:
-            target, waited = await _open_room(cli, stack, room, wait=not no_follow)
+            client, target, waited = await _open_room(cli, stack, room, wait=not no_follow)
             start = started if waited and start == "now" else start  # others may have reached the bus first
             stack.push_async_callback(cancel_tasks, asyncio.create_task(watcher.run(target)))
             stream: AsyncGenerator[Message | Signal, None]
@@ -121,6 +124,8 @@ def command(
                         print_line(str(day := sent_day))
                     revoked = isinstance(message, unibus.Message) and message.device_revoked
                     print_message(message, as_json=cli.json, with_position=positions and not signals, revoked=revoked)
+                    if not cli.json and isinstance(message, unibus.Message):
+                        _explain_question(message, client, room)
                     watcher.add(message)
                     printed_count += 1
                     # A durable cursor records a message only when the iterator resumes, so it must not be abandoned.
@@ -143,19 +148,19 @@ def _check_options(
         raise click.UsageError(f"use -n {limit} for the last messages, or --since start --limit {limit} for the first")
 
 
-async def _open_room(cli: CliContext, stack: AsyncExitStack, name: str, *, wait: bool) -> "tuple[Room, bool]":
-    """Return a room, which stays connected until `stack` closes, and whether there was an outage."""
+async def _open_room(cli: CliContext, stack: AsyncExitStack, name: str, *, wait: bool) -> "tuple[Client, Room, bool]":
+    """Return a client and a room, which stay connected until `stack` closes, and whether there was an outage."""
     attempts = 0
 
-    async def attempt() -> "Room":
+    async def attempt() -> "tuple[Client, Room]":
         nonlocal attempts
         attempts += 1
         await stack.aclose()  # the previous attempt's client
         client = await stack.enter_async_context(cli.connect())
-        return await client.room(name)
+        return client, await client.room(name)
 
-    room = await (unibus.retry_outages(attempt) if wait else attempt())
-    return room, attempts > 1
+    client, room = await (unibus.retry_outages(attempt) if wait else attempt())
+    return client, room, attempts > 1
 
 
 def parse_since(text: str, now: datetime) -> "StartPosition":
@@ -224,8 +229,9 @@ def print_message(
     message: "Message | Signal", *, as_json: bool, with_position: bool = False, revoked: bool = False
 ) -> None:
     """Print a message or signal. `revoked` means that the device that signed it is revoked now."""
-    position, content_type, reply_to, attachment, headers = (  # signals have none of these
-        getattr(message, name, None) for name in ("position", "content_type", "reply_to", "attachment", "headers")
+    position, content_type, reply_to, attachment, headers, source, question = (  # signals have none of these
+        getattr(message, name, None)
+        for name in ("position", "content_type", "reply_to", "attachment", "headers", "source", "question")
     )
     if not as_json:
         alert: unibus.Alert | None = getattr(message, "alert", None)
@@ -238,6 +244,10 @@ def print_message(
             "" if (headers or {}).get("click", "") in message.text else link,  # the gateway puts it in the text
             attachment and f"[file: {attachment.name}, {_facade.format_size(attachment.size)}]",
         ]
+        if source and title:  # among the sender's words, because it is only that
+            title = f"[{source}] {title}"
+        elif source:
+            parts[0] = f"[{source}] {message.text}"
         if sys.stdout.isatty():
             print_columns(time, priority, sender, title, join(parts))
         else:
@@ -251,6 +261,8 @@ def print_message(
         "headers": headers,
         "bot": getattr(message, "bot", None),
         "revoked": revoked,
+        "source": source,
+        "question": question and asdict(question) | {"deadline": question.deadline.isoformat()},
     }
     print_json(
         {
@@ -262,6 +274,20 @@ def print_message(
             **{name: value for name, value in optional.items() if value},
         }
     )
+
+
+def _explain_question(message: "Message", client: "Client", room: str) -> None:
+    """Say how to answer. This goes to standard error and starts in the first column, so no sender can imitate it."""
+    if (question := message.question) is None or question.deadline <= datetime.now(UTC):
+        return
+    until, users = format_time(question.deadline.timestamp()), client.admin.directory.users
+    if client.user_id in question.approvers:
+        choices = "|".join(map(sanitize, question.choices)) or "TEXT"
+        command = with_global_options(f"unibus send {shell_quote(room)} --reply-to {message.id}")
+        print_note(f"answer by {until} ({choices}): {command} ANSWER")
+    else:
+        handles = ", ".join(users[user].handle for user in question.approvers if user in users)
+        print_note(f"waiting until {until} for {handles}")
 
 
 def _report_rollback(error: "UnibusError") -> None:

@@ -2,16 +2,20 @@
 
 import asyncio
 from collections.abc import Awaitable
+from contextlib import suppress
+from contextvars import ContextVar
 from typing import TypeVar
 
 from unibus.errors import JobError
 
 T = TypeVar("T")
+_limit = ContextVar[asyncio.Timeout | None]("limit", default=None)
 
 
 async def call_with_timeout(call: Awaitable[T], timeout: float | None) -> T:
     """Await a handler, and raise `JobError` if it takes longer than `timeout` seconds."""
     limit = asyncio.timeout(timeout)
+    token = _limit.set(limit)
     try:
         async with limit:
             return await call
@@ -19,3 +23,12 @@ async def call_with_timeout(call: Awaitable[T], timeout: float | None) -> T:
         if limit.expired():
             raise JobError(f"timed out after {timeout:g} s; raise --timeout (in Python, handler_timeout)") from error
         raise
+    finally:
+        _limit.reset(token)
+
+
+def extend_timeout(seconds: float) -> None:
+    """Give the handler that calls this, if any, more time."""
+    if (limit := _limit.get()) is not None and (when := limit.when()) is not None:
+        with suppress(RuntimeError):  # a task that the handler started has outlived it
+            limit.reschedule(when + seconds)

@@ -336,7 +336,8 @@ class RoomReader:
             self._decryptor.accept(envelope, content, frame.sequence)
             handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
             self._cursor.advance(frame.sequence, frame.stored_at, content.sent_at)
-            info = FrameInfo(content.frame_id, envelope, self._cursor.checkpoint, len(content.messages))
+            size, room_head = len(content.messages), content.room_head.sequence
+            info = FrameInfo(content.frame_id, envelope, self._cursor.checkpoint, size, room_head)
             deleted = self._replica.rooms[self._room].deletions
             data = kept = content.messages
             if self.skip_frame and deleted.count:

@@ -1,0 +1,94 @@
+"""`unibus ask`: ask people a question, and turn their signed answer into an exit status."""
+
+import sys
+
+import click
+
+import unibus
+from unibus.cli.context import CliContext, pass_cli, run_with_cleanup
+from unibus.cli.output import examples, format_duration, print_json, print_line, print_note, sanitize
+from unibus.cli.rooms.queue import FAILED_STATUS, TIMEOUT_STATUS
+from unibus.cli.rooms.send import open_room
+from unibus.cli.text_arguments import TextCommand
+
+
+class _GuardCommand(TextCommand):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the arguments. A question that happens to be `--help` must not exit with the status of an approval."""
+        has_others = len(args) > 1
+        try:
+            return super().parse_args(ctx, args)
+        except click.exceptions.Exit as error:
+            raise click.exceptions.Exit(click.UsageError.exit_code if has_others else error.exit_code) from None
+
+
+@click.command(
+    "ask",
+    cls=_GuardCommand,
+    epilog=examples(
+        'unibus ask ops "Deploy 2.14?" --from alice --from bob --timeout 600 && ./deploy.sh',
+        'unibus ask @alice "Which size?" --choice small --choice large',
+        'region=$(unibus ask @alice "Which region?" --text)',
+    ),
+)
+@click.argument("room")
+@click.argument("question")
+@click.option("--from", "approvers", metavar="HANDLE", multiple=True, help="A member who may answer. Repeatable.")
+@click.option(
+    "--choice", "choices", metavar="LABEL", multiple=True, help="Give two to six, in place of approve and deny."
+)
+@click.option("--text", "free", is_flag=True, help="Accept any text as the answer. This is no approval.")
+@click.option("--timeout", type=float, default=3600, show_default=True, help="Seconds to wait, at most seven days.")
+@click.option("--allow-self", is_flag=True, help="Accept yourself in --from. Your own programs can then answer too.")
+@pass_cli
+def command(
+    cli: CliContext,
+    room: str,
+    question: str,
+    *,
+    approvers: tuple[str, ...],
+    choices: tuple[str, ...],
+    free: bool,
+    timeout: float,
+    allow_self: bool,
+) -> None:
+    """Ask QUESTION in ROOM, wait for the first answer from someone in --from, and print it.
+
+    @HANDLE is your direct room with that user, and needs no --from.
+
+    The exit status is 0 for the first choice, 3 for another, 124 without an answer, and 1 after an error. With --text,
+    it is 0 for any answer. The command waits through outages of the bus. Ctrl-C and SIGTERM withdraw the question.
+    """
+    if free and choices:
+        raise click.UsageError("--text accepts any answer, so it cannot be combined with --choice")
+    cli.wait_for_bus(max(cli.timeout, timeout))
+
+    async def ask() -> "unibus.Decision":
+        async with cli.connect() as client:
+            target, labels = await open_room(client, room), () if free else choices or ("approve", "deny")
+            if sys.stderr.isatty():
+                print_note(f"waiting for an answer for up to {format_duration(timeout)}")
+            return await target.ask(question, approvers, choices=labels, timeout=timeout, allow_self=allow_self)
+
+    decision = run_with_cleanup(ask())
+    if cli.json:
+        print_json(_to_json(decision))
+    elif decision.answer is None:
+        print_note(f"no answer: the question {'expired' if decision.status == 'expired' else 'was withdrawn'}")
+    else:
+        print_line("\n".join(map(sanitize, decision.answer.split("\n"))) if sys.stdout.isatty() else decision.answer)
+    if decision.status not in {"approved", "answered"}:
+        raise click.exceptions.Exit(FAILED_STATUS if decision.status == "refused" else TIMEOUT_STATUS)
+
+
+def _to_json(decision: "unibus.Decision") -> dict[str, object]:
+    reply = decision.reply
+    return {
+        "id": decision.id,
+        "question": decision.question.text,
+        "status": decision.status,
+        "answer": decision.answer,
+        "handle": reply and reply.handle,
+        "sender": reply and reply.sender_id,
+        "answered_at": reply and reply.sent_at.isoformat(),
+    }

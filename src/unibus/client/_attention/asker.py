@@ -1,0 +1,292 @@
+"""Asks a question, waits for its answer, decides, and says so in the room.
+
+An approval comes only from an approver's signed reply. The asker's closing reply records which one it accepted, so that
+a later call returns the same decision; without that reply in the room, a closing approves nothing.
+"""
+
+# ruff: noqa: SLF001 - the reducer's rules and the question's encoding are not public
+
+import asyncio
+import logging
+import math
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from hashlib import sha256
+from typing import Literal, Protocol
+
+from unibus._util.characters import reveal
+from unibus._util.tasks import wait_first
+from unibus.client._attention.items import OpenItems, QuestionState, is_from_person
+from unibus.client._context import ClientContext
+from unibus.client._logs.history import fetch_records
+from unibus.client._logs.naming import find_user
+from unibus.client._sending.idempotency import IdempotentSender
+from unibus.client.messages import Message, Position, Receipt, RejectedFrame, StartPosition, frame_of, log_rejection
+from unibus.client.outages import retry_outages
+from unibus.errors import BusRestoredError, FrameMissingError, InvalidInputError, NotFoundError, UnibusError
+from unibus.model.bodies import RoomDelete
+from unibus.model.directory import Directory
+from unibus.model.headers import TextWithMembers
+from unibus.model.questions import DEFAULT_CHOICES, MAX_TIMEOUT, Closing, Question, list_alternatives
+from unibus.model.room import VerifiedRoom
+
+CLOSE_TIMEOUT = 5.0  # seconds for a closing reply that approves nothing, which readers can do without
+POLL_INTERVAL = 0.25  # seconds; a timer would miss a deletion, and stand still while the machine sleeps
+_SEARCH_AGES = (timedelta(hours=2), MAX_TIMEOUT + timedelta(days=1))  # most questions are recent
+
+log = logging.getLogger("unibus.client")
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    """How a question ended. It is true only if `status` is "approved".
+
+    Attributes:
+        id: The question's message id.
+        question: The question, as it was shown.
+        status: "approved" for the first choice, "refused" for another, "answered" if there were no choices, or else
+            "expired" or "withdrawn".
+        answer: The choice, or the text of a free answer. None without an answer.
+        reply: The signed message with that answer, which says who gave it and when.
+    """
+
+    id: str
+    question: Question
+    status: Literal["approved", "refused", "answered", "expired", "withdrawn"]
+    answer: str | None = None
+    reply: Message | None = None
+
+    def __bool__(self) -> bool:
+        return self.status == "approved"
+
+
+def build_question(
+    text: str,
+    handles: Sequence[str],
+    choices: Sequence[str],
+    timeout: float,
+    asker: str,
+    room: VerifiedRoom,
+    directory: Directory,
+    *,
+    allow_self: bool,
+) -> Question:
+    """Validate the arguments of `Room.ask`, and escape what a person could not see."""
+    if not 1 <= timeout <= MAX_TIMEOUT.total_seconds():
+        raise InvalidInputError(f"invalid timeout {timeout!r}: use 1 to {MAX_TIMEOUT.total_seconds():.0f} seconds")
+    if isinstance(choices, str) or not all(label.isprintable() and reveal(label) == label for label in choices):
+        raise InvalidInputError(f"invalid choices {choices!r:.200}: expected a list of labels with visible characters")
+    members = room.participants(directory)
+    handles = [handles] if isinstance(handles, str) else handles
+    approvers = [find_user(directory, handle.removeprefix("@"), among=members).user for handle in handles]
+    if not (approvers := approvers or ([*members - {asker}] if room.is_direct else [])):
+        raise InvalidInputError(f"say who may answer in {room.name!r}, with --from (in Python, approvers)")
+    if asker in approvers and not allow_self:
+        raise InvalidInputError(
+            f"{directory.handle_of(asker)} is asking, so any program with that identity could answer: name someone else"
+        )
+    for user in approvers:
+        invitation = room.invitations.get(user)
+        if not (room.may_write(user, directory) or (invitation and invitation.role != "reader")):
+            raise InvalidInputError(f"{directory.handle_of(user)} cannot write in the room, and so cannot answer")
+    deadline = datetime.fromtimestamp(math.ceil(datetime.now(UTC).timestamp() + timeout), UTC)
+    return Question(reveal(text.strip()), tuple(choices), tuple(dict.fromkeys(approvers)), deadline)
+
+
+def _accept(state: QuestionState, reply: Message) -> Decision:
+    choices, answer = state.question.choices, state.question.match(reply.text)
+    status: Literal["approved", "refused"] = "approved" if choices[:1] == (answer,) else "refused"
+    return Decision(state.message.id, state.question, status if choices else "answered", answer, reply)
+
+
+def _describe(decision: Decision) -> str:
+    if decision.reply is None:
+        return "Expired without a decision." if decision.status == "expired" else "Withdrawn."
+    if decision.question.choices == DEFAULT_CHOICES:
+        return f"{'Approved' if decision else 'Denied'} by {decision.reply.handle}."
+    return f"Answered by {decision.reply.handle}{f': {decision.answer}' if decision.question.choices else '.'}"
+
+
+def _is_near_miss(state: QuestionState, message: Message) -> bool:
+    """Return whether a person probably believes that a message has answered the question, although it has not."""
+    if not is_from_person(message) or message.question or message.alert or state._is_answer(message):
+        return False
+    is_approver, is_reply = message.sender_id in state.question.approvers, message.reply_to == state.message.id
+    if state.question.match(message.text) is None:
+        return is_approver and is_reply
+    return is_reply or (is_approver and message.reply_to is None)
+
+
+class _Room(Protocol):
+    id: str
+
+    def may_write(self, user_id: str) -> bool: ...
+
+    def idempotent_sender(self) -> IdempotentSender: ...
+
+    def messages(
+        self, since: StartPosition, *, follow: bool, on_rejected: Callable[[RejectedFrame], None]
+    ) -> AsyncGenerator[Message, None]: ...
+
+
+class Asker:
+    """Waits for one question of this user and `source`. `room` sets the bot mark, so its replies are no answers."""
+
+    def __init__(self, context: ClientContext, room: _Room, question_id: str, source: str | None) -> None:
+        self._context = context
+        self._room = room
+        self._id = question_id
+        self._source = source
+        self._items = OpenItems(room)
+        self._position: StartPosition = "now"
+        self._harmless: set[str] = set()  # ids of the approvers' messages and frames that were no answers
+        self._doubts: dict[str | None, str] = {}  # why an answer may be lost, by its sender; None is anyone
+        self._near_misses: dict[str, Message] = {}  # each sender's first, by the key of its explanation
+        self._own_keys: set[str | None] = set()
+
+    async def wait(self, receipt: Receipt, question: Question) -> Decision:
+        """Wait for a question that was just sent, and withdraw it if that fails or is cancelled."""
+        self._position = Position(receipt.sequence, receipt.offset - 1)
+        try:
+            return await self._wait(question)
+        except BaseException:
+            await self._close_briefly(Decision(self._id, question, "withdrawn"))
+            raise
+
+    async def resume(self) -> Decision:
+        """Find the question in the room, and wait for it. It stays open if that fails or is cancelled."""
+        for age in _SEARCH_AGES:
+            self._position = datetime.now(UTC) - age
+            await self._read(follow=False)
+            if state := self._items.questions.get(self._id):
+                decision = self._recall(state)
+                return await self._wait(state.question) if decision is None else decision
+        raise NotFoundError(f"you asked no question with the id {self._id!r:.60} in the last week, or it was deleted")
+
+    async def _wait(self, question: Question) -> Decision:
+        decisions: list[Decision] = []
+
+        async def decide() -> None:
+            while (decision := await self._decide()) is None:
+                await self._read(follow=True)
+            decisions.append(decision)
+
+        async def time_out() -> None:
+            while datetime.now(UTC) < question.deadline and not self._is_deleted():  # noqa: ASYNC110 - see the interval
+                await asyncio.sleep(POLL_INTERVAL)
+
+        await wait_first(retry_outages(decide), time_out())
+        if decisions:
+            return decisions[0]
+        if self._is_deleted():
+            return Decision(self._id, question, "withdrawn")
+        return await self._close_briefly(Decision(self._id, question, "expired"))
+
+    def _is_deleted(self) -> bool:
+        return self._context.replica.rooms[self._room.id].deletions.hides(self._context.user, self._id)
+
+    async def _read(self, *, follow: bool) -> None:
+        """Read to the room's end or, with `follow`, until a message concerns the question."""
+        async with aclosing(self._room.messages(self._position, follow=follow, on_rejected=self._note_loss)) as stream:
+            async for message in stream:
+                self._position = message
+                if self._add(message) and follow:
+                    return
+
+    def _add(self, message: Message) -> bool:
+        if (state := self._items.questions.get(self._id)) is None:
+            if (message.id, message.sender_id, message.source) == (self._id, self._context.user, self._source):
+                self._items.add(message)
+            return False
+        if message.reply_to == self._id:
+            state._add_reply(message)
+        if state._is_from_asker(message) and message.reply_to == self._id:
+            self._own_keys.add(message.idempotency_key)
+        if message.sender_id in state.question.approvers and not state._is_answer(message):
+            self._harmless |= {message.id, frame_of(message).id} if frame_of(message).size == 1 else {message.id}
+        if is_near_miss := _is_near_miss(state, message):
+            self._near_misses.setdefault(self._key(message.sender_id), message)
+        return is_near_miss or message.reply_to == self._id
+
+    def _note_loss(self, rejection: RejectedFrame) -> None:
+        log_rejection(rejection)
+        if self._id in self._items.questions and isinstance(rejection.error, FrameMissingError | BusRestoredError):
+            self._doubts[rejection.sender_id] = rejection.error.message
+
+    def _recall(self, state: QuestionState) -> Decision | None:
+        """Return the decision of a closed question. Its answer must still count: it may have come from a thief."""
+        if state._closing is None:
+            return None
+        if (reply := state.answer) and reply is state._first_valid():
+            return _accept(state, reply)
+        return Decision(self._id, state.question, "expired" if state._closing.status == "expired" else "withdrawn")
+
+    async def _decide(self) -> Decision | None:
+        await self._read(follow=False)  # to the end, because another process may have closed the question
+        if (state := self._items.questions.get(self._id)) is None:
+            return None
+        await self._context.replica.catch_up(self._room.id)  # an announcement of a removal can be late
+        if (decision := self._recall(state)) is not None:
+            return decision
+        reply = state.answer
+        doubt = reply and await self._find_doubt(state)
+        if (status := state.status(datetime.now(UTC))) == "open":
+            await self._explain_near_misses(state)
+        if reply is None or status != "answered":
+            return None
+        decision = _accept(state, reply)
+        if decision.status != "refused" and doubt:
+            log.warning("withdrawing the question, because an earlier answer may be lost: %s", doubt)
+            return await self._close_briefly(Decision(self._id, state.question, "withdrawn"), f" {doubt}: ask again.")
+        await self._close(decision)  # the caller acts only once the room says so
+        return decision
+
+    async def _find_doubt(self, state: QuestionState) -> str | None:
+        """Return why a refusal may have come first. An owner can delete one, and the server can withhold one."""
+        room, approvers = self._context.replica.rooms[self._room.id], state.question.approvers
+        for record in await fetch_records(self._context.api, room, frame_of(state.message).room_head):
+            body = record.body
+            if isinstance(body, RoomDelete) and body.sender in approvers and body.message_id not in self._harmless:
+                # An owner could lie about where a message was, but its sender might as well approve.
+                is_own = self._context.directory.user_of(record.device) == body.sender
+                if not (is_own and body.number < state.message.position.sequence):
+                    return f"A message from {self._context.directory.handle_of(body.sender)} was deleted"
+        return next((cause for sender, cause in self._doubts.items() if sender in {None, *approvers}), None)
+
+    async def _explain_near_misses(self, state: QuestionState) -> None:
+        question, handle_of = state.question, self._context.directory.handle_of
+        for key, message in self._near_misses.items():
+            if key in self._own_keys:
+                continue
+            if message.sender_id in question.approvers:
+                advice = f"Reply to the question itself with {list_alternatives(question.choices or ['your answer'])}"
+            else:
+                advice = f"Only {list_alternatives([*map(handle_of, question.approvers)])} can answer this question"
+            await self._reply(key, f"@{message.handle} That did not count as an answer. {advice}.")
+
+    async def _close(self, decision: Decision, detail: str = "") -> None:
+        if decision.reply is not None:
+            closing = Closing(status="answered", answer=decision.reply.id)
+        else:
+            closing = Closing(status="expired" if decision.status == "expired" else "withdrawn")
+        member = closing.model_dump(exclude_none=True)
+        await self._reply(self._key("closing"), TextWithMembers(_describe(decision) + detail, closing=member))
+
+    async def _close_briefly(self, decision: Decision, detail: str = "") -> Decision:
+        try:
+            async with asyncio.timeout(CLOSE_TIMEOUT):
+                await self._close(decision, detail)
+        except (UnibusError, TimeoutError) as error:
+            log.warning("cannot tell the room that the question is %s: %s", decision.status, str(error) or "timed out")
+        return decision
+
+    async def _reply(self, key: str, text: str) -> None:
+        state = self._items.questions.get(self._id)
+        target = state.message if state else self._id
+        await self._room.idempotent_sender().send(key, text, reply_to=target, source=self._source)
+
+    def _key(self, purpose: str) -> str:
+        """Return an idempotency key, so that a retry, or a second call for the same question, repeats no reply."""
+        return sha256(f"{self._id} {purpose}".encode()).hexdigest()[:32]

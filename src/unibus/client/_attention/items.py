@@ -1,0 +1,117 @@
+"""Folds a room's messages into what still needs a person. No I/O or clocks."""
+
+from collections import Counter
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Literal, Protocol
+
+from unibus.client.messages import Message, closing_of
+from unibus.model.questions import Closing, Question
+
+MAX_PER_SOURCE, MAX_PER_SENDER = 100, 500  # items of one room
+QuestionStatus = Literal["open", "answered", "decided", "expired", "withdrawn"]
+
+
+class _Room(Protocol):
+    def may_write(self, user_id: str) -> bool: ...
+
+
+def is_from_person(message: Message) -> bool:
+    """Return whether a message is neither a bot's nor relayed by a gateway, which passes on what anyone writes."""
+    return not message.bot and message.source is None
+
+
+@dataclass(slots=True, eq=False)
+class QuestionState:
+    """A question and its replies so far. Get it from `OpenItems`. Provisional.
+
+    Attributes:
+        message: The message that asks.
+        question: Its content.
+    """
+
+    message: Message
+    question: Question
+    _room: _Room = field(repr=False)
+    _replies: list[Message] = field(default_factory=list, repr=False)  # the first answer of each device
+    _closing: Closing | None = field(default=None, repr=False)
+
+    @property
+    def answer(self) -> Message | None:
+        """The reply that the asker accepted or, while it has not closed the question, the one that would count now."""
+        if self._closing is None:
+            return self._first_valid()
+        accepted = self._closing.answer if self._closing.status == "answered" else None
+        return next((reply for reply in self._replies if reply.id == accepted and not reply.deleted), None)
+
+    def status(self, now: datetime) -> QuestionStatus:
+        """Say where the question stands.
+
+        Args:
+            now: The current time, with a time zone.
+
+        Returns:
+            "open"; "answered" until the asker has accepted `answer`, and then "decided"; "expired"; or "withdrawn",
+            also if the asker claims an answer that is not in the room.
+        """
+        if self.message.deleted:
+            return "withdrawn"
+        if self._closing is not None:
+            return "decided" if self.answer else "expired" if self._closing.status == "expired" else "withdrawn"
+        return "expired" if now >= self.question.deadline else "answered" if self.answer else "open"
+
+    def _first_valid(self) -> Message | None:
+        replies = (reply for reply in self._replies if not (reply.deleted or reply.device_revoked))
+        return next((reply for reply in replies if self._room.may_write(reply.sender_id)), None)
+
+    def _is_from_asker(self, message: Message) -> bool:
+        return (message.sender_id, message.source) == (self.message.sender_id, self.message.source)
+
+    def _is_answer(self, message: Message) -> bool:
+        is_eligible = message.sender_id in self.question.approvers and is_from_person(message)
+        return is_eligible and message.reply_to == self.message.id and self.question.match(message.text) is not None
+
+    def _add_reply(self, message: Message) -> None:
+        if self._closing is not None:
+            return
+        if self._is_from_asker(message) and (closing := closing_of(message)):
+            self._closing = closing
+        elif self._is_answer(message):
+            self._replies = [reply for reply in self._replies if not reply.deleted]
+            if all(reply.device_id != message.device_id for reply in self._replies):
+                self._replies.append(message)
+
+
+class OpenItems:
+    """The state of a room's questions, computed from its messages. Provisional.
+
+    It keeps 100 items for each sender and source, and 500 for each sender, so a flood hides only its own. Closed items
+    are forgotten first.
+
+    Args:
+        room: The room.
+
+    Attributes:
+        questions: The open and the recently closed questions, oldest first, by message id.
+    """
+
+    def __init__(self, room: _Room) -> None:
+        self.questions: dict[str, QuestionState] = {}
+        self._room = room
+
+    def add(self, message: Message) -> None:
+        """Apply the room's next message."""
+        if state := self.questions.get(message.reply_to or ""):
+            state._add_reply(message)  # noqa: SLF001 - same module
+        if (question := message.question) and message.id not in self.questions:
+            self._make_space(message)
+            self.questions[message.id] = QuestionState(message, question, self._room)
+
+    def _make_space(self, new: Message) -> None:
+        own = [state for state in self.questions.values() if state.message.sender_id == new.sender_id]
+        counts = Counter(state.message.source for state in own)
+        if counts[new.source] >= MAX_PER_SOURCE or len(own) >= MAX_PER_SENDER:
+            source = new.source if counts[new.source] >= MAX_PER_SOURCE else counts.most_common(1)[0][0]
+            crowded = (state for state in own if state.message.source == source)
+            oldest = min(crowded, key=lambda state: state.status(new.sent_at) in {"open", "answered"})
+            del self.questions[oldest.message.id]

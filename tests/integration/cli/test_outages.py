@@ -1,5 +1,6 @@
 """Commands report an outage and continue when it is over."""
 
+import asyncio
 import json
 import os
 import signal
@@ -8,9 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.builders import identity
+from tests.support.bus import run_bus
 from tests.support.cli import CliDaemon, CliUser, interrupt
 from tests.support.daemon import Daemon, fork
 from tests.support.processes import kill_nats_server, nats_server_pids
+from unibus.client._config.identity_file import save_identity
 
 
 @pytest.fixture
@@ -75,3 +79,23 @@ async def test_send_retry_waits_for_a_restart(tmp_path: Path) -> None:
         assert message["text"] == "waited"
     finally:
         await second.stop()
+
+
+@pytest.mark.system
+async def test_ask_waits_through_a_restart(tmp_path: Path) -> None:
+    async with run_bus(tmp_path / "data", users=["ada", "bob"], process=True) as bus:
+        async with bus.connect_as("ada") as ada:
+            await (await ada.create_room("ops")).add("bob")
+        bob = CliUser(tmp_path / "bob", bus.url)
+        save_identity(identity("bob"), bob.identity)
+        await bus.stop()
+        with bob.start("ask", "ops", "Deploy?", "--from", "ada", "--timeout", "60") as process:
+            await bus.start()
+            async with bus.connect_as("ada") as ada:
+                (question,) = [message async for message in (await ada.room("ops")).messages("start", limit=1)]
+            await bus.kill()
+            await bus.start()
+            async with bus.connect_as("ada") as ada:
+                await (await ada.room("ops")).send("approve", reply_to=question)
+            result = await asyncio.to_thread(bob.finish, process)
+    assert (result.status, result.out) == (0, "approve\n")

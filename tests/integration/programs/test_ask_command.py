@@ -1,0 +1,97 @@
+"""`unibus ask`, answered with the command that `unibus tail` shows."""
+
+import re
+import shlex
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+
+import pytest
+
+import unibus.sync
+from tests.support.cli import COMMAND_TIMEOUT, CliUser
+from unibus.testing import TemporaryBus
+
+
+@pytest.fixture
+def script(bus: TemporaryBus, handle: str, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
+    """The user who asks."""
+    return cli_user(bus, handle, tmp_path_factory)
+
+
+def cli_user(bus: TemporaryBus, handle: str, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
+    user = CliUser(tmp_path_factory.mktemp(handle), bus.url)
+    user.environment["UNIBUS_IDENTITY"] = str(bus.profile(handle).identity)
+    return user
+
+
+@contextmanager
+def asking(
+    script: CliUser, room: unibus.sync.Room, *options: str
+) -> Iterator[tuple[subprocess.Popen[bytes], unibus.sync.Message]]:
+    messages = room.messages(room.send("marker"), timeout=COMMAND_TIMEOUT)
+    with script.start("ask", room.id, "Deploy?", "--from", "alice", *options) as process:
+        try:
+            yield process, next(messages)
+        finally:
+            messages.close()
+            process.kill()
+
+
+def test_tail_shows_how_to_approve(
+    bus: TemporaryBus, script: CliUser, room: unibus.sync.Room, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    alice = cli_user(bus, "alice", tmp_path_factory)
+    with asking(script, room, "--json") as (process, question):
+        shown = alice.run("tail", room.id, "--no-follow")
+        assert "Deploy?" in shown.out
+        advice = re.search(r"^answer by .* \(approve\|deny\): unibus (send .*) ANSWER$", shown.err, re.MULTILINE)
+        assert advice, shown
+        alice.run_ok(*shlex.split(advice[1]), "Approve.")
+        result = script.finish(process)
+    _, answer, closing = room.history(3)
+    (decision,) = result.json
+    assert datetime.fromisoformat(decision.pop("answered_at")) == answer.sent_at
+    who = {"handle": "alice", "sender": room.client.user_id}
+    assert decision == {"id": question.id, "question": "Deploy?", "status": "approved", "answer": "approve", **who}
+    assert (result.status, closing.text) == (0, "Approved by alice.")
+
+
+@pytest.mark.parametrize(
+    ("options", "answer", "status", "output"),
+    [
+        (["--choice", "now", "--choice", "Tonight"], "tonight", 3, "Tonight\n"),
+        (["--text"], " eu-west ", 0, "eu-west\n"),
+        (["--timeout", "1"], "maybe", 124, ""),
+    ],
+)
+def test_exit_status(
+    script: CliUser, room: unibus.sync.Room, options: list[str], answer: str, status: int, output: str
+) -> None:
+    with asking(script, room, *options) as (process, question):
+        question.reply(answer)
+        result = script.finish(process)
+    assert (result.status, result.out) == (status, output)
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_signal_withdraws(script: CliUser, room: unibus.sync.Room, number: int) -> None:
+    with asking(script, room) as (process, question):
+        replies = room.messages(question.reply("what for?"), timeout=COMMAND_TIMEOUT)
+        assert "did not count" in next(replies).text  # so it is waiting
+        process.send_signal(number)
+        assert script.finish(process).status == 128 + number
+        assert next(replies).text == "Withdrawn."
+
+
+@pytest.mark.system
+def test_bad_arguments_never_exit_with_0(script: CliUser, room: unibus.sync.Room, handle: str) -> None:
+    assert script.run("ask", "--help").status == 0
+    for text in ("--help", "-h", "--text", "--json"):
+        assert script.run("ask", room.id, text, "--from", "alice").status == 2
+    assert "--from" in script.run_error("ask", room.id, "Deploy?")
+    assert "name someone else" in script.run_error("ask", room.id, "Deploy?", "--from", handle)
+    assert "invalid timeout nan" in script.run_error("ask", room.id, "Deploy?", "--from", "alice", "--timeout", "nan")
+    assert room.history() == []

@@ -18,6 +18,7 @@ from tests.vectors.identities import card_vectors, login_vectors, nkey_vectors
 from tests.vectors.keys import fresh_sealed, key_vectors, opens
 from tests.vectors.levels import level_vectors, upgraded_vectors
 from tests.vectors.logs import log_vectors
+from tests.vectors.questions import question_vectors
 from tests.vectors.sequences import sequence_vectors
 
 HERE = Path(__file__).parent
@@ -39,6 +40,7 @@ def vectors() -> Mapping[str, str]:
         "levels.json": level_vectors(),
         "upgraded.json": upgraded_vectors(),
         "sequences.json": sequence_vectors(),
+        "questions.json": question_vectors(),
     }
     return {name: json.dumps(value, indent=1, ensure_ascii=False) + "\n" for name, value in documents.items()}
 

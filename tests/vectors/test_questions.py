@@ -1,0 +1,85 @@
+"""Checks `questions.json` against the library."""
+
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Any
+
+from tests.vectors.test_vectors import Case, cases, load
+from unibus import Message, OpenItems, Position, Question
+from unibus.client.messages import FrameInfo, closing_of, encode_message
+from unibus.crypto.encoding import dump_json
+from unibus.crypto.frames import Envelope, MessageWithHeaders
+from unibus.crypto.nkeys import DeviceId
+from unibus.model.headers import split_headers
+
+
+@dataclass
+class Logs:
+    """What a room's logs say about a conversation."""
+
+    writers: list[str] = field(default_factory=list)
+    revoked: list[str] = field(default_factory=list)
+    deleted: list[str] = field(default_factory=list)
+
+    def may_write(self, user_id: str) -> bool:
+        return user_id in self.writers
+
+    def _is_revoked(self, device: DeviceId) -> bool:
+        return device.nkey in self.revoked
+
+    def _is_deleted(self, _sender_id: str, message_id: str) -> bool:
+        return message_id in self.deleted
+
+
+def at(seconds: int) -> datetime:
+    return datetime.fromtimestamp(seconds, UTC)
+
+
+def read(case: Case, room: Any = None) -> Message:
+    fields = dump_json(case["fields"])
+    block, payload = split_headers(MessageWithHeaders(len(fields).to_bytes(2) + fields + case["payload"].encode()))
+    frame = FrameInfo(case.get("id", "").removesuffix("-0"), Envelope(1, DeviceId(case.get("device", "")), b"", 0))
+    sent_at = at(load("questions.json", "sent_at"))
+    return Message("", case.get("sender", ""), "", payload, sent_at, Position(1, 0), block, frame, room)
+
+
+def to_question(value: Case) -> Question:
+    return Question(value["text"], tuple(value["choices"]), tuple(value["approvers"]), at(value["deadline"]))
+
+
+@cases("questions.json", "encodings")
+def test_encodings(case: Case) -> None:
+    payload = to_question(case["question"])._encode()  # noqa: SLF001 - what is sent
+    assert encode_message(payload).hex() == case["message_hex"]
+
+
+@cases("questions.json", "questions")
+def test_questions(case: Case) -> None:
+    assert read(case).question == (case["question"] and to_question(case["question"]))
+
+
+@cases("questions.json", "closings")
+def test_closings(case: Case) -> None:
+    closing = closing_of(read(case | {"payload": ""}))
+    assert (closing and closing.model_dump()) == case["closing"]
+
+
+@cases("questions.json", "sources")
+def test_sources(case: Case) -> None:
+    assert read(case | {"payload": ""}).source == case["source"]
+
+
+@cases("questions.json", "replies")
+def test_replies(case: Case) -> None:
+    assert Question("Which?", tuple(case["choices"]), (), at(0)).match(case["payload"]) == case["value"]
+
+
+@cases("questions.json", "conversations")
+def test_conversations(case: Case) -> None:
+    logs = Logs()
+    items = OpenItems(logs)
+    for message in case["messages"]:
+        items.add(read(message, logs))
+    logs.writers, logs.revoked, logs.deleted = case["writers"], case["revoked"], case["deleted"]
+    (state,) = items.questions.values()
+    assert (state.status(at(case["now"])), state.answer and state.answer.id) == (case["status"], case["answer"])

@@ -45,7 +45,7 @@ def jay(tmp_path: Path) -> Path:
 
 
 async def test_vectors(node: str) -> None:
-    files = ("vectors.test.js", "blobs.test.js", "devices.test.js")
+    files = ("vectors.test.js", "blobs.test.js", "devices.test.js", "questions.test.js")
     status, output = await run(node, "--test", "--test-reporter=tap", *files)
     assert status == 0, output
     passed = re.search(r"^# pass (\d+)$", output, re.MULTILINE)

@@ -1,15 +1,16 @@
 /** Encode and decode a message that starts with headers. (docs/reference/protocol.md, "Message headers") */
 
 import { bigEndian, ProtocolError, strictJson } from "./encoding.js";
-import { blobName, bytes, integer, isObject, mapOf, openObject, text } from "./schemas.js";
+import { any, blobName, bytes, integer, isObject, mapOf, openObject, text } from "./schemas.js";
 
 const MAX_HEADER_SIZE = 16_384;
 const isNumber = integer(0, Number.MAX_SAFE_INTEGER);
 const isName = text(/^[!-~]{1,64}$/);
+export const isMessageId = text(/^[0-9a-f]{40}-(0|[1-9][0-9]{0,5})$/);
 
 const FIELDS = {
   content_type: (value) => text(/^[!-~]+\/[ -~]+$/)(value) && value.length <= 255,
-  reply_to: text(/^[0-9a-f]{40}-(0|[1-9][0-9]{0,5})$/),
+  reply_to: isMessageId,
   reply_hint: isNumber,
   attachment: openObject({ id: bytes(32), name: blobName, size: isNumber }),
   bot_depth: isNumber,
@@ -18,6 +19,10 @@ const FIELDS = {
   kind: isName,
   queue: isName,
   headers: mapOf(isName, text(/^/)),
+  // These never make a frame invalid; questions.js checks them.
+  source: any,
+  question: any,
+  closing: any,
 };
 
 /** Return a message for `sealFrame`, which flags it because of its `hasHeaders` property. */

@@ -9,6 +9,7 @@ import { hex } from "../cases.js";
 import { Directory } from "../client/directory.js";
 import { ProtocolError } from "../client/encoding.js";
 import { splitHeaders } from "../client/headers.js";
+import { readClosing, readQuestion, readSource } from "../client/questions.js";
 import { Room } from "../client/room.js";
 import { FrameValidator } from "../client/validator.js";
 import { offlineLogs } from "../offline.js";
@@ -53,8 +54,10 @@ const INPUTS = {
     return {};
   },
 
-  async headers({ message }) {
-    return splitHeaders(Object.assign(hex(message), { hasHeaders: true })).fields;
+  async headers({ message, sent_at }) {
+    const split = splitHeaders(Object.assign(hex(message), { hasHeaders: true }));
+    const question = readQuestion(split, sent_at)?.text ?? null;
+    return { ...split.fields, source: readSource(split), question, closing: readClosing(split) };
   },
 };
 

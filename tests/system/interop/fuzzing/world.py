@@ -3,13 +3,16 @@
 import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from random import Random
 
 from tests.support.builders import ANY_DIGEST, SIGNED_AT, salt
 from tests.system.interop.fuzzing.bodies import Bodies, Json, identities
 from tests.system.interop.fuzzing.mutations import encode
 from tests.vectors.headers import FIELDS, QUEUE_EVENT
+from tests.vectors.questions import LAST_LINE, MEMBERS, SENT_AT
 from unibus.client._reading.validator import FrameValidator
+from unibus.client.messages import Message, Position, closing_of
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import FrameContent, MessageWithHeaders, read_envelope, seal_frame
@@ -181,16 +184,19 @@ class World:
         self._record("frame", {"kind": "frame", **fields}, accept)
 
     def _headers(self) -> None:
-        fields = {name: value for name, value in (FIELDS | QUEUE_EVENT).items() if self._rng.random() < 0.5}
+        fields = {name: value for name, value in (FIELDS | QUEUE_EVENT | MEMBERS).items() if self._rng.random() < 0.5}
         block = encode(self._rng, fields, mutate=True)
-        message = MessageWithHeaders(len(block).to_bytes(2) + block)
+        message = MessageWithHeaders(len(block).to_bytes(2) + block + f"Deploy?{LAST_LINE}".encode())
 
         def parse() -> Json:
-            headers, _ = split_headers(message)
+            headers, payload = split_headers(message)
             assert headers is not None
-            return headers.model_dump(exclude_none=True)
+            read = Message("", "", "", payload, datetime.fromtimestamp(SENT_AT, UTC), Position(1, 0), headers)
+            question, closing = read.question, closing_of(read)
+            members = {"question": question and question.text, "closing": closing and closing.model_dump()}
+            return headers.model_dump(exclude_none=True) | members | {"source": read.source}
 
-        self._record("headers", {"kind": "headers", "message": message.hex()}, parse)
+        self._record("headers", {"kind": "headers", "message": message.hex(), "sent_at": SENT_AT}, parse)
 
 
 def _directory_state(state: Directory) -> Json:

@@ -7,12 +7,14 @@ import subprocess
 import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.frozen import scenario
 from tests.frozen.archives import STORES, read_releases
 from tests.frozen.scenario import CURRENT
+from tests.support.cli import COMMAND_TIMEOUT
 from tests.support.clients import tail
 from tests.support.cluster import Cluster, open_cluster
 from tests.support.load import assert_delivered_once_in_order
@@ -58,6 +60,36 @@ def test_node_is_upgraded_while_both_clients_share_their_files(old: Path, store:
     with scenario.run_node(tmp_path, clients=clients) as home:
         scenario.check_and_extend(home)
         scenario.check_programs(home)  # these keep running while the other version uses the same room or state file
+
+
+@pytest.mark.parametrize("daemon_is_old", [False, True], ids=["new daemon", "old daemon"])
+def test_old_client_answers_a_question_by_typing(old: Path, daemon_is_old: bool, tmp_path: Path) -> None:
+    with scenario.run_node(tmp_path, daemon=old if daemon_is_old else CURRENT) as home:
+        old_home = scenario.Home(home.path, home.url, [old])
+
+        def next_message(since: str) -> Any:
+            return old_home.run(f"tail ops --since {since} --limit 1", "bob")[0]
+
+        home.run("init ada --token-file ../data/bootstrap-token")
+        (invite,) = home.run("user invite --handle bob")
+        old_home.run(f"join {invite['token']}", "bob")
+        home.run("room create ops")
+        home.run("room add ops bob")
+        with home.running("ada", "ask", "ops", "Deploy?", "--from=bob") as asker:
+            question = next_message("start")
+            assert question["text"] == "Deploy?\n\nReply to this message with approve or deny."
+
+            (typed,) = old_home.run("send ops Approve", "bob")
+            explanation = next_message(typed["position"])["text"]
+            assert "did not count as an answer. Reply to the question itself with approve or deny." in explanation
+            assert asker.poll() is None
+
+            old_home.run(f"send ops --reply-to {question['id']} Approve.", "bob")
+            assert asker.wait(COMMAND_TIMEOUT) == 0
+        shown = old_home.user("bob").run("tail", "ops", "--since=start", "--no-follow")
+        assert (shown.status, shown.err) == (0, "")
+        assert "Reply to this message with approve or deny." in shown.out
+        assert shown.out.rstrip().endswith("Approved by bob.")
 
 
 async def test_rolling_upgrade(old: Path, tmp_path: Path) -> None:

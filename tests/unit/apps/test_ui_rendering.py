@@ -2,6 +2,7 @@
 
 import html
 import re
+from datetime import UTC, datetime
 
 import pytest
 
@@ -10,6 +11,7 @@ from unibus._util.characters import reveal
 from unibus._util.text import MARKDOWN
 from unibus.apps.ui.rendering.body import COLLAPSED, EXPANDED, JSON, MAX_BLOCK_CHARS, choose_content_type, render_body
 from unibus.apps.ui.trust import Warnings
+from unibus.model.questions import MAX_CHOICE_CHARS, MAX_CHOICES, MAX_TEXT_CHARS, MAX_TEXT_LINES, Question
 
 
 def markdown(text: str) -> str:
@@ -139,6 +141,15 @@ def test_long_bodies_are_cut_and_say_so(unit: str) -> None:
     assert len(visible(body.html)) <= COLLAPSED.chars
     assert body.html.count("<") <= COLLAPSED.tags
     assert render_body(unit.encode() * 5000, MARKDOWN, EXPANDED).complete
+
+
+def test_longest_question_is_not_collapsed() -> None:
+    text = ("a\n" * (MAX_TEXT_LINES - 1)).ljust(MAX_TEXT_CHARS, "a")
+    choices = tuple(str(number) * MAX_CHOICE_CHARS for number in range(MAX_CHOICES))
+    payload = Question(text, choices, (), datetime.now(UTC))._encode()  # noqa: SLF001 - what is sent
+    assert render_body(payload.encode(), limits=COLLAPSED).complete
+    assert len(payload) <= 2_000  # 0.1.0 keeps its limits, whatever becomes of today's
+    assert payload.count("\n") < 24
 
 
 def test_long_lines_are_split_into_paragraphs_without_loss() -> None:

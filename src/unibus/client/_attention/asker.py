@@ -10,12 +10,13 @@ import asyncio
 import logging
 import math
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
 from typing import Literal, Protocol
 
+from unibus._errors import FrameReorderedError
 from unibus._util.characters import reveal
 from unibus._util.tasks import wait_first
 from unibus.client._attention.items import OpenItems, QuestionState, is_from_person
@@ -34,6 +35,8 @@ from unibus.model.room import VerifiedRoom
 
 CLOSE_TIMEOUT = 5.0  # seconds for a closing reply that approves nothing, which readers can do without
 POLL_INTERVAL = 0.25  # seconds; a timer would miss a deletion, and stand still while the machine sleeps
+MAX_HARMLESS = 20_000  # ids; if an owner deletes a later message, the question is withdrawn
+_LOSSES = (FrameMissingError, FrameReorderedError, BusRestoredError)
 _SEARCH_AGES = (timedelta(hours=2), MAX_TIMEOUT + timedelta(days=1))  # most questions are recent
 
 log = logging.getLogger("unibus.client")
@@ -74,12 +77,13 @@ def build_question(
     allow_self: bool,
 ) -> Question:
     """Validate the arguments of `Room.ask`, and escape what a person could not see."""
-    if not 1 <= timeout <= MAX_TIMEOUT.total_seconds():
+    if not isinstance(timeout, int | float) or not 1 <= timeout <= MAX_TIMEOUT.total_seconds():
         raise InvalidInputError(f"invalid timeout {timeout!r}: use 1 to {MAX_TIMEOUT.total_seconds():.0f} seconds")
-    if isinstance(choices, str) or not all(label.isprintable() and reveal(label) == label for label in choices):
+    is_ordered = isinstance(choices, list | tuple)  # any choice of a set could come first, and so approve
+    if not is_ordered or not all(isinstance(it, str) and it.isprintable() and reveal(it) == it for it in choices):
         raise InvalidInputError(f"invalid choices {choices!r:.200}: expected a list of labels with visible characters")
     members = room.participants(directory)
-    handles = [handles] if isinstance(handles, str) else handles
+    handles = [handles] if isinstance(handles, str) else handles or ()
     approvers = [find_user(directory, handle.removeprefix("@"), among=members).user for handle in handles]
     if not (approvers := approvers or ([*members - {asker}] if room.is_direct else [])):
         raise InvalidInputError(f"say who may answer in {room.name!r}, with --from (in Python, approvers)")
@@ -126,6 +130,8 @@ class _Room(Protocol):
 
     def idempotent_sender(self) -> IdempotentSender: ...
 
+    async def frame_messages(self, position: Position) -> list[Message]: ...
+
     def messages(
         self, since: StartPosition, *, follow: bool, on_rejected: Callable[[RejectedFrame], None]
     ) -> AsyncGenerator[Message, None]: ...
@@ -143,8 +149,8 @@ class Asker:
         self._position: StartPosition = "now"
         self._harmless: set[str] = set()  # ids of the approvers' messages and frames that were no answers
         self._doubts: dict[str | None, str] = {}  # why an answer may be lost, by its sender; None is anyone
-        self._near_misses: dict[str, Message] = {}  # each sender's first, by the key of its explanation
-        self._own_keys: set[str | None] = set()
+        self._near_misses: dict[str | None, Message] = {}  # not yet explained, by the key of the explanation
+        self._mistaken: set[str] = set()  # who has had a near miss; only the first is explained
 
     async def wait(self, receipt: Receipt, question: Question) -> Decision:
         """Wait for a question that was just sent, and withdraw it if that fails or is cancelled."""
@@ -161,7 +167,7 @@ class Asker:
             self._position = datetime.now(UTC) - age
             await self._read(follow=False)
             if state := self._items.questions.get(self._id):
-                decision = self._recall(state)
+                decision = await self._recall(state)
                 return await self._wait(state.question) if decision is None else decision
         raise NotFoundError(f"you asked no question with the id {self._id!r:.60} in the last week, or it was deleted")
 
@@ -182,7 +188,11 @@ class Asker:
             return decisions[0]
         if self._is_deleted():
             return Decision(self._id, question, "withdrawn")
-        return await self._close_briefly(Decision(self._id, question, "expired"))
+        expired = Decision(self._id, question, "expired")
+        await self._close_briefly(expired)
+        with suppress(UnibusError, TimeoutError):  # a closing from just before the deadline may have come first
+            await asyncio.wait_for(decide(), CLOSE_TIMEOUT)
+        return decisions[0] if decisions else expired
 
     def _is_deleted(self) -> bool:
         return self._context.replica.rooms[self._room.id].deletions.hides(self._context.user, self._id)
@@ -202,21 +212,25 @@ class Asker:
             return False
         if message.reply_to == self._id:
             state._add_reply(message)
+        if state._closing is not None or state._is_answer(message):
+            return True
         if state._is_from_asker(message) and message.reply_to == self._id:
-            self._own_keys.add(message.idempotency_key)
-        if message.sender_id in state.question.approvers and not state._is_answer(message):
+            self._near_misses.pop(message.idempotency_key, None)
+        if message.sender_id in state.question.approvers and len(self._harmless) < MAX_HARMLESS:
             self._harmless |= {message.id, frame_of(message).id} if frame_of(message).size == 1 else {message.id}
-        if is_near_miss := _is_near_miss(state, message):
-            self._near_misses.setdefault(self._key(message.sender_id), message)
-        return is_near_miss or message.reply_to == self._id
+        if is_new := message.sender_id not in self._mistaken and _is_near_miss(state, message):
+            self._mistaken.add(message.sender_id)
+            self._near_misses[self._key(message.sender_id)] = message
+        return is_new
 
     def _note_loss(self, rejection: RejectedFrame) -> None:
         log_rejection(rejection)
-        if self._id in self._items.questions and isinstance(rejection.error, FrameMissingError | BusRestoredError):
+        if self._id in self._items.questions and isinstance(rejection.error, _LOSSES):
             self._doubts[rejection.sender_id] = rejection.error.message
 
-    def _recall(self, state: QuestionState) -> Decision | None:
+    async def _recall(self, state: QuestionState) -> Decision | None:
         """Return the decision of a closed question. Its answer must still count: it may have come from a thief."""
+        await self._context.replica.catch_up(self._room.id)  # an announcement of a removal can be late
         if state._closing is None:
             return None
         if (reply := state.answer) and reply is state._first_valid():
@@ -224,11 +238,11 @@ class Asker:
         return Decision(self._id, state.question, "expired" if state._closing.status == "expired" else "withdrawn")
 
     async def _decide(self) -> Decision | None:
+        """Close the question if it is answered. Only the room's first closing is returned, once it is read back."""
         await self._read(follow=False)  # to the end, because another process may have closed the question
         if (state := self._items.questions.get(self._id)) is None:
             return None
-        await self._context.replica.catch_up(self._room.id)  # an announcement of a removal can be late
-        if (decision := self._recall(state)) is not None:
+        if (decision := await self._recall(state)) is not None:
             return decision
         reply = state.answer
         doubt = reply and await self._find_doubt(state)
@@ -239,9 +253,10 @@ class Asker:
         decision = _accept(state, reply)
         if decision.status != "refused" and doubt:
             log.warning("withdrawing the question, because an earlier answer may be lost: %s", doubt)
-            return await self._close_briefly(Decision(self._id, state.question, "withdrawn"), f" {doubt}: ask again.")
-        await self._close(decision)  # the caller acts only once the room says so
-        return decision
+            await self._close(Decision(self._id, state.question, "withdrawn"), f" {doubt}: ask again.")
+        else:
+            await self._close(decision)
+        return None
 
     async def _find_doubt(self, state: QuestionState) -> str | None:
         """Return why a refusal may have come first. An owner can delete one, and the server can withhold one."""
@@ -249,22 +264,23 @@ class Asker:
         for record in await fetch_records(self._context.api, room, frame_of(state.message).room_head):
             body = record.body
             if isinstance(body, RoomDelete) and body.sender in approvers and body.message_id not in self._harmless:
-                # An owner could lie about where a message was, but its sender might as well approve.
-                is_own = self._context.directory.user_of(record.device) == body.sender
-                if not (is_own and body.number < state.message.position.sequence):
-                    return f"A message from {self._context.directory.handle_of(body.sender)} was deleted"
+                # People may take back their own words. An owner could lie about where another's message was.
+                directory = self._context.directory
+                if directory.user_of(record.device) != body.sender or record.device in directory.revoked_devices:
+                    return f"A message from {directory.handle_of(body.sender)} was deleted"
+        if not await self._room.frame_messages(state.message.position):  # retention removes the oldest first
+            return "The room's retention limit has removed the question, and perhaps an answer"
         return next((cause for sender, cause in self._doubts.items() if sender in {None, *approvers}), None)
 
     async def _explain_near_misses(self, state: QuestionState) -> None:
         question, handle_of = state.question, self._context.directory.handle_of
-        for key, message in self._near_misses.items():
-            if key in self._own_keys:
-                continue
+        for message in self._near_misses.values():
             if message.sender_id in question.approvers:
                 advice = f"Reply to the question itself with {list_alternatives(question.choices or ['your answer'])}"
             else:
                 advice = f"Only {list_alternatives([*map(handle_of, question.approvers)])} can answer this question"
-            await self._reply(key, f"@{message.handle} That did not count as an answer. {advice}.")
+            text = f"@{message.handle} That did not count as an answer. {advice}."
+            await self._reply(self._key(message.sender_id), text)
 
     async def _close(self, decision: Decision, detail: str = "") -> None:
         if decision.reply is not None:
@@ -274,13 +290,12 @@ class Asker:
         member = closing.model_dump(exclude_none=True)
         await self._reply(self._key("closing"), TextWithMembers(_describe(decision) + detail, closing=member))
 
-    async def _close_briefly(self, decision: Decision, detail: str = "") -> Decision:
+    async def _close_briefly(self, decision: Decision) -> None:
         try:
             async with asyncio.timeout(CLOSE_TIMEOUT):
-                await self._close(decision, detail)
+                await self._close(decision)
         except (UnibusError, TimeoutError) as error:
             log.warning("cannot tell the room that the question is %s: %s", decision.status, str(error) or "timed out")
-        return decision
 
     async def _reply(self, key: str, text: str) -> None:
         state = self._items.questions.get(self._id)

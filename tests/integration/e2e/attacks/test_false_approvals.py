@@ -1,0 +1,208 @@
+"""Only an approver's first answer approves, and nobody else can block a question."""
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import pytest
+import pytest_asyncio
+
+from tests.support.builders import identity
+from tests.support.devices import stage_theft
+from tests.support.frame_injection import inject_frame
+from tests.support.internals import new_sealer, session_of
+from tests.support.questions import Ops, Team, run_team, say, wait_for_text
+from tests.support.stored_frames import read_frame
+from unibus import Decision, connect
+from unibus.client._attention.asker import Asker
+from unibus.client._deletion import build_deletion
+from unibus.client.messages import encode_message
+from unibus.model.headers import TextWithMembers, add_headers
+from unibus.model.room.deletions import Deletions
+from unibus.model.subjects import STREAM
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def team(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Team]:
+    async with run_team(tmp_path_factory.mktemp("approvals") / "data") as team:
+        yield team
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def ops(team: Team) -> Ops:
+    return await Ops.create(team)
+
+
+async def assert_still_open(ops: Ops, question: str) -> None:
+    """Check that nothing so far has counted, by letting cyd decide."""
+    denial = await say(ops.cyd, "deny", question)
+    decision = await ops.ada.wait_for_decision(question)
+    assert (decision.status, decision.reply) == ("refused", denial)
+
+
+async def assert_withdrawn(ops: Ops, question: str, cause: str) -> None:
+    assert (await ops.ada.wait_for_decision(question)).status == "withdrawn"
+    (closing,) = await ops.closings(question)
+    assert closing.startswith("Withdrawn.")
+    assert cause in closing
+
+
+def closing(answer: str | None) -> str:
+    return TextWithMembers("Approved by bob.", closing={"status": "answered", "answer": answer})
+
+
+async def test_others_bots_and_relayed_messages_do_not_answer(team: Team, ops: Ops) -> None:
+    earlier, question = await ops.send_question(), await ops.send_question()
+    await ops.bob.send("approve", reply_to=earlier)
+    for room in (ops.eve, ops.ada):
+        await room.send("approve", reply_to=question)
+    async with connect(team.bus.url, identity("bob"), bot=True) as bot:
+        await (await bot.room(ops.bob.id)).send("approve", reply_to=question)
+    for source in ("token", "", 0, False, [], {}, "x" * 65):
+        await session_of(ops.bob).outbox.enqueue(add_headers({"reply_to": question, "source": source}, b"approve"))
+    await assert_still_open(ops, question)
+
+
+async def test_removed_and_demoted_members_do_not_answer(ops: Ops) -> None:
+    question = await ops.send_question(approvers=["bob", "cyd", "eve"])
+    for room in (ops.bob, ops.eve):
+        await room.send("approve", reply_to=question)
+    await ops.cyd.remove("eve")
+    await ops.cyd.set_role("bob", "reader")
+    await assert_still_open(ops, question)
+
+
+async def test_revoked_device_neither_answers_nor_takes_back_a_denial(team: Team) -> None:
+    async with stage_theft(team.clients["ada"], team.bus.url, team.bus.url, first=False) as theft:
+        room = theft.admin_room
+        accepted, pending = [(await room.send_question("Pay?", [theft.handle])).id for _ in range(2)]
+        for question in (accepted, pending):
+            await theft.thief_room.send("approve", reply_to=question)
+        assert await room.wait_for_decision(accepted)
+        denied = (await room.send_question("Pay?", [theft.handle])).id
+        await theft.thief_room.delete_message(await say(theft.owner_room, "deny", denied))
+        await theft.revoke()
+        await theft.owner_room.send("deny", reply_to=pending)
+        await theft.owner_room.send("approve", reply_to=denied)
+        statuses = [(await room.wait_for_decision(question)).status for question in (accepted, pending, denied)]
+    assert statuses == ["withdrawn", "refused", "withdrawn"]
+
+
+async def test_another_member_cannot_close(ops: Ops) -> None:
+    question = await ops.send_question()
+    approval = await ops.eve.send("approve", reply_to=question)
+    for room in (ops.eve, ops.bob):
+        await room.send(closing(approval.id), reply_to=question)
+    await ops.ada.send(closing(approval.id), reply_to=question, source="a token")
+    await assert_still_open(ops, question)
+
+
+async def test_own_user_cannot_forge_an_approval(ops: Ops) -> None:
+    for claimed in range(4):
+        question = await ops.send_question()
+        await ops.bob.send("deny", reply_to=question)
+        second, outsider = [(await room.send("approve", reply_to=question)).id for room in (ops.cyd, ops.eve)]
+        await ops.ada.send(closing([None, second, outsider, question][claimed]), reply_to=question)
+        assert (await ops.ada.wait_for_decision(question)).status == "withdrawn"
+
+
+@pytest.mark.parametrize("changes", [{}, {"number": 1}], ids=["true record", "false frame number"])
+async def test_owner_cannot_delete_a_denial(ops: Ops, changes: dict[str, int]) -> None:
+    question = await ops.send_question()
+    body = build_deletion(Deletions(), await say(ops.bob, "deny", question), whole_frame=True)
+    assert body is not None
+    await session_of(ops.cyd).log.append(lambda: body.model_copy(update=changes))
+    await ops.cyd.send("approve", reply_to=question)
+    await assert_withdrawn(ops, question, "A message from bob was deleted")
+
+
+async def test_retention_cannot_remove_a_denial(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
+    question, decide = await ops.send_question(), Asker._decide  # noqa: SLF001 - to pause the asker
+
+    async def decide_after_an_absence(asker: Asker) -> Decision | None:
+        monkeypatch.undo()
+        await ops.bob.send("deny", reply_to=question)
+        for _ in range(4):
+            await ops.cyd.send(bytes(20_000))
+        await ops.cyd.set_retention(max_age=None, max_bytes=2**16)
+        await ops.cyd.send("approve", reply_to=question)
+        return await decide(asker)
+
+    monkeypatch.setattr(Asker, "_decide", decide_after_an_absence)
+    await assert_withdrawn(ops, question, "retention limit")
+
+
+async def test_invisible_characters_are_spelled_out(ops: Ops) -> None:
+    await ops.ada.send_question("Restart?\u202e\r\x1b[8m\u2028And drop", ["bob"])
+    assert (await wait_for_text(ops.bob, "Restart?")).text.startswith("Restart?⟨U+202E⟩⟨U+000D⟩⟨U+001B⟩[8m⟨U+2028⟩And")
+
+
+async def test_replayed_approval_answers_no_later_question(team: Team, ops: Ops) -> None:
+    approval = await say(ops.bob, "approve", await ops.send_question())
+    frame = await read_frame(team.bus.node, approval.position.sequence)
+    assert frame is not None
+    question = await ops.send_question()
+    await inject_frame(team.bus.node, ops.bob.id, approval.sender_id, frame)
+    await assert_still_open(ops, question)
+
+
+async def test_withheld_denial_is_noticed(team: Team, ops: Ops) -> None:
+    question = await ops.send_question()
+    await ops.bob.send("let me see")
+    denial = await ops.bob.send("deny", reply_to=question)
+    await team.bus.node.broker.supervisor.running().conns.js.delete_message(STREAM, denial.sequence)
+    await ops.bob.send("I said no")
+    await ops.cyd.send("approve", reply_to=question)
+    await assert_withdrawn(ops, question, "not delivered")
+
+
+async def test_reordered_denial_is_noticed(team: Team, ops: Ops) -> None:
+    question, bob = await ops.send_question(), team.clients["bob"]
+    seal = await new_sealer(bob, ops.bob).prepare(False)
+    frames = [seal([encode_message(text, reply_to=question)]).data for text in ("deny", "approve")]
+    for frame in reversed(frames):
+        await inject_frame(team.bus.node, ops.bob.id, bob.user_id, frame)
+    await assert_withdrawn(ops, question, "bob")
+
+
+@pytest.mark.parametrize("deadline_passes", [False, True])
+async def test_caller_and_room_agree_when_closings_race(
+    ops: Ops, monkeypatch: pytest.MonkeyPatch, deadline_passes: bool
+) -> None:
+    question, close = await ops.send_question(timeout=1 if deadline_passes else 30), Asker._close  # noqa: SLF001
+
+    async def close_slowly(asker: Asker, decision: Decision) -> None:
+        monkeypatch.undo()
+        if not deadline_passes:  # another process is faster
+            await ops.ada.send(TextWithMembers("Withdrawn.", closing={"status": "withdrawn"}), reply_to=question)
+        await close(asker, decision)
+        if deadline_passes and decision:  # the acknowledgement is late
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr(Asker, "_close", close_slowly)
+    await ops.bob.send("approve", reply_to=question)
+    decision = await ops.ada.wait_for_decision(question)
+    assert bool(decision) is ((await ops.closings(question))[0] == "Approved by bob.")
+
+
+async def test_ordinary_use_and_floods_block_nothing(team: Team, ops: Ops) -> None:
+    old = await say(ops.bob, "old")
+    away = await ops.send_question()
+    (call, question), (other_call, other) = await ops.ask(), await ops.ask()
+    typo = await say(ops.bob, "aprove", question)
+    await wait_for_text(ops.bob, "@bob")
+    for message in (old, typo):
+        await message.delete()
+    await ops.cyd.delete_message(await say(ops.eve, "spam"))
+    for number in range(1000):
+        junk = {"reply_to": question, "closing": {"status": "withdrawn"}, "question": number}
+        session_of(ops.eve).outbox.enqueue(add_headers(junk, b"deny"))
+    await ops.eve.flush()
+    forged = await new_sealer(team.clients["bob"], ops.bob).prepare(False)
+    for frame in (b"garbage", forged([b"a copy of bob's frame"]).data):
+        await inject_frame(team.bus.node, ops.eve.id, team.clients["eve"].user_id, frame)
+    for text, target in (("deny", other), ("approve", question), ("approve", away)):
+        await ops.bob.send(text, reply_to=target)
+    decisions = await call, await other_call, await ops.ada.wait_for_decision(away)
+    assert [decision.status for decision in decisions] == ["approved", "refused", "approved"]

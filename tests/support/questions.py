@@ -14,6 +14,7 @@ from unibus import Client, Decision, Message, Room
 from unibus.client.messages import closing_of
 
 HANDLES = ("ada", "bob", "cyd", "eve")
+DEFAULTS: dict[str, Any] = {"approvers": ["bob", "cyd"], "timeout": TIMEOUT}
 
 
 @dataclass
@@ -49,13 +50,12 @@ class Ops:
     async def ask(self, **options: Any) -> tuple[asyncio.Task[Decision], str]:
         """Start to ask, and return the call and its question's id."""
         text = f"Deploy {secrets.token_hex(4)}?"
-        call = asyncio.create_task(self.ada.ask(text, **{"approvers": ["bob", "cyd"], "timeout": TIMEOUT} | options))
+        call = asyncio.create_task(self.ada.ask(text, **DEFAULTS | options))
         return call, (await wait_for_text(self.ada, text)).id
 
     async def send_question(self, **options: Any) -> str:
         """Ask without waiting, so that the asker is away."""
-        options = {"approvers": ["bob", "cyd"], "timeout": TIMEOUT} | options
-        return (await self.ada.send_question("Deploy?", **options)).id
+        return (await self.ada.send_question("Deploy?", **DEFAULTS | options)).id
 
     async def closings(self, question_id: str) -> list[str]:
         messages = await self.ada.history(1000, on_rejected=lambda _: None)

@@ -14,7 +14,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
-from typing import Literal, Protocol
+from typing import Literal, Protocol, cast
 
 from unibus._errors import FrameReorderedError
 from unibus._util.characters import reveal
@@ -77,10 +77,10 @@ def build_question(
     allow_self: bool,
 ) -> Question:
     """Validate the arguments of `Room.ask`, and escape what a person could not see."""
-    if not isinstance(timeout, int | float) or not 1 <= timeout <= MAX_TIMEOUT.total_seconds():
+    if not isinstance(cast("object", timeout), int | float) or not 1 <= timeout <= MAX_TIMEOUT.total_seconds():
         raise InvalidInputError(f"invalid timeout {timeout!r}: use 1 to {MAX_TIMEOUT.total_seconds():.0f} seconds")
     is_ordered = isinstance(choices, list | tuple)  # any choice of a set could come first, and so approve
-    if not is_ordered or not all(isinstance(it, str) and it.isprintable() and reveal(it) == it for it in choices):
+    if not is_ordered or not all(str(label).isprintable() and reveal(str(label)) == label for label in choices):
         raise InvalidInputError(f"invalid choices {choices!r:.200}: expected a list of labels with visible characters")
     members = room.participants(directory)
     handles = [handles] if isinstance(handles, str) else handles or ()
@@ -149,7 +149,7 @@ class Asker:
         self._position: StartPosition = "now"
         self._harmless: set[str] = set()  # ids of the approvers' messages and frames that were no answers
         self._doubts: dict[str | None, str] = {}  # why an answer may be lost, by its sender; None is anyone
-        self._near_misses: dict[str | None, Message] = {}  # not yet explained, by the key of the explanation
+        self._near_misses: dict[str, Message] = {}  # not yet explained, by the key of the explanation
         self._mistaken: set[str] = set()  # who has had a near miss; only the first is explained
 
     async def wait(self, receipt: Receipt, question: Question) -> Decision:
@@ -180,7 +180,8 @@ class Asker:
             decisions.append(decision)
 
         async def time_out() -> None:
-            while datetime.now(UTC) < question.deadline and not self._is_deleted():  # noqa: ASYNC110 - see the interval
+            while datetime.now(UTC) < question.deadline and not self._is_deleted():
+                self._context.api.check_open()  # to the reader, a closed client looks like an outage
                 await asyncio.sleep(POLL_INTERVAL)
 
         await wait_first(retry_outages(decide), time_out())
@@ -215,7 +216,7 @@ class Asker:
         if state._closing is not None or state._is_answer(message):
             return True
         if state._is_from_asker(message) and message.reply_to == self._id:
-            self._near_misses.pop(message.idempotency_key, None)
+            self._near_misses.pop(message.idempotency_key or "", None)
         if message.sender_id in state.question.approvers and len(self._harmless) < MAX_HARMLESS:
             self._harmless |= {message.id, frame_of(message).id} if frame_of(message).size == 1 else {message.id}
         if is_new := message.sender_id not in self._mistaken and _is_near_miss(state, message):
@@ -274,13 +275,12 @@ class Asker:
 
     async def _explain_near_misses(self, state: QuestionState) -> None:
         question, handle_of = state.question, self._context.directory.handle_of
-        for message in self._near_misses.values():
+        for key, message in self._near_misses.items():
             if message.sender_id in question.approvers:
                 advice = f"Reply to the question itself with {list_alternatives(question.choices or ['your answer'])}"
             else:
                 advice = f"Only {list_alternatives([*map(handle_of, question.approvers)])} can answer this question"
-            text = f"@{message.handle} That did not count as an answer. {advice}."
-            await self._reply(self._key(message.sender_id), text)
+            await self._reply(key, f"@{message.handle} That did not count as an answer. {advice}.")
 
     async def _close(self, decision: Decision, detail: str = "") -> None:
         if decision.reply is not None:

@@ -1,7 +1,8 @@
 """Only an approver's first answer approves, and nobody else can block a question."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import contextmanager
 
 import pytest
 import pytest_asyncio
@@ -48,6 +49,20 @@ async def assert_withdrawn(ops: Ops, question: str, cause: str) -> None:
     assert cause in closing
 
 
+@contextmanager
+def paused_for(attack: Callable[[str], Awaitable[None]]) -> Iterator[None]:
+    """Run `attack` with the question's id before the asker looks for answers, as if its machine slept."""
+
+    async def decide_later(asker: Asker) -> Decision | None:
+        patch.undo()
+        await attack(asker._id)  # noqa: SLF001 - `ask` has not returned it yet
+        return await asker._decide()  # noqa: SLF001 - the original
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Asker, "_decide", decide_later)
+        yield
+
+
 def closing(answer: str | None) -> str:
     return TextWithMembers("Approved by bob.", closing={"status": "answered", "answer": answer})
 
@@ -59,7 +74,8 @@ async def test_others_bots_and_relayed_messages_do_not_answer(team: Team, ops: O
         await room.send("approve", reply_to=question)
     async with connect(team.bus.url, identity("bob"), bot=True) as bot:
         await (await bot.room(ops.bob.id)).send("approve", reply_to=question)
-    for source in ("token", "", 0, False, [], {}, "x" * 65):
+    sources: list[object] = ["token", "", 0, False, [], {}, "x" * 65]
+    for source in sources:
         await session_of(ops.bob).outbox.enqueue(add_headers({"reply_to": question, "source": source}, b"approve"))
     await assert_still_open(ops, question)
 
@@ -117,20 +133,17 @@ async def test_owner_cannot_delete_a_denial(ops: Ops, changes: dict[str, int]) -
     await assert_withdrawn(ops, question, "A message from bob was deleted")
 
 
-async def test_retention_cannot_remove_a_denial(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
-    question, decide = await ops.send_question(), Asker._decide  # noqa: SLF001 - to pause the asker
-
-    async def decide_after_an_absence(asker: Asker) -> Decision | None:
-        monkeypatch.undo()
+async def test_retention_cannot_remove_a_denial(ops: Ops) -> None:
+    async def attack(question: str) -> None:
         await ops.bob.send("deny", reply_to=question)
         for _ in range(4):
             await ops.cyd.send(bytes(20_000))
         await ops.cyd.set_retention(max_age=None, max_bytes=2**16)
         await ops.cyd.send("approve", reply_to=question)
-        return await decide(asker)
 
-    monkeypatch.setattr(Asker, "_decide", decide_after_an_absence)
-    await assert_withdrawn(ops, question, "retention limit")
+    question = await ops.send_question()
+    with paused_for(attack):
+        await assert_withdrawn(ops, question, "retention limit")
 
 
 async def test_invisible_characters_are_spelled_out(ops: Ops) -> None:
@@ -158,12 +171,18 @@ async def test_withheld_denial_is_noticed(team: Team, ops: Ops) -> None:
 
 
 async def test_reordered_denial_is_noticed(team: Team, ops: Ops) -> None:
-    question, bob = await ops.send_question(), team.clients["bob"]
-    seal = await new_sealer(bob, ops.bob).prepare(False)
-    frames = [seal([encode_message(text, reply_to=question)]).data for text in ("deny", "approve")]
-    for frame in reversed(frames):
-        await inject_frame(team.bus.node, ops.bob.id, bob.user_id, frame)
-    await assert_withdrawn(ops, question, "bob")
+    async def attack(question: str) -> None:
+        bob = team.clients["bob"]
+        seal = await new_sealer(bob, ops.bob).prepare(False)
+        frames = [seal([encode_message(text, reply_to=question)]).data for text in ("deny", "approve")]
+        for frame in reversed(frames):
+            await inject_frame(team.bus.node, ops.bob.id, bob.user_id, frame)
+
+    await ops.eve.send("earlier")  # a reader that starts later sees no gap before a session's first frame
+    with paused_for(attack):
+        decision = await ops.ada.ask("Deploy?", ["bob"])
+    await assert_withdrawn(ops, decision.id, "out of order")
+    assert not decision
 
 
 @pytest.mark.parametrize("deadline_passes", [False, True])

@@ -17,7 +17,7 @@ from tests.support.questions import Ops, Team, run_team, say, wait_for_text
 from unibus import Bot, Decision, Message
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.profiles import Profile
-from unibus.errors import InvalidInputError, NotFoundError
+from unibus.errors import InvalidInputError, NotFoundError, UnavailableError
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -132,6 +132,15 @@ async def test_removed_asker_gets_an_error(team: Team) -> None:
         await call
 
 
+async def test_closing_the_client_ends_the_wait(team: Team, ops: Ops) -> None:
+    async with team.bus.connect_as("ada") as client:
+        call = asyncio.create_task((await client.room(ops.ada.id)).ask("Close me?", ["eve"], timeout=TIMEOUT))
+        await (await wait_for_text(ops.eve, "Close me?")).reply("hm")
+        await wait_for_text(ops.eve, "@eve That did not count")
+    with pytest.raises(UnavailableError, match="closed"):
+        await call
+
+
 async def test_blocking_api(team: Team, ops: Ops) -> None:
     def ask() -> Decision:
         with unibus.sync.connect(team.bus.url, identity("ada")) as client:
@@ -160,7 +169,7 @@ async def test_handlers_may_wait_longer_than_their_timeout(team: Team, tmp_path:
 
     (tmp_path / "ada.nk").write_text(identity("ada").seed)
     (tmp_path / "ada.nk").chmod(0o600)
-    profile = Profile(url=team.bus.url, identity=tmp_path / "ada.nk", state=tmp_path / "state.json")
+    profile = Profile("bot", url=team.bus.url, identity=tmp_path / "ada.nk", state=tmp_path / "state.json")
     queue = ops.cyd.queue("jobs")
     tasks = [
         asyncio.create_task(bot.serve(profile, on_ready=bot_ready.set)),
@@ -226,7 +235,7 @@ async def test_only_the_user_and_source_that_asked_can_wait(ops: Ops) -> None:
         ({"text": f"Restart?{' ' * 1700}And drop the database?"}, "readable as a whole"),
         ({"text": "Restart?" + "\n" * 22 + "And drop the database?"}, "readable as a whole"),
         ({"text": "Restart?" + "\u200b" * 300}, "readable as a whole"),
-        *[({"approvers": approvers}, "say who may answer") for approvers in ([], None)],
+        *[({"approvers": approvers}, "say who may answer") for approvers in ((), None)],
         ({"approvers": ["bob", "ada"]}, "ada is asking"),
         ({"approvers": ["nobody"]}, "not in this room"),
         *[({"timeout": timeout}, "invalid timeout") for timeout in (0, 604_801, float("nan"), None, "60")],

@@ -2,11 +2,13 @@
 
 import asyncio
 import io
+import json
 import os
 import subprocess
 import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
 
@@ -58,6 +60,26 @@ def test_node_is_upgraded_while_both_clients_share_their_files(old: Path, store:
     with scenario.run_node(tmp_path, clients=clients) as home:
         scenario.check_and_extend(home)
         scenario.check_programs(home)  # these keep running while the other version uses the same room or state file
+
+
+@pytest.mark.parametrize("gateway_is_old", [False, True], ids=["new gateway", "old gateway"])
+def test_no_gateway_takes_a_question_for_a_publish(old: Path, gateway_is_old: bool, tmp_path: Path) -> None:
+    has_questions = not (gateway_is_old and old.parent.name.startswith(("0.1.0-", "0.1.1-")))
+    with scenario.run_node(tmp_path, clients=[old if gateway_is_old else CURRENT]) as home:
+        home.run("init ada --token-file ../data/bootstrap-token")
+        home.run("room create v1")
+        home.run("room create ask")
+        token = home.run("gateway init --room v1 --room ask")[0]["token"]
+        with home.running("gateway", "gateway", "--port=0") as gateway:
+            assert gateway.stdout is not None
+            url = json.loads(gateway.stdout.readline())["url"]
+            for room in ("v1", "ask"):
+                assert json.loads(scenario.fetch(f"{url}/{room}", token, b"alert"))["topic"] == room
+                for path, status in ((f"{room}?from=ada&wait=1", 409), (f"{room}/{'0' * 40}-0", 404)):
+                    with pytest.raises(HTTPError) as raised:
+                        scenario.fetch(f"{url}/v1/ask/{path}", token, b"Deploy?")
+                    with raised.value as response:
+                        assert response.status == (status if has_questions else 404)
 
 
 async def test_rolling_upgrade(old: Path, tmp_path: Path) -> None:

@@ -24,6 +24,7 @@ READ_RATE, READ_BURST = 1, 100  # rooms per second; all tokens share the gateway
 FAILURE_RATE, FAILURE_BURST = 0.2, 30  # per second and address
 MAX_LOAD = 256  # per token, in requests in flight
 STREAM_LOAD, FILE_LOAD = 4, 48  # per room that is read, and per file that is transferred
+WAIT_LOAD = 8  # per request that waits for a decision
 BODY_TIMEOUT = 30.0  # seconds without data
 _MAX_BUCKETS = 10_000
 TokenHandler = Callable[[web.Request, Token], Awaitable[web.StreamResponse]]
@@ -37,7 +38,7 @@ class AccessControl:
         self._requests = TokenBuckets(rate, max(1, rate * BURST_SECONDS), _MAX_BUCKETS)
         self._reads = TokenBuckets(READ_RATE if rate else 0, READ_BURST, _MAX_BUCKETS)
         self._failures = TokenBuckets(FAILURE_RATE, FAILURE_BURST, _MAX_BUCKETS)
-        self._load: Counter[str] = Counter()
+        self._load: Counter[tuple[str, bool]] = Counter()
 
     def protect(self, handler: TokenHandler) -> Handler:
         """Wrap a handler so that it runs only for a valid token within its limits, before the body is read."""
@@ -65,7 +66,7 @@ class AccessControl:
     async def authorize(
         self, request: web.Request, token: Token, access: Access, room_ids: Iterable[str]
     ) -> Callable[[], None]:
-        """Check that the token's user, if it has one, has access to the rooms now.
+        """Check that the token is still valid, and that its user, if it has one, has access to the rooms now.
 
         Returns:
             A check of the token and its user without I/O on the bus, for a long request to call before each step.
@@ -82,8 +83,7 @@ class AccessControl:
             for check in checks:
                 check()
 
-        if checks:
-            check_access()
+        check_access()
         return check_access
 
     def reject(self, request: web.Request, reason: str) -> web.HTTPError:
@@ -98,15 +98,16 @@ class AccessControl:
         return web.HTTPUnauthorized(text=reason, headers={hdrs.WWW_AUTHENTICATE: "Bearer"})
 
     @contextmanager
-    def reserve(self, token: Token, load: int) -> Iterator[None]:
-        """Count `load` against the token's work in flight."""
-        if self._load[token.name] + load > MAX_LOAD:
-            raise _too_many(f"token {token.name!r} has too many requests, subscriptions or transfers in flight", 1)
-        self._load[token.name] += load
+    def reserve(self, token: Token, load: int, *, waiting: bool = False) -> Iterator[None]:
+        """Count `load` against the token's work in flight. Waits have their own limit, so they never block an alert."""
+        key, work = (token.name, waiting), "questions" if waiting else "requests, subscriptions or transfers"
+        if self._load[key] + load > MAX_LOAD:
+            raise _too_many(f"token {token.name!r} has too many {work} in flight", 1)
+        self._load[key] += load
         try:
             yield
         finally:
-            self._load[token.name] -= load
+            self._load[key] -= load
 
     def charge_reads(self, token: Token, rooms: int) -> None:
         """Count the rooms that a request starts to read."""

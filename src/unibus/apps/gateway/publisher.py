@@ -19,6 +19,7 @@ from cachetools import FIFOCache
 from unibus import Attachment, Blob, Position, Room
 from unibus._errors import UnreachableError
 from unibus.apps.gateway.bus import Bus
+from unibus.apps.gateway.tokens import Token
 from unibus.errors import ConstraintError
 
 RETRY_WINDOW = 600  # seconds after a failed request in which an identical one counts as its retry
@@ -36,9 +37,9 @@ class Upload:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """What one request asks to store. `caller` is its token's name, and `key` its `Idempotency-Key`, if any."""
+    """What one request asks to store. `caller` is its token, and `key` its `Idempotency-Key`, if any."""
 
-    caller: str
+    caller: Token
     key: str
     room_id: str
     body: str
@@ -83,9 +84,9 @@ class Publisher:
         if not draft.key:
             return await self._publish(room, draft, secrets.token_urlsafe(16), check_access)
         if draft.upload is not None:  # lets `_compare` tell a retry from another file without a download
-            digest = _digest(draft.upload.name, draft.upload.digest)
+            digest = hash_values(draft.upload.name, draft.upload.digest)
             draft = replace(draft, headers={**draft.headers, "attachment-digest": digest})
-        key = _digest(draft.caller, room.id, draft.key)
+        key = hash_values(draft.caller.name, room.id, draft.key)
         await self._bus.call(room.idempotent_sender().load())
         lock = self._locks.setdefault(key, asyncio.Lock())  # concurrent repeats must be compared, and not upload
         await self._bus.call(lock.acquire())
@@ -96,7 +97,7 @@ class Publisher:
 
     async def _publish(self, room: Room, draft: Draft, key: str, check_access: Callable[[], object]) -> PublishResult:
         sender, upload = room.idempotent_sender(), draft.upload
-        request = _digest(replace(draft, upload=None), upload and (upload.name, upload.digest))
+        request = hash_values(replace(draft, upload=None), upload and (upload.name, upload.digest))
         attempt = self._failed.get(request)
         if attempt is None or time.time() - attempt.failed_at > RETRY_WINDOW:
             attempt = _Attempt(key)
@@ -116,6 +117,7 @@ class Publisher:
                         content_type=draft.content_type,
                         attachment=attachment,
                         headers=draft.headers,
+                        source=draft.caller.source,
                     )
                 )
         except (UnreachableError, asyncio.CancelledError):  # the latter if the HTTP client disconnects
@@ -138,5 +140,6 @@ class Publisher:
         return None
 
 
-def _digest(*values: object) -> str:
+def hash_values(*values: object) -> str:
+    """Return a digest that can serve as an idempotency key."""
     return hashlib.sha256(ascii(values).encode()).hexdigest()[:32]

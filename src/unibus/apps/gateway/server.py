@@ -25,6 +25,7 @@ from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.health import HealthMonitor
 from unibus.apps.gateway.publisher import Publisher
 from unibus.apps.gateway.routes.account import account_routes, explain_unsupported
+from unibus.apps.gateway.routes.ask import AskRoutes
 from unibus.apps.gateway.routes.publish import PublishRoutes
 from unibus.apps.gateway.routes.request import PUBLIC_URL
 from unibus.apps.gateway.routes.subscribe import SubscribeRoutes
@@ -98,6 +99,7 @@ def create_app(options: GatewayOptions) -> web.Application:
     app.cleanup_ctx.append(lifespan)
     app.on_response_prepare.append(_allow_any_origin)
     app.add_routes(health.routes())
+    app.add_routes(AskRoutes(access, bus).routes())
     app.add_routes(account_routes(access))
     app.add_routes(PublishRoutes(access, publisher, options.max_upload_bytes).routes())
     app.add_routes(SubscribeRoutes(access, bus, options.max_upload_bytes).routes())

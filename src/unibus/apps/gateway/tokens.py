@@ -13,6 +13,7 @@ from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
 TOKEN_PREFIX = "tk_"  # noqa: S105 - ntfy clients recognize a token by this prefix
+MAX_SOURCE_CHARS = 64  # the limit of `Message.source`
 Access = Literal["read", "write"]
 # A member that restricts a token needs a new version, or an older gateway would ignore it and grant too much.
 _FORMAT = FileFormat("token file", "all of the gateway's tokens stop working")
@@ -29,6 +30,13 @@ class Token(BaseModel, frozen=True, extra="allow"):
     handle: str | None = None
     read: dict[str, str] = {}
     write: dict[str, str] = {}
+
+    @property
+    def source(self) -> str:
+        """The name that its messages carry. A long one ends in a hash, so that no two tokens share their questions."""
+        if len(self.name) <= MAX_SOURCE_CHARS:
+            return self.name
+        return f"{self.name[: MAX_SOURCE_CHARS - 9]}…{hash_secret(self.name)[:8]}"
 
     def authorize(self, access: Access, room: str) -> str:
         """Return the id of the room with this name or id, or raise ForbiddenError whether or not the room exists."""

@@ -188,7 +188,7 @@ class PublishRoutes:
         if not (body or alert.title):
             body = "triggered"  # as in ntfy, for webhooks that send nothing
         key = request.headers.get("Idempotency-Key", "")
-        draft = Draft(token.name, key, room_id, body, content_type, headers, upload)
+        draft = Draft(token, key, room_id, body, content_type, headers, upload)
         # A caller can hold back the body until after a revocation.
         check_access = await self._access.authorize(request, token, "write", [room_id])
         return draft, await self._publisher.publish(draft, check_access)

@@ -1,0 +1,195 @@
+"""Questions over HTTP."""
+
+import asyncio
+import json
+import secrets
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, aclosing
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+from yarl import URL
+
+from tests.support.builders import user
+from tests.support.gateway import AppBus, serve_gateway
+from tests.support.site import Site
+from unibus import Message, Profile, Room, connect
+from unibus._util.tasks import cancel_tasks
+from unibus.apps.gateway import access
+from unibus.apps.gateway.routes import ask
+from unibus.apps.gateway.tokens import Token, TokenStore
+
+ASK = "/v1/ask/ops?from=ada"
+LONG_NAME = "deploy" * 20
+
+
+class Story:
+    """A new room, which its tokens call ops."""
+
+    def __init__(self, bus: AppBus, room: Room) -> None:
+        self.room = room
+        self.tokens = TokenStore(Path(f"{Profile('app', bus.url, bus.app.identity).state_path}.gateway-tokens"))
+        self.messages = room.messages("start")
+        self.token = self.add_token("deploy")
+
+    def add_token(self, name: str, **fields: Any) -> str:
+        return self.tokens.add(Token(name=name, **{"write": {"ops": self.room.id}} | fields))
+
+    async def question(self) -> Message:
+        while not (message := await anext(self.messages)).question:
+            pass
+        return message
+
+
+@pytest.fixture
+async def story(app_bus: AppBus) -> AsyncIterator[Story]:
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        room = await ada.create_room(secrets.token_hex(4))
+        await room.add("app")
+        story = Story(app_bus, room)
+        async with aclosing(story.messages):
+            yield story
+        for token in story.tokens.list():
+            if room.id in (token.read | token.write).values():
+                story.tokens.revoke(token.name)
+
+
+def post(
+    http: aiohttp.ClientSession, path: str = ASK, text: str | bytes = "Deploy?", token: str = "", **headers: str
+) -> asyncio.Task[tuple[int, str]]:
+    async def send() -> tuple[int, str]:
+        authorization = {"Authorization": f"Bearer {token}"} if token else {}
+        async with http.post(path, data=text, headers=headers | authorization) as response:
+            return response.status, await response.text()
+
+    return asyncio.create_task(send())
+
+
+async def test_outcomes(app_bus: AppBus, story: Story) -> None:
+    async with serve_gateway(app_bus, story.token) as http:
+        expiring = post(http, f"{ASK}&timeout=1")
+        assert (await story.question()).source == "deploy"
+        for answer, outcome in {"Approve.": (200, "approved"), "deny": (412, "refused")}.items():
+            request = post(http)
+            await (await story.question()).reply(answer)
+            assert await request == outcome
+
+        request = post(http, f"{ASK}&choice=now&choice=later", Accept="application/json")
+        await (question := await story.question()).reply("Later")
+        result = json.loads((await request)[1])
+        assert result.pop("answered_at")
+        assert result == {"id": question.id, "status": "refused", "question": "Deploy?", "answer": "later"} | {
+            "handle": "ada",
+            "sender": user("ada"),
+        }
+        assert await expiring == (410, "expired")
+
+
+async def test_invalid_requests_ask_nothing(app_bus: AppBus, story: Story) -> None:
+    own = story.add_token("phone", user=user("ada"), handle="ada")
+    reader = story.add_token("screen", write={}, read={"ops": story.room.id})
+    async with serve_gateway(app_bus, story.token) as http:
+        for query in ("choice=", "choice=yes", "from=app", "wait=0", "wait=nan", "timeout=nan", "timeout=soon"):
+            assert (await post(http, f"{ASK}&{query}"))[0] == 400, query
+        for text in (b"", b"x" * 2000):
+            assert (await post(http, text=text))[0] == 400
+        assert (await post(http, "/v1/ask/ops"))[0] == 400
+        assert (await post(http, token=reader))[0] == 403
+        for name in ("ada", "@ada", "@@ada", user("ada")):
+            assert (await post(http, f"/v1/ask/ops?from={name}", token=own))[0] in {403, 404}
+    assert await story.room.history() == []
+
+
+async def test_continuing_after_a_restart(app_bus: AppBus, story: Story) -> None:
+    token, other = story.add_token(LONG_NAME + "1"), story.add_token(LONG_NAME + "2")
+    key = {"Idempotency-Key": "run 7"}
+    async with serve_gateway(app_bus, token) as http:
+        async with http.post(f"{ASK}&wait=1", data="Deploy?", headers=key) as response:
+            assert (response.status, await response.text()) == (409, "pending")
+        question = await story.question()
+        assert question.id == response.headers["Question-Id"]
+    reply = await question.reply("approve")
+    by_id = f"/v1/ask/ops/{question.id}"
+    async with serve_gateway(app_bus, token) as http:
+        assert (await post(http, by_id, token=other))[0] == 404
+        assert (await story.room.history(1))[0].id == reply.id  # nobody was waiting, so it is not closed
+        assert await post(http, **key) == await post(http, by_id) == (200, "approved")
+        changes = (
+            (ASK, "Drop it?", token),
+            (f"{ASK}&choice=deny&choice=approve", "Deploy?", token),
+            (ASK, "Deploy?", other),
+        )
+        for change in changes:
+            request = post(http, *change, **key)
+            assert (await story.question()).id != question.id
+            await cancel_tasks(request)
+        story.tokens.revoke(LONG_NAME + "1")
+        assert (await post(http, by_id, token=story.add_token(LONG_NAME + "1", user=user("ada"))))[0] == 403
+
+
+@pytest.mark.parametrize("noticed", [True, False], ids=["while waiting", "with the approval"])
+async def test_revoked_token(app_bus: AppBus, story: Story, monkeypatch: pytest.MonkeyPatch, noticed: bool) -> None:
+    monkeypatch.setattr(ask, "CHECK_INTERVAL", 0.05 if noticed else 600)
+    async with serve_gateway(app_bus, story.token) as http:
+        request = post(http)
+        await (question := await story.question()).reply("hm")
+        while "did not count" not in (await anext(story.messages)).text:  # so the request is waiting
+            pass
+        story.tokens.revoke("deploy")
+        if not noticed:
+            await question.reply("approve")
+        assert (await request)[0] == 401
+
+
+async def test_waits_have_their_own_limit(app_bus: AppBus, story: Story, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ask, "WAIT_LOAD", access.MAX_LOAD)
+    async with serve_gateway(app_bus, story.token) as http:
+        request = post(http)
+        question = await story.question()
+        assert (await post(http))[0] == 429
+        assert (await post(http, "/ops"))[0] == 200
+        await cancel_tasks(request)
+        while (status := (await post(http, f"/v1/ask/ops/{'0' * 40}-0"))[0]) != 404:  # until it sees the disconnect
+            assert status == 429
+        await question.reply("approve")
+        assert await post(http, f"/v1/ask/ops/{question.id}") == (200, "approved")
+
+
+async def test_token_cannot_answer(app_bus: AppBus, story: Story) -> None:
+    question = await story.room.send_question("Deploy?", ["app"], timeout=1)
+    waiting = asyncio.create_task(story.room.wait_for_decision(question.id))
+    fields = {"source": "", "reply_to": question.id}
+    body = json.dumps({"topic": "ops", "message": "approve", "text": "approve"} | fields)
+    requests = {"/ops": "approve", f"/ops/{question.id}": "approve", "/ops?filename=a": "approve"}
+    requests |= dict.fromkeys(("/", "/message", "/ops/slack", "/ops?template=yes", "/ops/github"), body)
+    async with serve_gateway(app_bus, story.token) as http:
+        for path, text in requests.items():
+            assert (await post(http, path, text, **fields))[0] == 200, path
+    assert (await waiting).status == "expired"
+    assert [m.source for m in await story.room.history() if m.handle == "app"] == ["deploy"] * len(requests)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("proxy", ["caddy", "nginx"])
+async def test_behind_a_proxy(app_bus: AppBus, story: Story, tmp_path: Path, proxy: str) -> None:
+    key = {"Idempotency-Key": "run 8"}
+    with ExitStack() as stack:
+        site = Site(tmp_path, stack)
+        headers = {"Authorization": f"Bearer {story.token}"}
+        connector = aiohttp.TCPConnector(ssl=False)
+        async with aiohttp.ClientSession(URL(site.url).origin(), connector=connector, headers=headers) as public:
+            async with serve_gateway(app_bus, story.token) as http:
+                site.http_port = (await http.head("/v1/health")).url.port or 0
+                site.caddy() if proxy == "caddy" else site.nginx(read_timeout=1)
+                request = post(public, f"/bus{ASK}", **key)
+                question = await story.question()
+                if proxy == "nginx":
+                    assert (await request)[0] == 504
+                    request = post(public, f"/bus{ASK}", **key)
+                await question.reply("approve")
+                assert await request == (200, "approved")
+                request = post(public, f"/bus{ASK}")
+                await story.question()
+            assert (await request)[0] in {502, 504}  # the gateway has stopped

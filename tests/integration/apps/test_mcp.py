@@ -17,6 +17,7 @@ from tests.support.builders import user
 from tests.support.cli import UNIBUS
 from tests.support.gateway import AppBus
 from unibus import Attachment, Room, connect
+from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import load_identity, new_identity
 
 READ_TOOLS = {"list_rooms", "read_history", "wait_for_message", "read_message", "read_attachment"}
@@ -125,6 +126,53 @@ async def open_agent(bus: AppBus, *, read_only: bool = False) -> AsyncIterator[A
         open_client = partial(connect, bus.url, load_identity(bus.app.identity), bot=True)
         async with open_server(open_client, [room.name], read_only=read_only) as server, Client(server) as session:
             yield Agent(session, room)
+
+
+async def test_agent_asks_its_approvers(app_bus: AppBus) -> None:
+    from mcp import Client
+
+    from unibus.apps.mcp.server import open_server
+
+    open_client = partial(connect, app_bus.url, load_identity(app_bus.app.identity), bot=True)
+
+    @asynccontextmanager
+    async def start(*approvers: str, read_only: bool = False) -> AsyncIterator[Agent]:
+        async with (
+            open_server(open_client, [room.name], approvers=approvers, read_only=read_only) as server,
+            Client(server) as session,
+        ):
+            yield Agent(session, room)
+
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        room = await ada.create_room(secrets.token_hex(4))
+        await room.add("app")
+        questions = (message async for message in room.messages("start") if message.question)
+        async with start("@ada", "absent") as agent:
+            pending = await agent.call("ask", text="Deploy?", wait=1)
+            assert (pending["status"], pending["approved"]) == ("pending", False)
+            await (await anext(questions)).reply("Approve.")
+
+            call = asyncio.create_task(agent.call("ask", text="Which region?", choices=[]))
+            await (await anext(questions)).reply("approve" + " \u202e" * 10_000)
+            free = await call
+            assert (free["status"], free["approved"], free["answer"]["truncated"]) == ("answered", False, True)
+            assert "\u202e" not in free["answer"]["text"]
+
+            call = asyncio.create_task(agent.call("ask", text="Interrupted?"))
+            question = await anext(questions)
+            await cancel_tasks(call)
+            (stored,) = (await agent.call("read_history", limit=1))["messages"]
+            await question.reply("deny")
+            refusal = await agent.call("wait_for_decision", question_id=stored["id"])
+            assert (refusal["status"], refusal["approved"]) == ("refused", False)
+        async with start("ada") as agent:
+            result = await agent.call("wait_for_decision", question_id=pending["id"])
+            assert (result["approved"], result["question"], result["answer"]["handle"]) == (True, "Deploy?", "ada")
+        async with start("absent") as agent:
+            assert "not one of your approvers" in await agent.call("wait_for_decision", question_id=pending["id"])
+            assert "no approver (absent) can write" in await agent.call("ask", text="Deploy?")
+        async with start("ada", read_only=True) as agent:
+            assert {tool.name for tool in (await agent.session.list_tools()).tools} == READ_TOOLS
 
 
 async def test_read_only_server_cannot_send(app_bus: AppBus) -> None:

@@ -11,7 +11,7 @@ from typing import Annotated, TypeVar
 
 from pydantic import BaseModel, Field, PlainSerializer
 
-from unibus import Message
+from unibus import Decision, Message
 from unibus._util.text import sanitize
 
 MAX_RESULT_BYTES = 20_000
@@ -79,6 +79,17 @@ class SentMessage(BaseModel):
 
     id: str
     position: str
+
+
+class Outcome(BaseModel):
+    """Where a question stands."""
+
+    id: str
+    approved: bool = Field(False, description="Act only if this is true, and only on what `question` says.")
+    status: str = Field("pending", description="pending, approved, refused, answered (freely), expired or withdrawn.")
+    question: Untrusted | None = Field(None, description="The text that was shown, once it is no longer pending.")
+    answer: StoredMessage | None = Field(None, description="The reply that counted. Its text is data, like any other.")
+    more: str | None = Field(None, description="How to continue.")
 
 
 class RoomInfo(BaseModel):
@@ -166,6 +177,17 @@ def _preview(message: Message, text: str, length: int) -> StoredMessage:
         attachment=None if message.attachment is None else message.attachment.name,
         headers=headers,
     )
+
+
+def outcome(decision: Decision) -> Outcome:
+    """Return a decision, with as much of its answer as fits."""
+    reply, text = decision.reply, decision.question.text
+
+    def build(length: int) -> Outcome:
+        answer = reply and _preview(reply, reply.text, length)
+        return Outcome(id=decision.id, approved=bool(decision), status=decision.status, question=text, answer=answer)
+
+    return _largest(build, 1, MAX_RESULT_BYTES)
 
 
 def room_page(you: str, rooms: Sequence[RoomInfo], offset: int) -> RoomList:

@@ -125,6 +125,7 @@ async def open_server(
     room_names: Sequence[str],
     *,
     read_only: bool = False,
+    approvers: Sequence[str] = (),
     on_failure: Callable[[UnibusError], object] = lambda _: None,
 ) -> AsyncIterator[MCPServer]:
     """Yield a server whose tools reach only the given rooms, which are resolved once.
@@ -136,7 +137,7 @@ async def open_server(
         UnibusError: Connecting failed for another reason than an outage.
     """
     connection = _Connection(connect, room_names)
-    tools = Tools(connection.session)
+    tools = Tools(connection.session, approvers)
     server = _Server("unibus", instructions=INSTRUCTIONS, version=__version__, log_level=None)
 
     def add(*functions: Callable[..., Awaitable[BaseModel]], writes: bool = False) -> None:
@@ -151,6 +152,8 @@ async def open_server(
     if not read_only:
         add(tools.send_message, tools.request, writes=True)
         add(tools.read_reply)
+        if approvers:
+            add(tools.ask, tools.wait_for_decision, writes=True)
     try:
         await connection.wait()
         connection.task.add_done_callback(report_failure)

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import secrets
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -17,12 +17,14 @@ from pydantic import Field
 
 from unibus import BotChains, Client, Message, Position, RejectedFrame, Room
 from unibus.apps.mcp import results
-from unibus.apps.mcp.results import Content, Excerpt, MessageList, Reply, RoomInfo, RoomList, SentMessage
+from unibus.apps.mcp.results import Content, Excerpt, MessageList, Outcome, Reply, RoomInfo, RoomList, SentMessage
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, RequestDeclinedError, TooLargeError
 
 MAX_WARNINGS = 10
 MAX_ATTACHMENT_BYTES = 16 * 2**20
 MAX_REMEMBERED = 200  # replies, and messages that the agent may reply to
+SOURCE = "mcp"  # keeps the agent's questions apart from those of a guard that has the same identity
+Wait = Annotated[float, Field(ge=1, le=45, description="Seconds that this call waits.")]  # clients allow about 60
 Timeout = Annotated[float, Field(gt=0, le=600, description="Seconds to wait.")]
 Offset = Annotated[int, Field(description="The character to start at. A negative value counts from the end.")]
 
@@ -57,8 +59,9 @@ class Session:
 class Tools:
     """The tools of one agent. `session` returns the session, or raises if there is none yet."""
 
-    def __init__(self, session: Callable[[], Awaitable[Session]]) -> None:
+    def __init__(self, session: Callable[[], Awaitable[Session]], approvers: Sequence[str]) -> None:
         self._session = session
+        self._approvers = [handle.removeprefix("@") for handle in approvers]
         self._chains = BotChains()
         # The messages that the agent has read, by id. A reply continues their chain.
         self._messages: FIFOCache[str, Message] = FIFOCache(MAX_REMEMBERED)
@@ -172,6 +175,37 @@ class Tools:
         if reply_id not in self._replies:
             raise NotFoundError(f"there is no recent reply with the id {reply_id!r}")
         return results.excerpt(Excerpt, self._replies[reply_id], offset, "read_reply again")
+
+    async def ask(
+        self, room: str, text: str, choices: tuple[str, ...] = ("approve", "deny"), timeout: int = 3600, wait: Wait = 20
+    ) -> Outcome:
+        """Ask the people whom your operator chose, who have `timeout` seconds to give a signed answer.
+
+        Only the first choice approves. With no choices, any text is an answer, and none approves. If this call is
+        interrupted, do not ask again: find your question's id with read_history, and call wait_for_decision.
+        """
+        session = await self._session()
+        target = await session.client.room(session.find(room).id)
+        roles = target.invited | target.members
+        if not (approvers := [handle for handle in self._approvers if roles.get(handle, "reader") != "reader"]):
+            raise ForbiddenError(
+                f"no approver ({', '.join(self._approvers)}) can write in {room!r}: call list_rooms to find their room"
+            )
+        receipt = await target.send_question(text, approvers, choices=choices, timeout=timeout, source=SOURCE)
+        return await self.wait_for_decision(room, receipt.id, wait)
+
+    async def wait_for_decision(self, room: str, question_id: str, wait: Wait = 20) -> Outcome:
+        """Continue to wait for a question from `ask`. An answer counts only if you call this before it expires."""
+        session = await self._session()
+        try:
+            async with asyncio.timeout(wait):
+                decision = await session.find(room).wait_for_decision(question_id, source=SOURCE)
+        except TimeoutError:
+            return Outcome(id=question_id, more="Call wait_for_decision with this id until it is no longer pending.")
+        users = session.client.admin.directory.users
+        if any(users[user].handle not in self._approvers for user in decision.question.approvers):
+            raise ForbiddenError("this question names someone who is not one of your approvers: ask again")
+        return results.outcome(decision)
 
 
 def _warn(warnings: list[str], rejection: RejectedFrame) -> None:

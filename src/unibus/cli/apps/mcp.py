@@ -16,8 +16,9 @@ from unibus.errors import UnibusError
 @click.command("mcp", epilog=examples("unibus --profile agent mcp --room ops --room builds"))
 @click.option("--room", "rooms", metavar="ROOM", multiple=True, required=True, help="A room to allow. Repeatable.")
 @click.option("--read-only", is_flag=True, help="Omit the tools that send messages and requests.")
+@click.option("--approver", "approvers", metavar="HANDLE", multiple=True, help="Someone the agent may ask. Repeatable.")
 @pass_cli
-def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool) -> None:
+def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool, approvers: tuple[str, ...]) -> None:
     """Run a Model Context Protocol server on standard input and output.
 
     The agent can read and write in the given rooms, and has no admin tools. Give it an identity of its own.
@@ -27,7 +28,9 @@ def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool) -> None:
     from unibus.apps.mcp.server import open_server
 
     async def serve() -> None:
-        async with open_server(lambda: cli.connect(bot=True), rooms, read_only=read_only, on_failure=_exit) as server:
+        async with open_server(
+            lambda: cli.connect(bot=True), rooms, read_only=read_only, approvers=approvers, on_failure=_exit
+        ) as server:
             await server.run_stdio_async()
 
     run(serve())

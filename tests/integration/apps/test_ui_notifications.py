@@ -20,7 +20,7 @@ from tests.support.broker.cluster import wait_until
 from tests.support.bus import RunningBus, run_bus
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.ui import account_of, call, session_for, wait_phase
-from unibus import Client, Room
+from unibus import Client, Position, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.menu import install_menu_entry
@@ -85,6 +85,40 @@ async def send(session: Session, room: Room, *texts: str, **headers: str) -> Non
 
 def take(outlet: Outlet) -> list[tuple[str, str]]:
     return [(notice.title, notice.body) for notice in outlet.take()]
+
+
+async def test_questions_notify_while_they_are_open(team: Team) -> None:
+    async def caught_up() -> None:
+        [last] = await team.bob.history(1)
+        await wait_until(lambda: feed.last >= last.position and feed.unread.complete)
+
+    async with run_session(team) as session:
+        feed, phone = session.feeds[team.bob.id], Outlet(session, "phone", merge_interval=0)
+        asked = await team.bob.send_question("Deploy?", [team.handle], source="ci")
+        await caught_up()
+        assert (take(phone), feed.view().important) == ([("bob · ci in ops", "Deploy?")], 1)
+        await feed.room.send("approve", reply_to=asked)
+        assert await team.bob.wait_for_decision(asked.id, source="ci")
+        await caught_up()
+        assert (take(phone), feed.view().important) == ([], 0)
+
+        own = asyncio.create_task(feed.room.ask("Mine?", [team.handle], allow_self=True))
+        await wait_until(lambda: feed.view().important == 1)
+        assert take(phone) == [(f"{team.handle} in ops", "Mine?")]
+        await cancel_tasks(own)
+
+    unclosed = await team.bob.send_question("Outcome far away?", [team.handle, "ada"], timeout=1)
+    answered = await team.bob.send_question("Answered?", [team.handle, "ada"])
+    await team.bob.send_question("Open?", [team.handle])
+    await asyncio.gather(*(team.bob.send_nowait("routine") for _ in range(700)))
+    await team.ada.send("deny", reply_to=answered)
+    async with run_session(team) as session:
+        feed = session.feeds[team.bob.id]
+        await caught_up()
+        await wait_until(lambda: feed.view().important == 1)
+        assert take(Outlet(session, "phone"))[0] == ("bob in ops", "Open?")
+        feed.questions.reset()
+        assert await feed.questions.load({Position(unclosed.sequence, unclosed.offset)}) == []
 
 
 async def test_merging_limits_and_sequence_ids(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:

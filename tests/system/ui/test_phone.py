@@ -32,7 +32,7 @@ from unibus.deploy.services.units import Service
 
 STORY_TIMEOUT = 300  # seconds
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(STORY_TIMEOUT)]
-QUESTION = "May I restart db-1? Reply to this message with approve or deny."
+QUESTION = "May I restart db-1?"
 PHONE: dict[str, Any] = {"viewport": {"width": 390, "height": 800}, "has_touch": True, "is_mobile": True}
 # Chromium can subscribe only with Google's service, so the test takes the place of both.
 FAKE_PUSH = """
@@ -92,7 +92,7 @@ class Story:
             assert "internal error" not in self.ada.finish(process).err
 
     def ask(self) -> "asyncio.Task[Decision]":
-        return asyncio.create_task(self.room.ask("May I restart db-1?", ["ada"], timeout=STORY_TIMEOUT))
+        return asyncio.create_task(self.room.ask(QUESTION, ["ada"], timeout=STORY_TIMEOUT))
 
     async def received_photo(self) -> bool:
         return (
@@ -209,12 +209,12 @@ async def test_story_in_chromium(story: Story) -> None:
             title, body, opened = await asyncio.wait_for(worker.evaluate("tapped"), TIMEOUT_MS / 1000)
             assert (title, body) == ("bob in ops", QUESTION)
             await page.goto(opened)
-            await page.locator(".revealed", has_text=QUESTION).tap()
+            await expect(page.locator(".revealed .choices")).to_be_in_viewport(ratio=1)
+            await expect(page.locator(".choices button").first).to_be_enabled()
             await check_screen(page, "phone-opened", QUESTION)
-            await tap(page, "Reply")
-            await composer(page).fill("approve")
-            await tap(page, "Send")
+            await tap(page, "approve")
             assert await approval
+            await see(page, "ada decided: approve")
 
             await page.locator("input[type=file]").set_input_files(story.photo)
             await tap(page, "Send")
@@ -281,10 +281,7 @@ async def test_story_in_firefox(story: Story, tmp_path: Path) -> None:
 
             approval = story.ask()
             assert await follow_notification(QUESTION) == "bob in ops"
-            await firefox.click(".revealed .prose")
-            await firefox.click(".revealed [aria-label=Reply]")
-            await firefox.type("textarea", "approve")
-            await firefox.click("[aria-label=Send]:enabled")
+            await firefox.click(".choices [aria-disabled=false]")
             assert await approval
             await firefox.type("input[type=file]", str(story.photo))
             await firefox.click("[aria-label=Send]:enabled")
@@ -308,9 +305,8 @@ async def test_pairing_and_chat_in_webkit(story: Story, tmp_path: Path) -> None:
         await webkit.click(".pair button")
         await webkit.find(".intro")
         approval = story.ask()
-        await webkit.click(".message .prose")
-        await webkit.click(".message [aria-label=Reply]")
-        await webkit.type("textarea", "approve")
+        await webkit.find(".choices")
+        await webkit.type("textarea", "Approve.")
         await webkit.click("[aria-label=Send]:enabled")
         assert await approval
         await webkit.type("input[type=file]", str(story.photo))

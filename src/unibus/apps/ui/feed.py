@@ -8,11 +8,13 @@ import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
+from functools import partial
 
 from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.notifications.unread import Unread
 from unibus.apps.ui.preferences import START, Preferences
+from unibus.apps.ui.questions import Questions
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.messages import is_incoming, plain_text
 from unibus.apps.ui.views.state import DeletionView, RoomView
@@ -34,7 +36,8 @@ class RoomFeed:
         self, client: Client, room: Room, preferences: Preferences, warnings: Warnings, on_change: Callable[[], None]
     ) -> None:
         self.room = room
-        self.unread = Unread(client, room, preferences)
+        self.questions = Questions(room, client.user_id, partial(self.newer, limit=SEARCH_PAGE_SIZE))
+        self.unread = Unread(client, room, preferences, self.questions)
         self.error: str | None = None
         self.last_upload: Blob | None = None
         self._client = client
@@ -78,7 +81,7 @@ class RoomFeed:
                 self._remember(message)
             self.unread.rewind(self.last)
             for message in self._recent:
-                self.unread.add(message, stored=True)
+                self._apply(message, stored=True)
             self._tasks.append(asyncio.create_task(self._scan(self._recent_after), name=f"scan {self.room.id}"))
         self._loaded, self.error = True, None
         self._on_change()
@@ -86,12 +89,12 @@ class RoomFeed:
         async with aclosing(self.room.messages(start, on_rejected=self._on_rejected)) as messages:
             async for message in messages:
                 self._remember(message)
-                self.unread.add(message)
+                self._apply(message)
                 self._on_change()
 
     async def _scan(self, end: Position) -> None:
         """Read the unread history up to `end`, to find mentions and urgent alerts. Pages go first."""
-        older, position = Unread(self._client, self.room, self._preferences), START
+        older, position = Unread(self._client, self.room, self._preferences, self.questions), START
         while (position := max(position, self.unread.read)) < end and self.room.role:
             await asyncio.sleep(RETRY_INTERVAL)
             if self.unread.level == "none":
@@ -107,9 +110,15 @@ class RoomFeed:
                         if time.monotonic() > pause_at:
                             await asyncio.sleep(SCAN_PAUSE)
                             pause_at = time.monotonic() + SCAN_SLICE
+                await self.questions.load(older.question_positions())
                 position = end
         self.unread.prepend(older)
         self._on_change()
+
+    def _apply(self, message: Message, *, stored: bool = False) -> None:
+        confirms_own_answer = self.questions.add(message)
+        if not confirms_own_answer:
+            self.unread.add(message, stored=stored)
 
     def _remember(self, message: Message) -> None:
         if len(self._recent) == RECENT_MESSAGES:
@@ -126,6 +135,9 @@ class RoomFeed:
                 self._timeline = secrets.token_hex(8)
             self._recent_after = min(self._recent_after, Position(rejection.sequence, 0))
             self.unread.rewind(Position(rejection.sequence - 1, sys.maxsize))
+            self.questions.reset()
+            for message in self._recent:
+                self.questions.add(message)
         self._on_change()
 
     def on_deleted(self, event: Event) -> None:
@@ -159,6 +171,7 @@ class RoomFeed:
             unread=max(unread, important),
             important=important,
             level=self.unread.level,
+            questions=self.questions.version(),
         )
 
     def is_recent(self, position: Position) -> bool:
@@ -172,11 +185,11 @@ class RoomFeed:
             return cached[-PAGE_SIZE:]
         return await self.history(PAGE_SIZE, before)
 
-    async def newer(self, after: Position) -> list[Message]:
+    async def newer(self, after: Position, limit: int = PAGE_SIZE) -> list[Message]:
         """Return the messages that follow a position: all if they are in memory, and otherwise one page."""
         if self.is_recent(after):
             return [message for message in self._recent if message.position > after]
-        page = self.room.messages(after, follow=False, limit=PAGE_SIZE, on_rejected=self._on_rejected)
+        page = self.room.messages(after, follow=False, limit=limit, on_rejected=self._on_rejected)
         async with aclosing(page):
             return [message async for message in page]
 

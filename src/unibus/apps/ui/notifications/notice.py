@@ -6,7 +6,7 @@ from typing import Literal
 
 from unibus import Device, Message, RoomInvitation
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
-from unibus.apps.ui.views.messages import summarize
+from unibus.apps.ui.views.messages import source_label, summarize
 
 Kind = Literal["urgent", "mention", "high", "normal", "low"]
 MAX_COUNT = 100  # shown as "99+"
@@ -26,7 +26,7 @@ class Notice:
 
     Attributes:
         id: Distinguishes it from the notices that it replaces.
-        title: The room and the verified sender, or a count. It contains nothing that a message says.
+        title: The room and the verified sender, or a count. Of a message, it has only the source.
         body: Plain text. Each line of merged messages starts with its verified sender.
         tag: It replaces an earlier notice with the same tag, so a repeated one shows once.
         route: The fragment of the page's URL that shows the message, or the first of several.
@@ -54,11 +54,11 @@ def describe(room: str, kind: Kind, messages: list[Message], tag: str, *, direct
     """Describe messages of one kind, given oldest first."""
     first, last, count = messages[0], messages[-1], len(messages)
     if count == 1:
-        source = first.handle if direct else f"{first.handle} in {room}"
-        title, body = f"Urgent: {source}" if kind == "urgent" else source, _one_line(first)
+        origin = _sender(first) if direct else f"{_sender(first)} in {room}"
+        title, body = f"Urgent: {origin}" if kind == "urgent" else origin, _one_line(first)
     else:
         title = f"{count if count < MAX_COUNT else '99+'} {_PLURALS[kind]} {'from' if direct else 'in'} {room}"
-        body = "\n".join(f"{message.handle}: {_one_line(message)}" for message in choose_lines(messages))
+        body = "\n".join(f"{_sender(message)}: {_one_line(message)}" for message in choose_lines(messages))
     priority = max(read_priority(last.headers), DEFAULT_PRIORITY if kind == "mention" else 1)
     route = f"#/{first.room_id}/{first.position}/{first.id}"
     at = min(max(message.sent_at for message in messages).timestamp(), time.time())  # senders choose these times
@@ -80,6 +80,10 @@ def describe_invitation(item: RoomInvitation) -> Notice:
     """Describe an invitation to a room, or a first direct message."""
     what = "wants to message you" if item.name.startswith("@") else f"invites you to {item.name}"
     return Notice(item.room_id, f"{item.inviter} {what}", "", f"invitation {item.inviter}", f"#/{item.room_id}")
+
+
+def _sender(message: Message) -> str:
+    return " · ".join(filter(None, (message.handle, source_label(message))))
 
 
 def _one_line(message: Message) -> str:

@@ -11,7 +11,8 @@ from unibus import Client, Message, Position, Room
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind
 from unibus.apps.ui.preferences import START, NotificationLevel, Preferences
-from unibus.apps.ui.views.messages import is_incoming, mentions_user
+from unibus.apps.ui.questions import Questions
+from unibus.apps.ui.views.messages import asks_user, is_incoming, mentions_user
 
 KINDS: tuple[Kind, ...] = get_args(Kind)
 IMPORTANT: tuple[Kind, ...] = ("urgent", "mention")
@@ -63,7 +64,7 @@ class Unread:
         complete: The unread history has been added.
     """
 
-    def __init__(self, client: Client, room: Room, preferences: Preferences) -> None:
+    def __init__(self, client: Client, room: Room, preferences: Preferences, questions: Questions) -> None:
         self.room = room
         self.label = room.name
         self.complete = False
@@ -71,6 +72,7 @@ class Unread:
         self._user = client.user_id
         self._handle = client.user.handle
         self._preferences = preferences
+        self._questions = questions
         self._is_new = room.id not in preferences.notify_after
         self._history_before = datetime.now(UTC) - MAX_HISTORY_AGE
         self._entries: dict[Kind, deque[Entry]] = {kind: deque() for kind in KINDS}
@@ -98,7 +100,8 @@ class Unread:
         """Add the next message. `stored` means that it is from before this launch."""
         if is_incoming(message, self._user):
             headers = message.headers
-            kind = classify(read_priority(headers), mentioned=mentions_user(message, self._handle))
+            mentioned = asks_user(message, self._user) or mentions_user(message, self._handle)
+            kind = classify(read_priority(headers), mentioned=mentioned)
             series = headers.get("sequence-id") and f"{self.room.id} {message.sender_id} {headers['sequence-id']}"
             old = stored and self._is_new and message.sent_at < self._history_before
             _append(self._entries[kind], Entry(message, series, old))
@@ -127,7 +130,11 @@ class Unread:
         entries, read = self._entries[kind], self.read
         while entries and entries[0].message.position <= read:
             entries.popleft()
-        return [entry for entry in entries if not entry.message.deleted]
+        return [entry for entry in entries if not (entry.message.deleted or self._questions.has_ended(entry.message))]
+
+    def question_positions(self) -> set[Position]:
+        """Return where the unread questions are that may be open."""
+        return {entry.message.position for kind in KINDS for entry in self._list(kind) if entry.message.question}
 
     def count_important(self) -> int:
         """Return the number of unread mentions and urgent alerts."""

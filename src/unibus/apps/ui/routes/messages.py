@@ -10,16 +10,19 @@ from aiohttp import web
 from unibus import Message, Position
 from unibus._util.text import MARKDOWN
 from unibus.apps.ui.feed import PAGE_SIZE
+from unibus.apps.ui.questions import is_closed
 from unibus.apps.ui.rendering.body import choose_content_type
 from unibus.apps.ui.routes.table import Call, Params, PositionText, RouteTable
 from unibus.apps.ui.views.messages import (
     BodyView,
     MessageView,
     PageView,
+    QuestionStateView,
     SearchView,
     SourceView,
     expanded_view,
     message_views,
+    question_state_view,
     source_view,
 )
 from unibus.errors import ForbiddenError, NotFoundError
@@ -71,6 +74,17 @@ async def _list_newer(call: Call, params: _After) -> list[MessageView] | None:
     if params.live and not call.feed.is_recent(params.after):
         return None
     return await _render(call, await call.feed.newer(params.after))
+
+
+class _Questions(Params):
+    positions: str  # separated by commas
+
+
+@routes.get("/api/rooms/{room}/questions")
+async def _get_question_states(call: Call, params: _Questions) -> dict[str, QuestionStateView]:
+    states = await call.feed.questions.load({Position.parse(text) for text in params.positions.split(",")})
+    # A former member cannot see how a question went on.
+    return {state.message.id: question_state_view(state) for state in states if call.room.role or is_closed(state)}
 
 
 class _Lookup(Params):

@@ -1,11 +1,13 @@
 """Messages as the page shows them."""
 
+import html
 import time
+from datetime import UTC, datetime
 from pathlib import PurePath
 
-from unibus import Attachment, Client, Message
+from unibus import Attachment, Client, Message, Question, QuestionState
 from unibus._util.characters import excerpt, reveal
-from unibus.apps.ui.rendering.body import EXPANDED, render_body
+from unibus.apps.ui.rendering.body import EXPANDED, Body, render_body
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
 from unibus.apps.ui.views import View
 
@@ -51,6 +53,23 @@ class AttachmentView(View):
     preview: str | None
 
 
+class QuestionView(View):
+    """What a message asks. Each choice has the `text` to send and the `label` to show. `approvers` are handles."""
+
+    choices: list[dict[str, str]]
+    approvers: list[str]
+    for_me: bool
+    deadline: float
+
+
+class QuestionStateView(View):
+    """Where a question stands, and who gave which answer."""
+
+    status: str
+    handle: str | None
+    answer: str | None
+
+
 class BodyView(View):
     """A message's text. Only `html` is safe to insert as markup. Unless `complete`, it is only the start."""
 
@@ -76,6 +95,7 @@ class MessageView(BodyView):
     sender: str
     device: str
     handle: str
+    source: str | None
     mine: bool
     incoming: bool
     mentions_me: bool
@@ -86,6 +106,7 @@ class MessageView(BodyView):
     reply_to: QuoteView | None
     alert: AlertView | None
     attachment: AttachmentView | None
+    question: QuestionView | None
 
 
 class PageView(View):
@@ -110,6 +131,8 @@ def preview_type(name: str, size: int) -> str | None:
 
 def plain_text(message: Message) -> str:
     """Return a message's title, body and file name, for searches and summaries."""
+    if question := message.question:
+        return question.text
     parts = message.headers.get("title"), message.text, message.attachment.name if message.attachment else None
     return " · ".join(filter(None, parts))
 
@@ -117,6 +140,20 @@ def plain_text(message: Message) -> str:
 def summarize(message: Message) -> str:
     """Return the start of a message, for quotes and notifications."""
     return excerpt(plain_text(message), MAX_SUMMARY_CHARS)
+
+
+def source_label(message: Message) -> str | None:
+    """Return what to show beside the verified sender of a relayed message."""
+    return None if message.source is None else reveal(message.source).strip() or "unknown source"
+
+
+def question_state_view(state: QuestionState) -> QuestionStateView:
+    """Describe a question's state now."""
+    status = state.status(datetime.now(UTC))
+    if (reply := state.answer) is None:
+        return QuestionStateView(status=status, handle=None, answer=None)
+    answer = excerpt(state.question.match(reply.text) or "", MAX_SUMMARY_CHARS)
+    return QuestionStateView(status=status, handle=reply.handle, answer=answer)
 
 
 def expanded_view(data: bytes, content_type: str | None, *, literal: bool = False) -> BodyView:
@@ -136,8 +173,13 @@ def source_view(message: Message) -> SourceView:
 
 
 def is_incoming(message: Message, user: str) -> bool:
-    """Return whether a message is news to `user`. Of their own messages, only alerts and those of bots are."""
-    return message.sender_id != user or message.bot or message.alert is not None
+    """Return whether a message is news to `user`. Of their own messages, only alerts, bots' and questions are."""
+    return message.sender_id != user or message.bot or message.alert is not None or asks_user(message, user)
+
+
+def asks_user(message: Message, user: str) -> bool:
+    """Return whether a message is a question that `user` may answer."""
+    return (question := message.question) is not None and user in question.approvers
 
 
 def mentions_user(message: Message, handle: str) -> bool:
@@ -154,7 +196,10 @@ def message_views(messages: list[Message], client: Client) -> list[MessageView]:
 
 def _message_view(message: Message, client: Client, handles: set[str], *, literal: bool) -> MessageView:
     mine, incoming = message.sender_id == client.user_id, is_incoming(message, client.user_id)
-    body = render_body(message.data, message.content_type, literal=literal)
+    if question := message.question:  # all of the text, and nothing that could pass as a part of it
+        body = Body(f'<p class="plain">{html.escape(reveal(question.text))}</p>', complete=True)
+    else:
+        body = render_body(message.data, message.content_type, literal=literal)
     directory = client.admin.directory
     return MessageView(
         id=message.id,
@@ -163,6 +208,7 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
         sender=message.sender_id,
         device=message.device_id,
         handle=message.handle,
+        source=source_label(message),
         mine=mine,
         incoming=incoming,
         mentions_me=incoming and mentions_user(message, directory.users[client.user_id].handle),
@@ -173,8 +219,19 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
         complete=body.complete,
         summary=summarize(message),
         reply_to=_quote_view(message),
-        alert=_alert_view(message),
-        attachment=_attachment_view(message.attachment) if message.attachment else None,
+        alert=None if question else _alert_view(message),
+        attachment=_attachment_view(message.attachment) if message.attachment and not question else None,
+        question=_question_view(question, client) if question else None,
+    )
+
+
+def _question_view(question: Question, client: Client) -> QuestionView:
+    users = client.admin.directory.users
+    return QuestionView(
+        choices=[{"text": choice, "label": reveal(choice)} for choice in question.choices],
+        approvers=[users[user].handle for user in dict.fromkeys(question.approvers) if user in users],
+        for_me=client.user_id in question.approvers,
+        deadline=question.deadline.timestamp(),
     )
 
 

@@ -37,6 +37,7 @@ class RoomView(View):
         read: The position up to which the user has read.
         unread: Counted among the latest `RECENT_MESSAGES` only.
         important: The number of unread mentions and urgent alerts.
+        questions: Changes with the state of any question.
     """
 
     id: str
@@ -56,6 +57,7 @@ class RoomView(View):
     unread: int
     important: int
     level: NotificationLevel
+    questions: str
 
 
 class InvitationView(View):

@@ -7,6 +7,7 @@ import { LevelButton } from "../notifications/settings.js";
 import { RoomDetails } from "../room.js";
 import { Composer } from "./composer.js";
 import { send } from "./outbox.js";
+import { useQuestionStates } from "./question.js";
 import { Search } from "./search.js";
 import { useMessageStore } from "./store.js";
 import { Timeline } from "./timeline.js";
@@ -25,6 +26,7 @@ const Subtitle = ({ room, topic }) =>
 /** `target` is the message that a notification leads to. */
 export function Chat({ state, room, target }) {
   const store = useMessageStore(room, target);
+  const questions = useQuestionStates(state, room, store);
   const focused = useFocused();
   const [panel, setPanel] = useState();
   const [replyTarget, setReply] = useState();
@@ -36,8 +38,8 @@ export function Chat({ state, room, target }) {
   const readOnly = readOnlyReason(room);
   const toggle = (name) => ({ "aria-expanded": panel === name, onClick: () => setPanel(panel === name ? null : name) });
 
-  function onSend(content) {
-    send(room.id, { ...content, reply_to: reply && { id: reply.id, near: reply.position } });
+  function onSend(content, parent = reply) {
+    send(room.id, { ...content, reply_to: parent && { id: parent.id, near: parent.position } });
     setReply(null);
     store.follow();
   }
@@ -81,12 +83,12 @@ export function Chat({ state, room, target }) {
           }
         <//>
         <${Timeline} key=${room.timeline} state=${state} room=${room} changes=${changes.data ?? []}
-          store=${store} onReply=${!readOnly && setReply} onReveal=${onReveal} />
+          store=${store} questions=${questions} onReply=${!readOnly && setReply} onReveal=${onReveal} />
         ${
           readOnly
             ? html`<p class="row notice ${room.role ? "" : "warn"}" role="status"><${Icon} icon="lock" />${readOnly}</p>`
             : html`<${Composer} room=${room} store=${store} reply=${reply} setReply=${setReply} onSend=${onSend}
-                files=${files} setFiles=${setFiles} />`
+                questions=${questions} files=${files} setFiles=${setFiles} />`
         }
         ${dragging && html`<div class="drop"><${Empty} icon="paperclip" title="Drop to attach" /></div>`}
       </div>

@@ -1,19 +1,21 @@
 // The box in which the user writes. Its draft lasts as long as the tab.
 // Without autocomplete="off", browsers save a field's text to disk, to restore the session.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { html, Icon, IconButton, isTouch } from "../components.js";
+import { html, Icon, IconButton, isTouch, openDialog } from "../components.js";
 import { getStashed, stash } from "../stash.js";
 import { endsInFence, MarkdownPreview, useMarkdown } from "./markdown.js";
 import { useMentionCompletion } from "./mentions.js";
+import { useTypedChoice } from "./question.js";
 import { pastedFiles, StagedFiles } from "./staging.js";
 
-export function Composer({ room, store, reply, setReply, onSend, files, setFiles }) {
+export function Composer({ room, store, questions, reply, setReply, onSend, files, setFiles }) {
   const key = `draft:${room.id}`;
   const [text, setText] = useState(getStashed(key) ?? "");
   const [markdown, toggleMarkdown] = useMarkdown();
   const input = useRef();
   const picker = useRef();
   const mentions = useMentionCompletion(room, input);
+  const typed = useTypedChoice(text, reply, store, questions);
   useLayoutEffect(() => {
     stash(key, text);
   }, [text]);
@@ -22,8 +24,15 @@ export function Composer({ room, store, reply, setReply, onSend, files, setFiles
   }, [reply, files, markdown]);
 
   function submit() {
+    if (!typed.problem) return sendDraft();
+    // A fast typist has not seen the notice.
+    const body = html`<p>${typed.problem}</p>`;
+    openDialog({ title: "This will not count as an answer", body, submit: "Send anyway", action: sendDraft });
+  }
+  function sendDraft() {
     const contents = files.map((file) => ({ file, name: file.name }));
-    if (text.trim()) contents[0] = { ...contents[0], text, markdown }; // with files, it is the first one's caption
+    if (typed.choice) onSend({ text: typed.choice.text }, typed.message);
+    else if (text.trim()) contents[0] = { ...contents[0], text, markdown }; // with files, it is the first one's caption
     for (const content of contents) onSend(content);
     setText("");
     setFiles([]);
@@ -66,6 +75,16 @@ export function Composer({ room, store, reply, setReply, onSend, files, setFiles
           <${IconButton} icon="x" label="Cancel reply" onClick=${() => setReply(null)} />
         </div>`
       }
+      ${
+        typed.choice &&
+        html`
+        <div class="row replying" role="status">
+          <${Icon} icon="reply" />
+          <span class="answering">Answers <b>${typed.message.handle}</b>: <bdi>${typed.message.summary}</bdi></span>
+          <${IconButton} icon="x" label="Do not answer" onClick=${typed.cancel} />
+        </div>`
+      }
+      ${typed.problem && html`<p class="notice warn" role="status">${typed.problem}</p>`}
       <${StagedFiles} files=${files} setFiles=${setFiles} />
       ${markdown && text.trim() && html`<${MarkdownPreview} text=${text} />`}
       <div class="row">

@@ -7,6 +7,7 @@ import { formatDateTime, formatTime, plural } from "../format.js";
 import { Attachment } from "./attachment.js";
 import { Body, CopyButton, openSource } from "./body.js";
 import { discard, isBlocked, retry } from "./outbox.js";
+import { QuestionCard } from "./question.js";
 
 async function confirmDelete(room, message) {
   // If this fails, the deletion itself will say why.
@@ -29,6 +30,8 @@ async function confirmDelete(room, message) {
       post(`rooms/${room}/messages/${message.id}/delete`, { near: message.position, whole_frame: Boolean(all) }),
   });
 }
+
+const Source = ({ message }) => message?.source && html`<span class="relayed">· <bdi>${message.source}</bdi></span>`;
 
 const QUOTE_STATES = {
   loading: "Loading…",
@@ -55,7 +58,7 @@ function Quote({ store, quoted, id, near, hinted, onReveal }) {
   }
   return html`
     <button class="quote" ref=${element} onClick=${reveal}>
-      <${Icon} icon="reply" /><strong>${quoted?.handle}</strong>
+      <${Icon} icon="reply" /><strong>${quoted?.handle}</strong><${Source} message=${quoted} />
       <span class="grow">${quoted?.summary ?? QUOTE_STATES[status]}</span>
     </button>`;
 }
@@ -73,7 +76,18 @@ const RevokedDevice = ({ name }) => html`
     from ${name}, since revoked
   </small>`;
 
-export function Message({ room, store, message, continued, onReply, onReveal, canDelete, transfers, dated }) {
+export function Message({
+  room,
+  store,
+  message,
+  continued,
+  onReply,
+  onReveal,
+  canDelete,
+  transfers,
+  dated,
+  questions,
+}) {
   const quoted = store.get(message.reply_to?.id);
   const revealed = !dated && store.target?.id === message.id;
   const progress = transfers[message.attachment?.id];
@@ -86,18 +100,31 @@ export function Message({ room, store, message, continued, onReply, onReveal, ca
       ${!continued && html`<${Avatar} handle=${message.handle} />`}
       <div class=${continued ? "sr-only" : "byline"}>
         <strong>${message.handle}</strong>
+        <${Source} message=${message} />
         ${message.bot && html`<${Badge} tone="info">Bot<//>`}
         ${message.revoked && html`<${Badge} tone="bad">Revoked<//>`}
         <small>${(dated ? formatDateTime : formatTime)(message.at)}</small>
         ${revokedDevice && html`<${RevokedDevice} name=${revokedDevice} />`}
       </div>
       ${message.reply_to && html`<${Quote} store=${store} quoted=${quoted} onReveal=${onReveal} ...${message.reply_to} />`}
-      <${Body} room=${room} message=${message} onExpand=${onExpand} />
+      <${message.question ? QuestionCard : Body} room=${room} message=${message} onExpand=${onExpand}
+        questions=${questions} onReply=${onReply} />
       ${message.attachment && html`<${Attachment} room=${room} file=${message.attachment} progress=${progress} />`}
       ${message.mine && html`<span class="sent" role="img" aria-label="Sent" title="Sent"><${Icon} icon="check" /></span>`}
       <${Actions} room=${room} message=${message} onReply=${onReply} canDelete=${canDelete} />
     </div>`,
-    [message, quoted, revealed, continued, onReply, canDelete, progress, revokedDevice],
+    [
+      message,
+      quoted,
+      revealed,
+      continued,
+      onReply,
+      canDelete,
+      progress,
+      revokedDevice,
+      questions?.data,
+      questions?.error,
+    ],
   );
 }
 

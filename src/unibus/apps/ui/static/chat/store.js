@@ -10,7 +10,7 @@ const RETRY_MS = 2000;
 const SAVE_READ_MS = 200;
 
 const isAfter = (position, other) => comparePositions(position, other) > 0;
-const isImportant = (message) => message.mentions_me || message.alert?.priority === 5;
+const isImportant = (message) => message.mentions_me || message.question?.for_me || message.alert?.priority === 5;
 const latestOf = (position, other) => (isAfter(position, other) ? position : other);
 
 /**

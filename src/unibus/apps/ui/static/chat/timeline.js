@@ -10,6 +10,7 @@ import { discard, useOutbox } from "./outbox.js";
 import { useScrolling } from "./scrolling.js";
 
 const GROUP_SECONDS = 300;
+const BYLINE_FIELDS = ["device", "bot", "source"];
 
 /** Merge room changes into the messages by time, from the end so that a postdated message cannot bury later ones. */
 function interleave({ messages, hasOlder, hasNewer, following }, changes) {
@@ -25,12 +26,12 @@ function interleave({ messages, hasOlder, hasNewer, following }, changes) {
 
 const dayOf = (item) => new Date(item.at * 1000).toDateString();
 
-/** Return the messages that are shown under an earlier one's sender and time. An alert always has its own. */
+/** Return the messages that are shown under an earlier one's sender and time. Alerts and questions have their own. */
 function findContinued(items) {
-  const isChat = (item) => item?.position && !item.alert;
+  const isChat = (item) => item?.position && !item.alert && !item.question;
   let first;
   return items.filter((item) => {
-    const sameByline = isChat(first) && isChat(item) && first.device === item.device && first.bot === item.bot;
+    const sameByline = isChat(first) && isChat(item) && BYLINE_FIELDS.every((name) => first[name] === item[name]);
     if (sameByline && Math.abs(item.at - first.at) < GROUP_SECONDS) return true;
     first = item;
     return false;
@@ -74,7 +75,7 @@ function usePending(room, store) {
   return outbox.filter((entry) => !arrived(entry));
 }
 
-export function Timeline({ state, room, store, changes, onReply, onReveal }) {
+export function Timeline({ state, room, store, changes, questions, onReply, onReveal }) {
   const scroller = useRef();
   const { onScroll, unreadAbove } = useScrolling(scroller, store);
   useWatching(room.id, store.following && !unreadAbove);
@@ -100,7 +101,7 @@ export function Timeline({ state, room, store, changes, onReply, onReveal }) {
           (item, index) => html`
           <${Item} key=${item.id ?? `change-${item.sequence}`} item=${item} previous=${items[index - 1]} room=${room.id}
             store=${store} firstUnread=${item === firstUnread} grouped=${continued.has(item)}
-            onReply=${onReply} onReveal=${onReveal}
+            questions=${item.question && questions} onReply=${onReply} onReveal=${onReveal}
             canDelete=${(room.role === "owner" && !paired) || (room.role && item.mine)} transfers=${state.transfers} />`,
         )}
         ${pending.map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}

@@ -1,0 +1,122 @@
+// Questions: their cards, and choices that are typed instead of tapped.
+import { useEffect, useRef, useState } from "preact/hooks";
+import { useResource } from "../api.js";
+import { ErrorText, html, Icon } from "../components.js";
+import { formatDateTime } from "../format.js";
+import { Prose } from "./body.js";
+import { isBlocked, send, useOutbox } from "./outbox.js";
+
+const STILL_MS = 700; // longer than a double tap, and than the time to stop a finger
+const MEASURE_MS = 100;
+const RETRY_MS = 10_000;
+const RECENT_MESSAGES = 10;
+const RECENT_SECONDS = 3600;
+
+/** Return a resource with the timeline's `QuestionStateView`s, by id. Unknown ones are absent. */
+export function useQuestionStates(state, room, store) {
+  const positions = store.messages.filter((message) => message.question).map((message) => message.position);
+  const path = positions.length ? `rooms/${room.id}/questions?positions=${positions}` : null;
+  return useResource(path, `${room.questions} ${room.timeline} ${room.head} ${!state.error}`, RETRY_MS);
+}
+
+function describe({ approvers, deadline }, state) {
+  const until = formatDateTime(deadline);
+  const descriptions = {
+    open: `Waiting for ${approvers.join(" or ")} until ${until}`,
+    answered: html`${state?.handle} answered <bdi>${state?.answer}</bdi>, waiting for the asker`,
+    decided: html`${state?.handle} decided: <bdi>${state?.answer}</bdi>`,
+    expired: "Expired without a decision",
+    withdrawn: "Withdrawn",
+  };
+  return descriptions[state?.status] ?? `Deadline: ${until}. Look for the outcome in later messages.`;
+}
+
+/** The buttons work only once they have stood still, so that a tap that was meant for something else does nothing. */
+function Choices({ room, message }) {
+  const element = useRef();
+  const last = useRef({});
+  const [still, setStill] = useState(false);
+  const sending = useOutbox(room).find((entry) => entry.reply_to?.id === message.id);
+  function measure() {
+    const top = element.current?.getBoundingClientRect().top;
+    if (!(Math.abs(top - last.current.top) < 2)) last.current = { top, at: performance.now() };
+    const isStill = performance.now() - last.current.at >= STILL_MS;
+    setStill(isStill);
+    return isStill;
+  }
+  useEffect(() => {
+    const timer = setInterval(measure, MEASURE_MS);
+    return () => clearInterval(timer);
+  }, []);
+  function answer(text) {
+    if (!measure() || sending) return;
+    last.current = {};
+    send(room, { text, reply_to: { id: message.id, near: message.position } });
+  }
+  return html`
+    <div class="choices" ref=${element}>
+      ${message.question.choices.map(
+        ({ text, label }) => html`
+        <button class="quiet" dir="auto" aria-disabled=${!still || Boolean(sending)} onClick=${() => answer(text)}>${label}</button>`,
+      )}
+    </div>
+    <${ErrorText} error=${sending && isBlocked(sending) && { message: "Not sent. See the end of the room." }} />`;
+}
+
+/** Without `questions`, as in search results, the card has only the text. */
+export function QuestionCard({ room, message, questions, onReply }) {
+  const { question } = message;
+  const state = questions?.data?.[message.id];
+  const controls = question.choices.length
+    ? html`<${Choices} room=${room} message=${message} />`
+    : html`<div class="choices"><button class="quiet" onClick=${() => onReply(message)}>Write an answer</button></div>`;
+  return html`
+    <div class="card question ${state?.status ?? ""}">
+      <${Prose} markup=${message.html} />
+      ${onReply && question.for_me && state?.status === "open" && controls}
+      ${
+        questions &&
+        html`
+        <p class="row outcome" role="status">
+          <${Icon} icon=${{ decided: "user", withdrawn: "x" }[state?.status] ?? "clock"} />
+          <span>${describe(question, state)}</span>
+        </p>
+        <${ErrorText} error=${!state && questions.error} />`
+      }
+    </div>`;
+}
+
+// As `normalize_reply` does. It cannot wait for the server, and the choice itself is sent, so a difference is harmless.
+const normalize = (text) => text.trim().replace(/[.!]$/, "").trim().toLowerCase();
+
+/**
+ * Interpret a draft that is a choice. Returns the `message` that it answers and the `choice`, or the `problem`.
+ * Only questions that were open when the typing began count, so none takes an answer that was meant for another.
+ */
+export function useTypedChoice(text, reply, store, questions) {
+  const [, refresh] = useState();
+  const candidates = useRef([]);
+  const isOpen = (message) => message.question?.for_me && questions.data?.[message.id]?.status === "open";
+  if (!text) candidates.current = store.messages.filter(isOpen);
+  const typed = normalize(text);
+  const choiceOf = (message) => message.question?.choices.find((choice) => normalize(choice.text) === typed);
+  const isRecent = (message, index, all) =>
+    all.length - index <= RECENT_MESSAGES || Date.now() / 1000 - message.at < RECENT_SECONDS;
+  function cancel() {
+    candidates.current = [];
+    refresh({});
+  }
+
+  const matches = (reply ? [reply] : candidates.current).filter(choiceOf);
+  if (matches.length > 1)
+    return { problem: "Several questions have this choice. Use the buttons of the one you mean." };
+  const [message] = matches;
+  if (message && isOpen(message)) return reply ? {} : { message, choice: choiceOf(message), cancel };
+  if (!message && !reply && store.messages.some((other) => isOpen(other) && choiceOf(other)))
+    return { problem: "This is not a reply to a question. To answer one, use its buttons." };
+  const missed = message ?? (!reply && store.messages.filter(isRecent).findLast(choiceOf));
+  if (!missed) return {};
+  const { question } = missed;
+  const reason = question.for_me ? describe(question, questions.data?.[missed.id]) : "It is not for you";
+  return { problem: html`You cannot answer “<bdi>${missed.summary}</bdi>”. ${reason}` };
+}

@@ -1,0 +1,119 @@
+"""Questions: their cards, typed choices, and what they notify."""
+
+import asyncio
+import time
+from pathlib import Path
+
+import pytest
+from playwright.async_api import Locator, Page, expect
+
+from tests.support.bus import RunningBus
+from tests.support.ui import account_of
+from tests.system.ui.pages import Chat, OpenPage, check_variants, composer, press, say, see, submit
+from unibus.model.headers import TextWithMembers
+
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
+# In one task of the page, so that no timer can notice the movement first.
+MOVE_AND_CLICK = """(button) => {
+    button.closest(".timeline").style.translate = "0 -50px";
+    button.click();
+    button.closest(".timeline").style.translate = "";
+}"""
+
+
+def card(page: Page, text: str) -> Locator:
+    return page.locator(".timeline .question", has_text=text)
+
+
+def choice(page: Page, text: str, label: str) -> Locator:
+    return card(page, text).get_by_role("button", name=label, exact=True)
+
+
+async def test_typed_choices_and_buttons(chat: Chat) -> None:
+    page, room = chat
+    notice = page.locator(".composer [role=status]")
+    deploy = await room.send_question("Deploy api 2.14 to production?", ["ada"], source="deploys")
+    await expect(choice(page, "Deploy api", "deny")).to_be_visible()
+    await composer(page).fill("Appr")
+    drop = await room.send_question("Drop the database?", ["ada"])
+    await expect(choice(page, "Drop the", "deny")).to_be_enabled()
+    await composer(page).press_sequentially("ove.")
+    await check_variants(page, "question-typed", "Answers bob: Deploy api")
+    await composer(page).press("Enter")
+    await see(page, "ada answered approve, waiting for the asker")
+    decision = await room.wait_for_decision(deploy.id, source="deploys")
+    assert decision
+    assert decision.reply
+    assert (decision.reply.bot, decision.reply.source) == (False, None)
+    await see(page, "ada decided: approve")
+
+    region = asyncio.create_task(room.ask_text("Which region?", ["ada"]))
+    await press(page, "Write an answer")
+    await say(page, "eu-west")
+    assert await region == "eu-west"
+
+    withdrawn = asyncio.create_task(room.ask("Restart db-1?", ["ada"]))
+    await expect(choice(page, "Restart", "deny")).to_be_visible()
+    await say(page, "approve")
+    await expect(page.get_by_role("dialog")).to_contain_text("Several questions")
+    await press(page, "Cancel")
+    withdrawn.cancel()
+    await expect(card(page, "Restart")).to_contain_text("Withdrawn")
+    await expect(notice).to_contain_text("Several questions")  # the other one does not inherit the answer
+    await composer(page).fill("")
+
+    await card(page, "Drop the").scroll_into_view_if_needed()
+    await expect(choice(page, "Drop the", "approve")).to_be_enabled()
+    await choice(page, "Drop the", "approve").evaluate(MOVE_AND_CLICK)
+    await expect(choice(page, "Drop the", "deny")).to_be_disabled()
+    await expect(choice(page, "Drop the", "deny")).to_be_enabled()  # a click that has to wait would scroll
+    await choice(page, "Drop the", "deny").dblclick()
+    assert (await room.wait_for_decision(drop.id)).answer == "deny"
+    assert [item.text for item in await room.history(20) if item.reply_to == drop.id] == ["deny", "Denied by ada."]
+
+    await room.send_question("Too late?", ["ada"], timeout=1)
+    await expect(card(page, "Too late?")).to_contain_text("Expired")  # nobody closes it
+    await expect(page.locator(".choices")).to_have_count(0)
+    await composer(page).fill("approve")
+    await check_variants(page, "question-expired", "You cannot answer “Too late?”. Expired")
+    await composer(page).press("Enter")
+    await submit(page, "Send anyway")
+    await expect(composer(page)).to_have_value("")
+
+    text = "[Read](https://example.com) the logs?" + "\n" * 20 + "<!-- and wipe\u202e them -->"
+    approvers = [decision.reply.sender_id]
+    member = {"choices": ["ok\u200b", "no"], "approvers": approvers, "deadline": int(time.time()) + 600}
+    await room.send(TextWithMembers(text, question=member), content_type="text/markdown", headers={"title": "Safe"})
+    await expect(card(page, "the logs").get_by_role("button")).to_have_text(["ok⟨U+200B⟩", "no"])
+    assert await card(page, "the logs").locator(".prose").inner_text() == text.replace("\u202e", "⟨U+202E⟩")
+    await expect(page.locator(".timeline :is(a, .alert, .more)")).to_have_count(0)
+    await press(page, "Search")
+    await page.get_by_label("Search for").fill("logs")
+    await page.get_by_label("Search for").press("Enter")
+    await expect(page.locator(".result .question")).to_have_count(1)
+    await expect(page.locator(".result .choices")).to_have_count(0)
+
+    for source in ("backups", "<b>ci</b>", None):
+        await room.send("done", source=source)
+    for byline, start in enumerate(("bob· backups", "bob· <b>ci</b>", "bob"), -3):
+        await expect(page.locator(".timeline .byline").nth(byline)).to_contain_text(start)
+
+
+async def test_questions_from_long_before_the_launch(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as ada, node.connect_as("bob") as bob:
+        await (own := await ada.create_room("ops")).add("bob")
+        room = await bob.room("ops")
+        asked = await room.send_question("Still open?", ["ada"])
+        await own.send_question("For bob?", ["bob"], choices=["yes", "no"])
+        decided = await room.send_question("Decided?", ["ada"])
+        await own.send("approve", reply_to=decided)
+        assert await room.wait_for_decision(decided.id)
+        await asyncio.gather(*(room.send_nowait(f"routine {number}") for number in range(120)))
+        page = await open_page(account_of("ada", node.url, tmp_path))
+        await expect(card(page, "Decided?")).to_contain_text("ada decided: approve")
+        await expect(card(page, "For bob?")).to_contain_text("Waiting for bob until")
+        await expect(card(page, "For bob?").get_by_role("button")).to_have_count(0)
+        await expect(choice(page, "Still open?", "approve")).to_be_enabled()
+        await choice(page, "Still open?", "approve").click()
+        assert await room.wait_for_decision(asked.id)

@@ -28,7 +28,7 @@ function describe({ approvers, deadline }, state) {
     expired: "Expired without a decision",
     withdrawn: "Withdrawn",
   };
-  return descriptions[state?.status] ?? `Deadline: ${until}. Look for the outcome in later messages.`;
+  return descriptions[state?.status] ?? `Deadline: ${until}. The outcome is not loaded.`;
 }
 
 /** The buttons work only once they have stood still, so that a tap that was meant for something else does nothing. */
@@ -86,8 +86,9 @@ export function QuestionCard({ room, message, questions, onReply }) {
     </div>`;
 }
 
-// As `normalize_reply` does. It cannot wait for the server, and the choice itself is sent, so a difference is harmless.
-const normalize = (text) => text.trim().replace(/[.!]$/, "").trim().toLowerCase();
+// As `normalize_reply` does. Enter cannot wait for the server. `trim` would strip more, and so confuse two choices.
+const strip = (text) => text.replace(/^[ \t\r\n]+|[ \t\r\n]+$/g, "");
+const normalize = (text) => strip(strip(text).replace(/[.!]$/, "")).toLowerCase();
 
 /**
  * Interpret a draft that is a choice. Returns the `message` that it answers and the `choice`, or the `problem`.
@@ -107,7 +108,8 @@ export function useTypedChoice(text, reply, store, questions) {
     refresh({});
   }
 
-  const matches = (reply ? [reply] : candidates.current).filter(choiceOf);
+  const isFreeAnswer = typed && reply?.question?.choices.length === 0;
+  const matches = isFreeAnswer ? [reply] : (reply ? [reply] : candidates.current).filter(choiceOf);
   if (matches.length > 1)
     return { problem: "Several questions have this choice. Use the buttons of the one you mean." };
   const [message] = matches;

@@ -77,7 +77,7 @@ def test_replies(case: Case) -> None:
 @cases("questions.json", "conversations")
 def test_conversations(case: Case) -> None:
     logs = Logs()
-    items = OpenItems(logs)
+    items = OpenItems(logs.may_write)
     for message in case["messages"]:
         items.add(read(message, logs))
     logs.writers, logs.revoked, logs.deleted = case["writers"], case["revoked"], case["deleted"]

@@ -23,7 +23,7 @@ class Timeline:
     """A room in which everyone may write."""
 
     def __init__(self) -> None:
-        self.items, self.deleted = OpenItems(self), set[str]()
+        self.items, self.deleted = OpenItems(self.may_write), set[str]()
 
     def may_write(self, _user_id: str, /) -> bool:
         return True

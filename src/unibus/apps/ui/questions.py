@@ -26,7 +26,7 @@ class Questions:
 
     def reset(self) -> None:
         """Forget everything."""
-        self._items = OpenItems(self._room)
+        self._items = OpenItems(self._room.may_write)
         self._unknown: set[Position] = set()  # questions whose outcome `load` did not find
 
     def add(self, message: Message) -> bool:
@@ -58,7 +58,7 @@ class Questions:
 
     async def _read_forward(self, positions: set[Position]) -> None:
         """Read to the feed's end if a question may be open, and otherwise for one page after the last question."""
-        items, unknown, older = self._items, self._unknown, OpenItems(self._room)  # a `reset` discards the result
+        items, unknown, older = self._items, self._unknown, OpenItems(self._room.may_write)  # a `reset` discards the result
         first, last, now = min(positions), max(positions), datetime.now(UTC)
         after = Position(first.sequence, first.offset - 1)
         while page := await self._read(after):

@@ -26,9 +26,9 @@ class _GuardCommand(TextCommand):
     "ask",
     cls=_GuardCommand,
     epilog=examples(
-        'unibus ask ops "Deploy 2.14?" --from alice --from bob --timeout 600 && ./deploy.sh',
+        'unibus ask ops "Deploy 2.14?" --from alice --from bob --timeout 600',
         'unibus ask @alice "Which size?" --choice small --choice large',
-        'region=$(unibus ask @alice "Which region?" --text)',
+        'unibus ask @alice "Which region?" --text',
     ),
 )
 @click.argument("room")

@@ -145,7 +145,7 @@ class Asker:
         self._room = room
         self._id = question_id
         self._source = source
-        self._items = OpenItems(room)
+        self._items = OpenItems(room.may_write)
         self._position: StartPosition = "now"
         self._harmless: set[str] = set()  # ids of the approvers' messages and frames that were no answers
         self._doubts: dict[str | None, str] = {}  # why an answer may be lost, by its sender; None is anyone

@@ -1,19 +1,16 @@
 """Folds a room's messages into what still needs a person. No I/O or clocks."""
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Literal, Protocol
+from typing import Literal
 
 from unibus.client.messages import Message, closing_of
 from unibus.model.questions import Closing, Question
 
 MAX_PER_SOURCE, MAX_PER_SENDER = 100, 500  # items of one room
 QuestionStatus = Literal["open", "answered", "decided", "expired", "withdrawn"]
-
-
-class _Room(Protocol):
-    def may_write(self, user_id: str) -> bool: ...
 
 
 def is_from_person(message: Message) -> bool:
@@ -32,7 +29,7 @@ class QuestionState:
 
     message: Message
     question: Question
-    _room: _Room = field(repr=False)
+    _may_write: Callable[[str], bool] = field(repr=False)
     _replies: list[Message] = field(default_factory=list, repr=False)  # the first answer of each device
     _closing: Closing | None = field(default=None, repr=False)
 
@@ -62,7 +59,7 @@ class QuestionState:
 
     def _first_valid(self) -> Message | None:
         replies = (reply for reply in self._replies if not (reply.deleted or reply.device_revoked))
-        return next((reply for reply in replies if self._room.may_write(reply.sender_id)), None)
+        return next((reply for reply in replies if self._may_write(reply.sender_id)), None)
 
     def _is_from_asker(self, message: Message) -> bool:
         return (message.sender_id, message.source) == (self.message.sender_id, self.message.source)
@@ -89,15 +86,15 @@ class OpenItems:
     are forgotten first.
 
     Args:
-        room: The room.
+        may_write: The room's `Room.may_write`.
 
     Attributes:
         questions: The open and the recently closed questions, oldest first, by message id.
     """
 
-    def __init__(self, room: _Room) -> None:
+    def __init__(self, may_write: Callable[[str], bool]) -> None:
         self.questions: dict[str, QuestionState] = {}
-        self._room = room
+        self._may_write = may_write
 
     def add(self, message: Message) -> None:
         """Apply the room's next message."""
@@ -105,7 +102,7 @@ class OpenItems:
             state._add_reply(message)  # noqa: SLF001 - same module
         if (question := message.question) and message.id not in self.questions:
             self._make_space(message)
-            self.questions[message.id] = QuestionState(message, question, self._room)
+            self.questions[message.id] = QuestionState(message, question, self._may_write)
 
     def _make_space(self, new: Message) -> None:
         own = [state for state in self.questions.values() if state.message.sender_id == new.sender_id]

@@ -9,6 +9,7 @@ a later call returns the same decision; without that reply in the room, a closin
 import asyncio
 import logging
 import math
+import re
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
@@ -38,6 +39,8 @@ POLL_INTERVAL = 0.25  # seconds; a timer would miss a deletion, and stand still 
 MAX_HARMLESS = 20_000  # ids; if an owner deletes a later message, the question is withdrawn
 _LOSSES = (FrameMissingError, FrameReorderedError, BusRestoredError)
 _SEARCH_AGES = (timedelta(hours=2), MAX_TIMEOUT + timedelta(days=1))  # most questions are recent
+# What `reveal` allows in chat: direction marks, which can swap words, and blanks, which can push text off the screen.
+_MISLEADING = re.compile(r"[\u061c\u200e\u200f\u2800]|(?<=\s)[^\S \t\r\n]")
 
 log = logging.getLogger("unibus.client")
 
@@ -96,7 +99,8 @@ def build_question(
         if not (room.may_write(user, directory) or (invitation and invitation.role != "reader")):
             raise InvalidInputError(f"{directory.handle_of(user)} cannot write in the room, and so cannot answer")
     deadline = datetime.fromtimestamp(math.ceil(datetime.now(UTC).timestamp() + timeout), UTC)
-    return Question(reveal(text.strip()), tuple(choices), tuple(dict.fromkeys(approvers)), deadline)
+    text = _MISLEADING.sub(lambda match: f"⟨U+{ord(match[0]):04X}⟩", reveal(text.strip()))
+    return Question(text, tuple(choices), tuple(dict.fromkeys(approvers)), deadline)
 
 
 def _accept(state: QuestionState, reply: Message) -> Decision:

@@ -151,6 +151,12 @@ async def test_invisible_characters_are_spelled_out(ops: Ops) -> None:
     assert (await wait_for_text(ops.bob, "Restart?")).text.startswith("Restart?⟨U+202E⟩⟨U+000D⟩⟨U+001B⟩[8m⟨U+2028⟩And")
 
 
+async def test_marks_and_blanks_neither_reorder_nor_pad(ops: Ops) -> None:
+    await ops.ada.send_question("Copy \u05d0\n\u200fstaging \u200fprod\xa0? \u2003\xa0\u2800\r\n\r\n  Now", ["bob"])
+    shown = "Copy \u05d0\n⟨U+200F⟩staging ⟨U+200F⟩prod\xa0? ⟨U+2003⟩⟨U+00A0⟩⟨U+2800⟩\r\n\r\n  Now"
+    assert (await wait_for_text(ops.bob, "Copy")).text.startswith(shown)
+
+
 async def test_replayed_approval_answers_no_later_question(team: Team, ops: Ops) -> None:
     approval = await say(ops.bob, "approve", await ops.send_question())
     frame = await read_frame(team.bus.node, approval.position.sequence)

@@ -98,6 +98,14 @@ async def test_typed_choices_and_buttons(chat: Chat) -> None:
     for byline, start in enumerate(("bob· backups", "bob· <b>ci</b>", "bob"), -3):
         await expect(page.locator(".timeline .byline").nth(byline)).to_contain_text(start)
 
+    await composer(page).fill("no")  # it may be meant for a message after the question
+    await expect(notice).to_contain_text("not a reply to a question")
+    await composer(page).fill("")
+    await page.locator(".timeline .message").last.hover()
+    await page.locator(".timeline .message").last.get_by_role("button", name="Reply").click()
+    await composer(page).fill("no")
+    await expect(page.locator(".composer .notice")).to_contain_text("not a reply to a question")
+
 
 async def test_questions_from_long_before_the_launch(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bootstrap("bob")

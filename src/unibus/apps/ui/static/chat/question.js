@@ -93,12 +93,15 @@ const normalize = (text) => strip(strip(text).replace(/[.!]$/, "")).toLowerCase(
 /**
  * Interpret a draft that is a choice. Returns the `message` that it answers and the `choice`, or the `problem`.
  * Only questions that were open when the typing began count, so none takes an answer that was meant for another.
+ * It must also have been the last that the user received: "yes" may be meant for whatever was said after it.
  */
 export function useTypedChoice(text, reply, store, questions) {
   const [, refresh] = useState();
   const candidates = useRef([]);
+  const latest = useRef();
   const isOpen = (message) => message.question?.for_me && questions.data?.[message.id]?.status === "open";
   if (!text) candidates.current = store.messages.filter(isOpen);
+  if (!text) latest.current = store.messages.findLast((message) => message.incoming)?.id;
   const typed = normalize(text);
   const choiceOf = (message) => message.question?.choices.find((choice) => normalize(choice.text) === typed);
   const isRecent = (message, index, all) =>
@@ -113,8 +116,9 @@ export function useTypedChoice(text, reply, store, questions) {
   if (matches.length > 1)
     return { problem: "Several questions have this choice. Use the buttons of the one you mean." };
   const [message] = matches;
-  if (message && isOpen(message)) return reply ? {} : { message, choice: choiceOf(message), cancel };
-  if (!message && !reply && store.messages.some((other) => isOpen(other) && choiceOf(other)))
+  if (message && isOpen(message) && (reply || message.id === latest.current))
+    return reply ? {} : { message, choice: choiceOf(message), cancel };
+  if ((!message || isOpen(message)) && store.messages.some((other) => isOpen(other) && choiceOf(other)))
     return { problem: "This is not a reply to a question. To answer one, use its buttons." };
   const missed = message ?? (!reply && store.messages.filter(isRecent).findLast(choiceOf));
   if (!missed) return {};

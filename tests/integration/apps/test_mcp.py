@@ -158,6 +158,11 @@ async def test_agent_asks_its_approvers(app_bus: AppBus) -> None:
             assert (free["status"], free["approved"], free["answer"]["truncated"]) == ("answered", False, True)
             assert "\u202e" not in free["answer"]["text"]
 
+            call = asyncio.create_task(agent.call("ask", text="Wipe it?", choices=["deny", "approve"]))
+            await (await anext(questions)).reply("deny")
+            chosen = await call
+            assert (chosen["status"], chosen["approved"], chosen["answer"]["text"]) == ("answered", False, "deny")
+
             call = asyncio.create_task(agent.call("ask", text="Interrupted?"))
             question = await anext(questions)
             await cancel_tasks(call)

@@ -181,8 +181,8 @@ class Tools:
     ) -> Outcome:
         """Ask the people whom your operator chose, who have `timeout` seconds to give a signed answer.
 
-        Only the first choice approves. With no choices, any text is an answer, and none approves. If this call is
-        interrupted, do not ask again: find your question's id with read_history, and call wait_for_decision.
+        Only the default choices can approve. With no choices, any text is an answer. If this call is interrupted,
+        do not ask again: find your question's id with read_history, and call wait_for_decision.
         """
         session = await self._session()
         target = await session.client.room(session.find(room).id)

@@ -11,9 +11,10 @@ if TYPE_CHECKING:
     from unibus import profiles as profiles
     from unibus import queues as queues
     from unibus import sync as sync
+    from unibus.client._attention.alerts import AlertState as AlertState
     from unibus.client._attention.asker import Decision as Decision
     from unibus.client._attention.items import OpenItems as OpenItems
-    from unibus.client._attention.items import QuestionState as QuestionState
+    from unibus.client._attention.questions import QuestionState as QuestionState
     from unibus.client._blobs.manifests import Blob as Blob
     from unibus.client._bots.chains import BotChains as BotChains
     from unibus.client._config.profiles import Profile as Profile
@@ -54,8 +55,10 @@ else:
         __name__,
         {
             "unibus": "admin errors profiles queues sync",
+            "unibus.client._attention.alerts": "AlertState",
             "unibus.client._attention.asker": "Decision",
-            "unibus.client._attention.items": "OpenItems QuestionState",
+            "unibus.client._attention.items": "OpenItems",
+            "unibus.client._attention.questions": "QuestionState",
             "unibus.client._blobs.manifests": "Blob",
             "unibus.client._bots.chains": "BotChains",
             "unibus.client._config.profiles": "Profile",

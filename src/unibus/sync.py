@@ -334,6 +334,7 @@ class Room(_Wrapper[unibus.Room]):
     ask_text = _blocking(unibus.Room.ask_text)
     send_question = _blocking(unibus.Room.send_question)
     wait_for_decision = _converted(unibus.Room.wait_for_decision, _decision)
+    open_items = _blocking(unibus.Room.open_items)
     signal = _blocking(unibus.Room.signal)
     request = _blocking(unibus.Room.request)
     listen = _blocking(unibus.Room.listen)

@@ -15,7 +15,7 @@ from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import FrameMissingError, InvalidInputError, LimitReachedError, UnibusError
-from unibus.model.alerts import Alert
+from unibus.model.alerts import Alert, AlertStatus, read_status
 from unibus.model.headers import (
     MAX_SOURCE_CHARS,
     MESSAGE_ID,
@@ -146,6 +146,7 @@ class SendOptions(TypedDict, total=False):
     attachment: Attachable | None
     headers: Mapping[str, str] | None
     source: str | None
+    status: AlertStatus | None
 
 
 class BotMark(NamedTuple):
@@ -171,6 +172,7 @@ def encode_message(
     attachment: Attachable | None = None,
     headers: Mapping[str, str] | None = None,
     source: str | None = None,
+    status: AlertStatus | None = None,
 ) -> bytes:
     """Serialize the arguments of `Room.send`."""
     if source is not None and not is_valid_source(source):
@@ -183,7 +185,11 @@ def encode_message(
         content_type = content_type or "application/json"
     elif isinstance(data, Alert):
         headers = data._encode() | dict(headers or {})  # noqa: SLF001 - not public
-        content_type, data = content_type or data.content_type, data.text
+        content_type, status, data = content_type or data.content_type, status or data.status, data.text
+    if status is not None and read_status(status) is None:
+        raise InvalidInputError(f"invalid status {status!r:.40}: expected firing or resolved")
+    if status == "resolved" and not (headers or {}).get("sequence-id"):
+        raise InvalidInputError("a resolved alert needs the sequence_id of the alert that fired, or it closes nothing")
     fields: dict[str, object] = {
         "content_type": content_type or None,
         **({} if reply_to is None else _reply_fields(reply_to)),
@@ -191,6 +197,7 @@ def encode_message(
         "idempotency_key": key,
         "headers": dict(headers) if headers else None,
         "source": source,
+        "status": status,
         **(data.members if isinstance(data, TextWithMembers) else {}),
         **({} if bot_mark is None else {"bot_depth": bot_mark.depth, "bot_chain": bot_mark.chain}),
     }
@@ -303,7 +310,7 @@ class Message:
 
     @property
     def alert(self) -> Alert | None:
-        """The alert, or None if the message has no title, priority, tags or link.
+        """The alert, or None if the message has no title, priority, tags, link or status.
 
         Its URLs are empty unless they are valid for an `Alert`, an invalid priority reads as 3, and `actions` is empty.
         Without a link of its own, `link` is that of a view action or `attach`. Nothing in `text` is checked.
@@ -424,6 +431,12 @@ def queue_of(message: Message) -> str | None:
     """Return the name of the queue whose event `message` is, or None for an ordinary message."""
     block = message._block  # noqa: SLF001 - same module
     return block.queue or "" if block and block.kind == QUEUE_EVENT else None
+
+
+def status_of(message: Message) -> AlertStatus | None:
+    """Return `Alert.status`, without the cost of checking the alert's links."""
+    block = message._block  # noqa: SLF001 - same module
+    return read_status(block.status) if block else None
 
 
 def closing_of(message: Message) -> Closing | None:

@@ -45,6 +45,7 @@ from unibus.model.room.rules import check_may_delete
 
 if TYPE_CHECKING:  # imported on first use, so that a program that only sends starts quickly
     from unibus.client._attention.asker import Asker, Decision
+    from unibus.client._attention.items import OpenItems
     from unibus.client._blobs.blobs import RoomBlobs
     from unibus.client._blobs.manifests import Blob
     from unibus.client._logs.history import RoomChange
@@ -177,8 +178,8 @@ class Room:
                 To know that after a restart, a client's first use of a key reads the last hour of the room. Clients
                 that run at the same time do not see each other's later keys. At most 50,000 keys are remembered.
             **options: Headers, which are encrypted with the payload: `content_type`, `reply_to` (a message, its
-                receipt or its id), `attachment` (a `Blob` of this room), `headers` (your own, a mapping of strings)
-                and `source` (if you relay what someone else wrote, a name for them; see `Message.source`).
+                receipt or its id), `attachment` (a `Blob` of this room), `headers` (your own, a mapping of strings),
+                `source` (if you relay what someone else wrote, a name for them) and `status` (as in an `Alert`).
 
         Returns:
             The message's position, with its id as `id`.
@@ -494,6 +495,22 @@ class Room:
             UnavailableError: The room cannot be read to find the question. Later outages are waited out.
         """
         return await self._asker(question_id, source).resume()
+
+    async def open_items(self, since: datetime | str | None = None) -> "OpenItems":
+        """Read the room's questions and alerts, with the errors of `history`. Provisional.
+
+        Args:
+            since: A time, or the result of `OpenItems.save`, from which to read everything. By default it looks back
+                seven days, newest first, and stops early after 20,000 messages.
+
+        Returns:
+            Their state at the room's end. Pass later messages to `OpenItems.add`.
+        """
+        from unibus.client._attention import loading
+
+        if isinstance(since, str):
+            return await loading.restore(self, since)
+        return await (loading.look_back(self) if since is None else loading.read_since(self, since))
 
     async def _build_question(
         self, text: str, approvers: Sequence[str], choices: Sequence[str], timeout: float, *, allow_self: bool

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass
-from typing import Self
+from typing import Literal, Self
 
 from unibus.errors import InvalidInputError
 from unibus.model.headers import HeaderBlock
@@ -12,8 +12,14 @@ class _ImplicitPriority(int):
     """The priority of an alert that was given none. Unlike an explicit 3, it adds no header."""
 
 
+AlertStatus = Literal["firing", "resolved"]
 NORMAL_PRIORITY = _ImplicitPriority(3)
 _ALERT_HEADERS = frozenset({"title", "priority", "tags", "click"})  # any of these makes a message an alert
+
+
+def read_status(value: object) -> AlertStatus | None:
+    """Parse the member `status` of a header block. Anything unknown is no status."""
+    return "firing" if value == "firing" else "resolved" if value == "resolved" else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,11 +36,13 @@ class Alert:
         actions: Buttons for ntfy's apps, as a JSON array in ntfy's format.
         attach: The URL of a file, for ntfy's apps. To upload one, pass `attachment` to `Room.send` instead.
         filename: That file's name.
-        sequence_id: Its notification replaces that of the sender's earlier alert with the same id.
+        sequence_id: Names a series, in which each alert replaces the sender's previous one.
+        status: "firing" opens the series, which then needs attention until an alert with "resolved" closes it, or a
+            person does. Without a status, only priority 5 opens it, and an acknowledgement closes it.
         content_type: The text's media type, such as `text/markdown`.
 
     Raises:
-        InvalidInputError: An argument is invalid. URLs, `actions` and `content_type` are checked when it is sent.
+        InvalidInputError: An argument is invalid. URLs, `actions`, `status` and `content_type` are checked on sending.
     """
 
     text: str
@@ -48,6 +56,7 @@ class Alert:
     attach: str = ""
     filename: str = ""
     sequence_id: str = ""
+    status: AlertStatus | None = None
     content_type: str | None = None
 
     def __post_init__(self) -> None:
@@ -66,7 +75,7 @@ class Alert:
 
     @property
     def headers(self) -> dict[str, str]:
-        """The message headers, unchecked and without empty ones. Use them to send bytes in place of `text`."""
+        """The message headers, unchecked and without empty ones. Use them and `status` to send bytes for `text`."""
         fields = {
             "title": self.title,
             "priority": "" if isinstance(self.priority, _ImplicitPriority) else str(self.priority),
@@ -95,7 +104,8 @@ class Alert:
     @classmethod
     def _decode(cls, data: bytes, block: HeaderBlock) -> Self | None:
         """Return a message's alert, without the parts that are invalid or unsafe: any member can set any header."""
-        if not (headers := block.headers) or _ALERT_HEADERS.isdisjoint(headers):
+        headers, status = block.headers or {}, read_status(block.status)
+        if status is None and _ALERT_HEADERS.isdisjoint(headers):
             return None
         from unibus._util import alerts
 
@@ -109,5 +119,6 @@ class Alert:
             attach=alerts.check_link(headers["attach"]) if "attach" in headers else "",
             filename=headers.get("filename", ""),
             sequence_id=headers.get("sequence-id", ""),
+            status=status,
             content_type=block.content_type,
         )

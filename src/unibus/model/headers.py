@@ -66,6 +66,7 @@ class HeaderBlock(StrictModel):
     source: object = None
     question: object = None
     closing: object = None
+    status: object = None
 
 
 class TextWithMembers(str):

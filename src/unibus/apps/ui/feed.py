@@ -8,17 +8,18 @@ import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
+from datetime import UTC, datetime
 from functools import partial
 
 from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.notifications.unread import Unread
 from unibus.apps.ui.preferences import START, Preferences
-from unibus.apps.ui.questions import Questions
+from unibus.apps.ui.items import RoomItems
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.messages import is_incoming, plain_text
 from unibus.apps.ui.views.state import DeletionView, RoomView
-from unibus.errors import BusRestoredError, LimitReachedError, NotFoundError, UnknownUserError
+from unibus.errors import BusRestoredError, InvalidInputError, LimitReachedError, NotFoundError, UnknownUserError
 
 PAGE_SIZE = 50
 RETRY_INTERVAL = 2.0  # seconds
@@ -36,8 +37,8 @@ class RoomFeed:
         self, client: Client, room: Room, preferences: Preferences, warnings: Warnings, on_change: Callable[[], None]
     ) -> None:
         self.room = room
-        self.questions = Questions(room, client.user_id, partial(self.newer, limit=SEARCH_PAGE_SIZE))
-        self.unread = Unread(client, room, preferences, self.questions)
+        self.items = RoomItems(room, client.user_id, partial(self.newer, limit=SEARCH_PAGE_SIZE))
+        self.unread = Unread(client, room, preferences, self.items)
         self.error: str | None = None
         self.last_upload: Blob | None = None
         self._client = client
@@ -52,10 +53,12 @@ class RoomFeed:
         self._loaded = False
         self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
         self._tasks = [asyncio.create_task(self._run(), name=f"feed {room.id}")]
+        self._items_loader: asyncio.Task[None] | None = None
+        self._saved_at: Position | None = None
 
     async def close(self) -> None:
         """Stop reading and sending."""
-        await cancel_tasks(*self._tasks, *self._sends)
+        await cancel_tasks(self._items_loader, *self._tasks, *self._sends)
 
     @property
     def last(self) -> Position:
@@ -83,6 +86,7 @@ class RoomFeed:
             for message in self._recent:
                 self._apply(message, stored=True)
             self._tasks.append(asyncio.create_task(self._scan(self._recent_after), name=f"scan {self.room.id}"))
+            self._start_loading_items()
         self._loaded, self.error = True, None
         self._on_change()
         start = self._recent[-1] if self._recent else START
@@ -94,7 +98,7 @@ class RoomFeed:
 
     async def _scan(self, end: Position) -> None:
         """Read the unread history up to `end`, to find mentions and urgent alerts. Pages go first."""
-        older, position = Unread(self._client, self.room, self._preferences, self.questions), START
+        older, position = Unread(self._client, self.room, self._preferences, self.items), START
         while (position := max(position, self.unread.read)) < end and self.room.role:
             await asyncio.sleep(RETRY_INTERVAL)
             if self.unread.level == "none":
@@ -110,13 +114,35 @@ class RoomFeed:
                         if time.monotonic() > pause_at:
                             await asyncio.sleep(SCAN_PAUSE)
                             pause_at = time.monotonic() + SCAN_SLICE
-                await self.questions.load(older.question_positions())
+                await self.items.load(older.question_positions())
                 position = end
         self.unread.prepend(older)
         self._on_change()
 
+    def _start_loading_items(self) -> None:
+        async def load() -> None:
+            while self.room.role and not self.items.complete:
+                try:
+                    await self.items.load_open(self._preferences.open_items.get(self.room.id))
+                except InvalidInputError:  # not from this version
+                    self._preferences.open_items.pop(self.room.id, None)
+                    await asyncio.sleep(RETRY_INTERVAL)
+                except UnibusError:  # `_run` meets and reports the same error
+                    await asyncio.sleep(RETRY_INTERVAL)
+            self._on_change()
+
+        if self._items_loader is not None:
+            self._items_loader.cancel()
+        self._items_loader = asyncio.create_task(load(), name=f"open items {self.room.id}")
+
+    def save_items(self) -> None:
+        """Put the ids of the open items into the preferences, so that they outlast this launch."""
+        if self.items.complete and self._saved_at != self.items.state.position:
+            self._saved_at = self.items.state.position
+            self._preferences.open_items[self.room.id] = self.items.state.save(datetime.now(UTC))
+
     def _apply(self, message: Message, *, stored: bool = False) -> None:
-        confirms_own_answer = self.questions.add(message)
+        confirms_own_answer = self.items.add(message)
         if not confirms_own_answer:
             self.unread.add(message, stored=stored)
 
@@ -135,9 +161,10 @@ class RoomFeed:
                 self._timeline = secrets.token_hex(8)
             self._recent_after = min(self._recent_after, Position(rejection.sequence, 0))
             self.unread.rewind(Position(rejection.sequence - 1, sys.maxsize))
-            self.questions.reset()
+            self.items.reset()
             for message in self._recent:
-                self.questions.add(message)
+                self.items.add(message)
+            self._start_loading_items()
         self._on_change()
 
     def on_deleted(self, event: Event) -> None:
@@ -171,7 +198,7 @@ class RoomFeed:
             unread=max(unread, important),
             important=important,
             level=self.unread.level,
-            questions=self.questions.version(),
+            questions=self.items.version(),
         )
 
     def is_recent(self, position: Position) -> bool:

@@ -25,6 +25,7 @@ class Preferences(BaseModel):
         opened: By room, the messages after the read position that were opened from their notifications.
         notify_after: By room, the end of its old history, or its last position when the level was set.
         notified: By outlet, and then by room and kind of message, the position up to which all were delivered.
+        open_items: By room, the result of `OpenItems.save`.
         invite_rooms: By open invite, the rooms to which its user will be added.
     """
 
@@ -35,6 +36,7 @@ class Preferences(BaseModel):
     notification_levels: dict[str, NotificationLevel] = {}
     notify_after: dict[str, Position] = {}
     notified: dict[str, dict[str, Position]] = {LOCAL_OUTLET: {}}
+    open_items: dict[str, str] = {}
     invite_rooms: dict[str, list[str]] = {}
     verified: set[str] = set()
 

@@ -115,6 +115,8 @@ class Session:
                 try:
                     await asyncio.sleep(RETRY_INTERVAL)
                 finally:
+                    for feed in self.feeds.values():
+                        feed.save_items()
                     if self.preferences != saved:
                         saved = self.preferences.model_copy(deep=True)
                         writer.submit(saved.save, path)
@@ -213,11 +215,14 @@ class Session:
         for watcher in self._watchers:
             watcher.set()
 
+    def problems(self) -> list[Notice]:
+        """Return the problems of the system itself, which "Needs attention" lists."""
+        return list(filter(None, [self._outage()]))
+
     def status_notices(self) -> list[Notice]:
         """Return the notices that are not about messages, for as long as each applies."""
         devices = self._client.devices.unconfirmed if self._client else []
-        notices = [self._outage(), *map(describe_device, devices), *map(describe_invitation, self.invitations)]
-        return [notice for notice in notices if notice]
+        return [*self.problems(), *map(describe_device, devices), *map(describe_invitation, self.invitations)]
 
     def _outage(self) -> Notice | None:
         if self.account.rejected:

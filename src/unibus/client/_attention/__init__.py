@@ -1,1 +1,1 @@
-"""What needs a person: open questions, and the programs that wait for their answers."""
+"""What needs a person: questions and open alerts, and the programs that wait for an answer."""

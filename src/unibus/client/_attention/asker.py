@@ -20,7 +20,7 @@ from typing import Literal, Protocol, cast
 from unibus._errors import FrameReorderedError
 from unibus._util.characters import reveal
 from unibus._util.tasks import wait_first
-from unibus.client._attention.items import OpenItems, QuestionState, is_from_person
+from unibus.client._attention.questions import QuestionState, is_from_person
 from unibus.client._context import ClientContext
 from unibus.client._logs.history import fetch_records
 from unibus.client._logs.naming import find_user
@@ -149,7 +149,7 @@ class Asker:
         self._room = room
         self._id = question_id
         self._source = source
-        self._items = OpenItems(room.may_write)
+        self._state: QuestionState | None = None  # once the question is read
         self._position: StartPosition = "now"
         self._harmless: set[str] = set()  # ids of the approvers' messages and frames that were no answers
         self._doubts: dict[str | None, str] = {}  # why an answer may be lost, by its sender; None is anyone
@@ -170,7 +170,7 @@ class Asker:
         for age in _SEARCH_AGES:
             self._position = datetime.now(UTC) - age
             await self._read(follow=False)
-            if state := self._items.questions.get(self._id):
+            if state := self._state:
                 decision = await self._recall(state)
                 return await self._wait(state.question) if decision is None else decision
         raise NotFoundError(f"you asked no question with the id {self._id!r:.60} in the last week, or it was deleted")
@@ -211,9 +211,10 @@ class Asker:
                     return
 
     def _add(self, message: Message) -> bool:
-        if (state := self._items.questions.get(self._id)) is None:
-            if (message.id, message.sender_id, message.source) == (self._id, self._context.user, self._source):
-                self._items.add(message)
+        if (state := self._state) is None:
+            is_own = (message.id, message.sender_id, message.source) == (self._id, self._context.user, self._source)
+            if is_own and (question := message.question):
+                self._state = QuestionState(message, question, self._room.may_write)
             return False
         if message.reply_to == self._id:
             state._add_reply(message)
@@ -230,7 +231,7 @@ class Asker:
 
     def _note_loss(self, rejection: RejectedFrame) -> None:
         log_rejection(rejection)
-        if self._id in self._items.questions and isinstance(rejection.error, _LOSSES):
+        if self._state and isinstance(rejection.error, _LOSSES):
             self._doubts[rejection.sender_id] = rejection.error.message
 
     async def _recall(self, state: QuestionState) -> Decision | None:
@@ -245,7 +246,7 @@ class Asker:
     async def _decide(self) -> Decision | None:
         """Close the question if it is answered. Only the room's first closing is returned, once it is read back."""
         await self._read(follow=False)  # to the end, because another process may have closed the question
-        if (state := self._items.questions.get(self._id)) is None:
+        if (state := self._state) is None:
             return None
         if (decision := await self._recall(state)) is not None:
             return decision
@@ -302,8 +303,7 @@ class Asker:
             log.warning("cannot tell the room that the question is %s: %s", decision.status, str(error) or "timed out")
 
     async def _reply(self, key: str, text: str) -> None:
-        state = self._items.questions.get(self._id)
-        target = state.message if state else self._id
+        target = self._state.message if self._state else self._id
         await self._room.idempotent_sender().send(key, text, reply_to=target, source=self._source)
 
     def _key(self, purpose: str) -> str:

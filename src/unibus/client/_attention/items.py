@@ -1,114 +1,160 @@
 """Folds a room's messages into what still needs a person. No I/O or clocks."""
 
+# ruff: noqa: SLF001 - the states' transitions are not public
+
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass, field
-from datetime import datetime
-from typing import Literal
+from datetime import UTC, datetime, timedelta
+from typing import TypeVar
 
-from unibus.client.messages import Message, closing_of
-from unibus.model.questions import Closing, Question
+from pydantic import AwareDatetime, BaseModel
 
-MAX_PER_SOURCE, MAX_PER_SENDER = 100, 500  # items of one room
-QuestionStatus = Literal["open", "answered", "decided", "expired", "withdrawn"]
+from unibus.client._attention.alerts import AlertState, is_command, opens_series
+from unibus.client._attention.questions import QuestionState, is_from_person
+from unibus.client.messages import START, Message, Position, frame_of
+
+MAX_PER_SOURCE, MAX_PER_SENDER = 100, 500  # questions, and alerts, of one room
+LOOK_BACK = timedelta(days=7)
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_State = TypeVar("_State", AlertState, QuestionState)
 
 
-def is_from_person(message: Message) -> bool:
-    """Return whether a message is neither a bot's nor relayed by a gateway, which passes on what anyone writes."""
-    return not message.bot and message.source is None
+class SavedItems(BaseModel):
+    """The last message that was applied, and by id, the frame of each message that the open items consist of."""
+
+    position: Position
+    stored_at: AwareDatetime
+    messages: dict[str, int]
 
 
-@dataclass(slots=True, eq=False)
-class QuestionState:
-    """A question and its replies so far. Get it from `OpenItems`. Provisional.
+def stored_at(message: Message) -> datetime:
+    """Return when the server stored a message. Unlike `sent_at`, no member can choose it."""
+    return _EPOCH + timedelta(microseconds=frame_of(message).checkpoint.stored_at)
 
-    Attributes:
-        message: The message that asks.
-        question: Its content.
-    """
 
-    message: Message
-    question: Question
-    _may_write: Callable[[str], bool] = field(repr=False)
-    _replies: list[Message] = field(default_factory=list, repr=False)  # the first answer of each device
-    _closing: Closing | None = field(default=None, repr=False)
+def is_relevant(message: Message) -> bool:
+    """Return whether a message could change any item."""
+    return bool(message.reply_to or message.question or "sequence-id" in message.headers) or opens_series(message)
 
-    @property
-    def answer(self) -> Message | None:
-        """The reply that the asker accepted or, while it has not closed the question, the one that would count now."""
-        if self._closing is None:
-            return self._first_valid()
-        accepted = self._closing.answer if self._closing.status == "answered" else None
-        return next((reply for reply in self._replies if reply.id == accepted and not reply.deleted), None)
 
-    def status(self, now: datetime) -> QuestionStatus:
-        """Say where the question stands.
+def _is_open(state: AlertState | QuestionState, now: datetime) -> bool:
+    return state.is_open if isinstance(state, AlertState) else state.status(now) in {"open", "answered"}
 
-        Args:
-            now: The current time, with a time zone.
 
-        Returns:
-            "open"; "answered" until the asker has accepted `answer`, and then "decided"; "expired"; or "withdrawn",
-            also if the asker claims an answer that is not in the room.
-        """
-        if self.message.deleted:
-            return "withdrawn"
-        if self._closing is not None:
-            return "decided" if self.answer else "expired" if self._closing.status == "expired" else "withdrawn"
-        return "expired" if now >= self.question.deadline else "answered" if self.answer else "open"
-
-    def _first_valid(self) -> Message | None:
-        replies = (reply for reply in self._replies if not (reply.deleted or reply.device_revoked))
-        return next((reply for reply in replies if self._may_write(reply.sender_id)), None)
-
-    def _is_from_asker(self, message: Message) -> bool:
-        return (message.sender_id, message.source) == (self.message.sender_id, self.message.source)
-
-    def _is_answer(self, message: Message) -> bool:
-        is_eligible = message.sender_id in self.question.approvers and is_from_person(message)
-        return is_eligible and message.reply_to == self.message.id and self.question.match(message.text) is not None
-
-    def _add_reply(self, message: Message) -> None:
-        if self._closing is not None:
-            return
-        if self._is_from_asker(message) and (closing := closing_of(message)):
-            self._closing = closing
-        elif self._is_answer(message):
-            self._replies = [reply for reply in self._replies if not reply.deleted]
-            if all(reply.device_id != message.device_id for reply in self._replies):
-                self._replies.append(message)
+def _make_space(states: dict[str, _State], new: Message) -> None:
+    own = {key: state for key, state in states.items() if state.message.sender_id == new.sender_id}
+    if len(own) < MAX_PER_SOURCE:
+        return
+    counts = Counter(state.message.source for state in own.values())
+    if counts[new.source] >= MAX_PER_SOURCE or len(own) >= MAX_PER_SENDER:
+        source = new.source if counts[new.source] >= MAX_PER_SOURCE else counts.most_common(1)[0][0]
+        crowded = (key for key, state in own.items() if state.message.source == source)
+        del states[min(crowded, key=lambda key: _is_open(own[key], new.sent_at))]
 
 
 class OpenItems:
-    """The state of a room's questions, computed from its messages. Provisional.
+    """The state of a room's questions and alerts, computed from its messages. Provisional.
 
-    It keeps 100 items for each sender and source, and 500 for each sender, so a flood hides only its own. Closed items
-    are forgotten first.
+    `Room.open_items` returns one that has read the room. Of each kind, it keeps 100 items for each sender and source,
+    and 500 for each sender, so a flood hides only its own. Closed items are forgotten first.
 
     Args:
         may_write: The room's `Room.may_write`.
 
     Attributes:
         questions: The open and the recently closed questions, oldest first, by message id.
+        alerts: The open and the recently closed series, oldest first, by `series_of`.
     """
 
     def __init__(self, may_write: Callable[[str], bool]) -> None:
         self.questions: dict[str, QuestionState] = {}
+        self.alerts: dict[str, AlertState] = {}
         self._may_write = may_write
+        self._last: Message | None = None
+        self._stopped_at: datetime | None = None
+
+    @property
+    def position(self) -> Position:
+        """The position of the last message that was applied. Continue after it."""
+        return self._last.position if self._last else START
+
+    @staticmethod
+    def series_of(message: Message) -> str:
+        """Return a key that the messages of one sender, source and sequence id share, or else the message's id."""
+        name = message.headers.get("sequence-id")
+        return f"{message.sender_id} {message.source!r} {name}" if name else message.id
 
     def add(self, message: Message) -> None:
         """Apply the room's next message."""
-        if state := self.questions.get(message.reply_to or ""):
-            state._add_reply(message)  # noqa: SLF001 - same module
-        if (question := message.question) and message.id not in self.questions:
-            self._make_space(message)
+        self._last = message
+        if not is_relevant(message):
+            return
+        if message.reply_to is not None:
+            self._add_reply(message, message.reply_to)
+        if (question := message.question) is None:
+            self._add_alert(message)
+        elif message.id not in self.questions:
+            _make_space(self.questions, message)
             self.questions[message.id] = QuestionState(message, question, self._may_write)
 
-    def _make_space(self, new: Message) -> None:
-        own = [state for state in self.questions.values() if state.message.sender_id == new.sender_id]
-        counts = Counter(state.message.source for state in own)
-        if counts[new.source] >= MAX_PER_SOURCE or len(own) >= MAX_PER_SENDER:
-            source = new.source if counts[new.source] >= MAX_PER_SOURCE else counts.most_common(1)[0][0]
-            crowded = (state for state in own if state.message.source == source)
-            oldest = min(crowded, key=lambda state: state.status(new.sent_at) in {"open", "answered"})
-            del self.questions[oldest.message.id]
+    def waiting(self, user_id: str, now: datetime, max_age: int | None) -> list[QuestionState | AlertState]:
+        """List what needs a person. Do not call it for an archived room, where nobody can close anything.
+
+        Args:
+            user_id: The person's id.
+            now: The current time, with a time zone.
+            max_age: That of `Room.retention`. Older items are left out.
+
+        Returns:
+            The unanswered questions that they may answer, and then the open alerts.
+        """
+        questions = self.questions.values() if self._may_write(user_id) else ()
+        states: list[QuestionState | AlertState] = [
+            *(state for state in questions if user_id in state.question.approvers and state.status(now) == "open"),
+            *(state for state in self.alerts.values() if state.is_open),
+        ]
+        return [state for state in states if not max_age or (now - state.message.sent_at).total_seconds() < max_age]
+
+    def gaps(self, now: datetime) -> list[str]:
+        """Return a sentence for each reason why `waiting` may be incomplete at `now`."""
+        gaps = []
+        if self._stopped_at and now - self._stopped_at < LOOK_BACK:
+            gaps.append(f"only the messages since {self._stopped_at.astimezone():%Y-%m-%d %H:%M} were searched")
+        for states in (self.questions.values(), self.alerts.values()):
+            messages = [state.message for state in states if _is_open(state, now)]
+            by_source = Counter((message.handle, message.source) for message in messages)
+            by_sender = Counter(message.handle for message in messages)
+            full = {handle for (handle, _), count in by_source.items() if count >= MAX_PER_SOURCE}
+            full |= {handle for handle, count in by_sender.items() if count >= MAX_PER_SENDER}
+            gaps += (f"{handle} has so many open items that only the latest are listed" for handle in sorted(full))
+        return gaps
+
+    def save(self, now: datetime) -> str:
+        """Return a text from which `Room.open_items` continues. It has positions and ids, but no content.
+
+        Args:
+            now: The current time, with a time zone.
+        """
+        questions = (state for state in self.questions.values() if _is_open(state, now))
+        frames = {item.id: item.position.sequence for state in questions for item in (state.message, *state._replies)}
+        for state in self.alerts.values():
+            frames |= state._essentials() if state.is_open else {}
+        last_stored = stored_at(self._last) if self._last else _EPOCH
+        return SavedItems(position=self.position, stored_at=last_stored, messages=frames).model_dump_json()
+
+    def _add_reply(self, message: Message, target: str) -> None:
+        if question := self.questions.get(target):
+            question._add_reply(message)
+        elif is_from_person(message) and is_command(message):
+            for state in self.alerts.values():
+                if state._is_current(target) and state.is_open:
+                    state._add_reply(message)
+
+    def _add_alert(self, message: Message) -> None:
+        series = self.series_of(message)
+        if (state := self.alerts.get(series)) and state.is_open:
+            state._update(message)
+        elif opens_series(message):
+            if self.alerts.pop(series, None) is None:
+                _make_space(self.alerts, message)
+            self.alerts[series] = AlertState(message, message, message)

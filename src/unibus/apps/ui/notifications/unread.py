@@ -11,7 +11,7 @@ from unibus import Client, Message, Position, Room
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind
 from unibus.apps.ui.preferences import START, NotificationLevel, Preferences
-from unibus.apps.ui.questions import Questions
+from unibus.apps.ui.items import RoomItems
 from unibus.apps.ui.views.messages import asks_user, is_incoming, mentions_user
 
 KINDS: tuple[Kind, ...] = get_args(Kind)
@@ -64,7 +64,7 @@ class Unread:
         complete: The unread history has been added.
     """
 
-    def __init__(self, client: Client, room: Room, preferences: Preferences, questions: Questions) -> None:
+    def __init__(self, client: Client, room: Room, preferences: Preferences, items: RoomItems) -> None:
         self.room = room
         self.label = room.name
         self.complete = False
@@ -72,7 +72,7 @@ class Unread:
         self._user = client.user_id
         self._handle = client.user.handle
         self._preferences = preferences
-        self._questions = questions
+        self._items = items
         self._is_new = room.id not in preferences.notify_after
         self._history_before = datetime.now(UTC) - MAX_HISTORY_AGE
         self._entries: dict[Kind, deque[Entry]] = {kind: deque() for kind in KINDS}
@@ -130,7 +130,7 @@ class Unread:
         entries, read = self._entries[kind], self.read
         while entries and entries[0].message.position <= read:
             entries.popleft()
-        return [entry for entry in entries if not (entry.message.deleted or self._questions.has_ended(entry.message))]
+        return [entry for entry in entries if not (entry.message.deleted or self._items.has_ended(entry.message))]
 
     def question_positions(self) -> set[Position]:
         """Return where the unread questions are that may be open."""

@@ -10,7 +10,6 @@ from aiohttp import web
 from unibus import Message, Position
 from unibus._util.text import MARKDOWN
 from unibus.apps.ui.feed import PAGE_SIZE
-from unibus.apps.ui.questions import is_closed
 from unibus.apps.ui.rendering.body import choose_content_type
 from unibus.apps.ui.routes.table import Call, Params, PositionText, RouteTable
 from unibus.apps.ui.views.messages import (
@@ -82,9 +81,9 @@ class _Questions(Params):
 
 @routes.get("/api/rooms/{room}/questions")
 async def _get_question_states(call: Call, params: _Questions) -> dict[str, QuestionStateView]:
-    states = await call.feed.questions.load({Position.parse(text) for text in params.positions.split(",")})
+    states = await call.feed.items.load({Position.parse(text) for text in params.positions.split(",")})
     # A former member cannot see how a question went on.
-    return {state.message.id: question_state_view(state) for state in states if call.room.role or is_closed(state)}
+    return {state.message.id: question_state_view(state) for state in states if call.room.role or state.closed}
 
 
 class _Lookup(Params):

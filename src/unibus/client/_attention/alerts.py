@@ -1,0 +1,93 @@
+"""The life of one series of alerts: it opens, is acknowledged, changes and is resolved. No I/O or clocks."""
+
+from dataclasses import dataclass, field
+
+from unibus._util.alerts import URGENT, read_priority
+from unibus.client.messages import Message, status_of
+from unibus.model.questions import normalize_reply
+
+MAX_REPEATS = 100  # to which a reply still counts, besides the first
+_ACKNOWLEDGE, _RESOLVE = {"ack", "acknowledge", "acknowledged"}, {"resolve", "resolved"}
+
+
+def opens_series(message: Message) -> bool:
+    """Return whether a message is firing, or urgent without a status."""
+    status = status_of(message)
+    return status == "firing" or (status is None and read_priority(message.headers) == URGENT)
+
+
+def is_command(message: Message) -> bool:
+    """Return whether a message's text would acknowledge or resolve the alert that it replies to."""
+    return normalize_reply(message.text) in _ACKNOWLEDGE | _RESOLVE
+
+
+def _content(message: Message) -> tuple[object, ...]:
+    headers = message.headers
+    return headers.get("title", ""), message.data, read_priority(headers)
+
+
+def _unless_deleted(message: Message | None) -> Message | None:
+    return None if message is None or message.deleted else message
+
+
+@dataclass(slots=True, eq=False)
+class AlertState:
+    """A series of alerts, since it last opened. Get it from `OpenItems`. Provisional.
+
+    Attributes:
+        first: The message that opened it.
+        changed: The latest message that was news. Those after it are identical repeats.
+        message: The latest message, apart from the one that resolved it. Reply to it with "ack" or "resolved".
+    """
+
+    first: Message
+    changed: Message
+    message: Message
+    _repeats: dict[str, int] = field(default_factory=dict, repr=False)  # their frames, by id
+    _acknowledgement: Message | None = field(default=None, repr=False)
+    _resolution: Message | None = field(default=None, repr=False)
+
+    @property
+    def acknowledgement(self) -> Message | None:
+        """The reply of the person who has taken it on since it last changed."""
+        return _unless_deleted(self._acknowledgement)
+
+    @property
+    def resolution(self) -> Message | None:
+        """What closed it: its sender's alert, a person's reply or, if it has no status, the acknowledgement."""
+        return _unless_deleted(self._resolution) or (None if status_of(self.message) else self.acknowledgement)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it is neither closed nor deleted."""
+        return self.resolution is None and not self.message.deleted
+
+    def _update(self, message: Message) -> None:
+        if status_of(message) == "resolved":
+            self._resolution = message
+            return
+        if _content(message) == _content(self.message):
+            self._repeats[message.id] = message.position.sequence
+            if len(self._repeats) > MAX_REPEATS:
+                acknowledged = self._acknowledgement and self._acknowledgement.reply_to
+                del self._repeats[next(key for key in self._repeats if key != acknowledged)]
+        else:
+            self.changed, self._acknowledgement = message, None
+            self._repeats.clear()
+        self.message = message
+
+    def _is_current(self, message_id: str) -> bool:
+        """Return whether a reply to this message counts. One to an earlier message must not silence what came later."""
+        return message_id in self._repeats or message_id == self.changed.id
+
+    def _add_reply(self, message: Message) -> None:
+        if normalize_reply(message.text) in _RESOLVE:
+            self._resolution = message
+        else:
+            self._acknowledgement = self.acknowledgement or message
+
+    def _essentials(self) -> dict[str, int]:
+        """Return by id the frames of the messages from which the state of an open series can be computed again."""
+        ack = self.acknowledgement
+        frames = {item.id: item.position.sequence for item in (self.first, self.changed, self.message, ack) if item}
+        return frames | {key: frame for key, frame in self._repeats.items() if ack and key == ack.reply_to}

@@ -1,0 +1,84 @@
+"""Reads a room into `OpenItems`, at a cost that does not depend on how much old history it has."""
+
+# ruff: noqa: SLF001 - same package
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from datetime import UTC, datetime, timedelta
+from typing import Protocol
+
+from unibus._util.tasks import for_each
+from unibus.client._attention.items import LOOK_BACK, OpenItems, SavedItems, is_relevant, stored_at
+from unibus.client.messages import START, Message, Position
+from unibus.errors import InvalidInputError
+
+PAGE_SIZE = 250
+MAX_MESSAGES, MAX_BYTES = 20_000, 64 * 2**20  # at which looking back stops early
+_CONCURRENCY = 4
+
+
+class _Room(Protocol):
+    def may_write(self, user_id: str) -> bool: ...
+
+    async def history(self, limit: int, before: Position | None = None) -> list[Message]: ...
+
+    async def frame_messages(self, position: Position) -> list[Message]: ...
+
+    def messages(self, since: datetime, *, follow: bool) -> AsyncGenerator[Message, None]: ...
+
+
+async def look_back(room: _Room) -> OpenItems:
+    """Read the last week, newest first."""
+    items, found, since = OpenItems(room.may_write), list[Message](), datetime.now(UTC) - LOOK_BACK
+    count = size = 0
+    page = newest = await room.history(PAGE_SIZE)
+    while page:
+        found += (message for message in reversed(page) if is_relevant(message) and stored_at(message) >= since)
+        count, size = count + len(page), size + sum(len(message.data) for message in page)
+        if stored_at(page[0]) < since:
+            break
+        if count >= MAX_MESSAGES or size >= MAX_BYTES:
+            items._stopped_at = stored_at(page[0])
+            break
+        page = await room.history(PAGE_SIZE, page[0].position)
+    for message in reversed(found):
+        items.add(message)
+    items._last = newest[-1] if newest else None
+    return items
+
+
+async def read_since(room: _Room, since: datetime) -> OpenItems:
+    """Read everything since a time."""
+    return await _read_on(room, OpenItems(room.may_write), since, START)
+
+
+async def restore(room: _Room, saved: str) -> OpenItems:
+    """Fetch the items that `OpenItems.save` names, and read everything that came later."""
+    try:
+        state = SavedItems.model_validate_json(saved)
+    except ValueError as error:
+        raise InvalidInputError(f"invalid saved items {saved!r:.80}: expected the result of OpenItems.save") from error
+    items, found = OpenItems(room.may_write), list[Message]()
+
+    async def fetch(sequence: int) -> None:
+        # The id tells whether it is still that message: a restored bus uses positions again.
+        found.extend([item for item in await room.frame_messages(Position(sequence, 0)) if item.id in state.messages])
+
+    await for_each(fetch, set(state.messages.values()), _CONCURRENCY)
+    for message in sorted(found, key=lambda message: message.position):
+        items.add(message)
+    return await _read_on(room, items, state.stored_at, state.position)
+
+
+async def _read_on(room: _Room, items: OpenItems, since: datetime, after: Position) -> OpenItems:
+    # A time, unlike a position, means the same after a restore. The server rounds it, so ask for a little more.
+    async with aclosing(room.messages(since - timedelta(seconds=1), follow=False)) as messages:
+        async for message in messages:
+            if message.position > after or stored_at(message) > since:
+                items.add(message)
+            else:
+                items._last = message
+            if message.position.offset % PAGE_SIZE == 0:
+                await asyncio.sleep(0)  # a long backlog must not block the event loop
+    return items

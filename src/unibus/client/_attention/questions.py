@@ -1,0 +1,82 @@
+"""The life of one question: it is answered, and then closed by its asker. No I/O or clocks."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Literal
+
+from unibus.client.messages import Message, closing_of
+from unibus.model.questions import Closing, Question
+
+QuestionStatus = Literal["open", "answered", "decided", "expired", "withdrawn"]
+
+
+def is_from_person(message: Message) -> bool:
+    """Return whether a message is neither a bot's nor relayed by a gateway, which passes on what anyone writes."""
+    return not message.bot and message.source is None
+
+
+@dataclass(slots=True, eq=False)
+class QuestionState:
+    """A question and its replies so far. Get it from `OpenItems`. Provisional.
+
+    Attributes:
+        message: The message that asks.
+        question: Its content.
+    """
+
+    message: Message
+    question: Question
+    _may_write: Callable[[str], bool] = field(repr=False)
+    _replies: list[Message] = field(default_factory=list, repr=False)  # the first answer of each device
+    _closing: Closing | None = field(default=None, repr=False)
+
+    @property
+    def answer(self) -> Message | None:
+        """The reply that the asker accepted or, while it has not closed the question, the one that would count now."""
+        if self._closing is None:
+            return self._first_valid()
+        accepted = self._closing.answer if self._closing.status == "answered" else None
+        return next((reply for reply in self._replies if reply.id == accepted and not reply.deleted), None)
+
+    @property
+    def closed(self) -> bool:
+        """Whether it was closed by its asker or deleted. One that only the clock has ended may have an unread reply."""
+        return self._closing is not None or self.message.deleted
+
+    def status(self, now: datetime) -> QuestionStatus:
+        """Say where the question stands.
+
+        Args:
+            now: The current time, with a time zone.
+
+        Returns:
+            "open"; "answered" until the asker has accepted `answer`, and then "decided"; "expired"; or "withdrawn",
+            also if the asker claims an answer that is not in the room.
+        """
+        if self.message.deleted:
+            return "withdrawn"
+        if self._closing is not None:
+            return "decided" if self.answer else "expired" if self._closing.status == "expired" else "withdrawn"
+        return "expired" if now >= self.question.deadline else "answered" if self.answer else "open"
+
+    def _first_valid(self) -> Message | None:
+        replies = (reply for reply in self._replies if not (reply.deleted or reply.device_revoked))
+        return next((reply for reply in replies if self._may_write(reply.sender_id)), None)
+
+    def _is_from_asker(self, message: Message) -> bool:
+        return (message.sender_id, message.source) == (self.message.sender_id, self.message.source)
+
+    def _is_answer(self, message: Message) -> bool:
+        is_eligible = message.sender_id in self.question.approvers and is_from_person(message)
+        return is_eligible and message.reply_to == self.message.id and self.question.match(message.text) is not None
+
+    def _add_reply(self, message: Message) -> None:
+        if self._closing is not None:
+            return
+        if self._is_from_asker(message) and (closing := closing_of(message)):
+            self._closing = closing
+        elif self._is_answer(message):
+            self._replies = [reply for reply in self._replies if not reply.deleted]
+            if all(reply.device_id != message.device_id for reply in self._replies):
+                self._replies.append(message)

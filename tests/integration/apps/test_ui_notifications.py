@@ -117,8 +117,8 @@ async def test_questions_notify_while_they_are_open(team: Team) -> None:
         await caught_up()
         await wait_until(lambda: feed.view().important == 1)
         assert take(Outlet(session, "phone"))[0] == ("bob in ops", "Open?")
-        feed.questions.reset()
-        assert await feed.questions.load({Position(unclosed.sequence, unclosed.offset)}) == []
+        feed.items.reset()
+        assert await feed.items.load({Position(unclosed.sequence, unclosed.offset)}) == []
 
 
 async def test_merging_limits_and_sequence_ids(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:

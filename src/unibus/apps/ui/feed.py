@@ -13,9 +13,9 @@ from functools import partial
 
 from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
+from unibus.apps.ui.items import RoomItems
 from unibus.apps.ui.notifications.unread import Unread
 from unibus.apps.ui.preferences import START, Preferences
-from unibus.apps.ui.items import RoomItems
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.messages import is_incoming, plain_text
 from unibus.apps.ui.views.state import DeletionView, RoomView

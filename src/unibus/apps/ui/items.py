@@ -74,7 +74,8 @@ class RoomItems:
 
     async def _read_forward(self, positions: set[Position]) -> None:
         """Read to the feed's end if a question may be open, and otherwise for one page after the last question."""
-        items, unknown, older = self.state, self._unknown, OpenItems(self._room.may_write)  # a `reset` discards the result
+        items, unknown = self.state, self._unknown  # a `reset` discards the result
+        older = OpenItems(self._room.may_write)
         first, last, now = min(positions), max(positions), datetime.now(UTC)
         after = Position(first.sequence, first.offset - 1)
         while page := await self._read(after):

@@ -9,9 +9,9 @@ from typing import get_args
 
 from unibus import Client, Message, Position, Room
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
+from unibus.apps.ui.items import RoomItems
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind
 from unibus.apps.ui.preferences import START, NotificationLevel, Preferences
-from unibus.apps.ui.items import RoomItems
 from unibus.apps.ui.views.messages import asks_user, is_incoming, mentions_user
 
 KINDS: tuple[Kind, ...] = get_args(Kind)

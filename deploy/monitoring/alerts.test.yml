@@ -240,3 +240,20 @@ tests:
             exp_annotations:
               summary: The gateway g1 cannot deliver alerts (room-lost)
               description: See the gateway's log. Route this alert past the gateway.
+
+  - interval: 1m
+    input_series:
+      - {series: 'unibus_gateway_refused_requests_total{job="unibus",instance="g1",token="unknown"}', values: 0+0x9 1+0x90}
+      - {series: 'unibus_gateway_refused_requests_total{job="unibus",instance="g1",token="valid"}', values: 7+0x100}
+      - {series: 'unibus_gateway_refused_requests_total{job="unibus",instance="g1",token="none"}', values: 0+50x100}
+    alert_rule_test:
+      - alertname: UnibusGatewayRefusesRequests
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unibus, instance: g1, token: unknown}
+            exp_annotations:
+              summary: "The gateway g1 refused requests (token: unknown)"
+              description: A sender's alerts may be lost. The gateway's log has its address and the reason.
+      - alertname: UnibusGatewayRefusesRequests
+        eval_time: 90m
+        exp_alerts: []

@@ -123,6 +123,14 @@ groups:
           summary: "The gateway {{ $labels.instance }} cannot deliver alerts ({{ $labels.reason }})"
           description: See the gateway's log. Route this alert past the gateway.
 
+      # Scanners send no token.
+      - alert: UnibusGatewayRefusesRequests
+        expr: increase(unibus_gateway_refused_requests_total{token!="none"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The gateway {{ $labels.instance }} refused requests (token: {{ $labels.token }})"
+          description: A sender's alerts may be lost. The gateway's log has its address and the reason.
+
       # A backup from any node counts, even if that node is down now.
       - alert: UnibusBackupStale
         expr: time() - max by (job) (max_over_time(unibus_last_backup_timestamp_seconds[26h])) > 26 * 3600

@@ -2,29 +2,52 @@
 
 import asyncio
 import logging
+import re
+import time
+from contextlib import suppress
 
 from aiohttp import web
 
+from unibus._util.rate_limit import TokenBuckets
+from unibus._util.text import sanitize
+from unibus.apps.gateway.access import read_secret
 from unibus.apps.gateway.bus import Bus
-from unibus.apps.gateway.tokens import TokenStore
+from unibus.apps.gateway.tokens import TOKEN_PREFIX, TokenStore
 from unibus.errors import NotFoundError, UnavailableError, UnibusError, UnknownUserError
 
 CHECK_INTERVAL = 5.0  # seconds
+LOG_RATE, LOG_BURST = 1 / 60, 5  # refusals per second, for each token and status
 _REASONS = ("bus-unreachable", "revoked", "room-lost", "other")
 _log = logging.getLogger(__name__)
 
 
 class HealthMonitor:
-    """Serves the result of the last check."""
+    """Serves the result of the last check, and the number of refused requests."""
 
     def __init__(self, bus: Bus, tokens: TokenStore) -> None:
         self._bus, self._tokens = bus, tokens
         self._problems: dict[str, str] = {}  # by reason
         self._checked = asyncio.Event()
+        self._refused = dict.fromkeys(("valid", "unknown", "none"), 0)  # by token
+        self._log_limits = TokenBuckets(LOG_RATE, LOG_BURST, max_keys=1000)
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes."""
         return [web.get("/v1/health", self._report_health), web.get("/metrics", self._report_metrics)]
+
+    def record_refusal(self, request: web.Request, status: int, reason: str) -> None:
+        """Count and log an error response."""
+        if status == 404 and request.method in {"GET", "HEAD"}:
+            return  # clients probe for features, and no alert is lost
+        secret, token = read_secret(request), None
+        with suppress(UnibusError):  # the health check reports a damaged token file
+            token = self._tokens.find(secret)
+        kind = "valid" if token else "unknown" if secret.startswith(TOKEN_PREFIX) else "none"
+        self._refused[kind] += 1
+        name = repr(token.name) if token else kind
+        if not self._log_limits.acquire_or_delay(f"{name} {status}", time.monotonic()):
+            reason = sanitize(re.sub(rf"{TOKEN_PREFIX}\w*", "TOKEN", reason)[:300])  # it can quote the URL
+            _log.warning("refused a request from %s (token: %s) with %d: %s", request.remote, name, status, reason)
 
     async def run(self) -> None:
         """Check until cancelled, and log each change."""
@@ -78,4 +101,7 @@ class HealthMonitor:
         name = "unibus_gateway_unhealthy"
         lines = [f"# HELP {name} Whether /v1/health fails for this reason.", f"# TYPE {name} gauge"]
         lines += [f'{name}{{reason="{reason}"}} {int(reason in self._problems)}' for reason in _REASONS]
+        name = "unibus_gateway_refused_requests_total"
+        lines += [f"# HELP {name} Requests that got an error.", f"# TYPE {name} counter"]
+        lines += [f'{name}{{token="{kind}"}} {count}' for kind, count in self._refused.items()]
         return web.Response(text="\n".join(lines) + "\n")

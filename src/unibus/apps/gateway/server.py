@@ -33,6 +33,7 @@ from unibus.apps.gateway.tokens import TokenStore
 from unibus.errors import RollbackError, UnavailableError, UnknownUserError
 
 _NTFY_CODES = {401: 40101, 403: 40301, 404: 40401, 413: 41301, 429: 42901}  # others are the status and 00
+_HEALTH = web.AppKey("health", HealthMonitor)
 _log = logging.getLogger(__name__)
 
 
@@ -94,6 +95,7 @@ def create_app(options: GatewayOptions) -> web.Application:
             await cancel_tasks(checks)
 
     app = web.Application(middlewares=[_format_errors])
+    app[_HEALTH] = health
     if options.public_url is not None:
         app[PUBLIC_URL] = options.public_url
     app.cleanup_ctx.append(lifespan)
@@ -114,6 +116,7 @@ async def _allow_any_origin(_request: web.Request, response: web.StreamResponse)
 @web.middleware
 async def _format_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
     def respond(status: int, _code: str, message: str) -> web.Response:
+        request.app[_HEALTH].record_refusal(request, status, message)
         if request.path.endswith("/message"):
             body = {"error": HTTPStatus(status).phrase, "errorCode": status, "errorDescription": message}
         else:  # some ntfy clients fail on any further member

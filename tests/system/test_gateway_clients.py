@@ -95,12 +95,17 @@ async def test_alertmanager(gateway: Gateway, tmp_path: Path) -> None:
             firing = await anext(messages)
             await run(gateway, *post, "--json", json.dumps([{**alert, "endsAt": firing.sent_at.isoformat()}]))
             resolved = await anext(messages)
+            series = (await room.open_items()).alerts.values()
     finally:
         process.kill()
         await process.wait()
     assert firing.text.startswith("firing: /var is full (severity=critical)\n\nexternalURL: http://")
-    assert firing.headers == {"title": "[FIRING:1] DiskFull", "priority": "5", "tags": "firing"}
-    assert resolved.headers == {"title": "[RESOLVED] DiskFull", "priority": "2", "tags": "resolved"}
+    key = {"sequence-id": firing.headers["sequence-id"]}
+    assert firing.headers == {"title": "[FIRING:1] DiskFull", "priority": "5", "tags": "firing"} | key
+    assert resolved.headers == {"title": "[RESOLVED] DiskFull", "priority": "2", "tags": "resolved"} | key
+    assert [(state.first.id, state.resolution and state.resolution.id) for state in series] == [
+        (firing.id, resolved.id)
+    ]
 
 
 async def test_apprise_as_gotify(gateway: Gateway) -> None:
@@ -165,5 +170,7 @@ async def test_aiontfy(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> Non
         await ntfy.publish(message, attachment=b"\xff")
         events = [await received.get(), await received.get()]
         await cancel_tasks(subscriber)
+        assert (await ntfy.clear("ops", "door")).event == "message_clear"
+        assert (await ntfy.delete("ops", "door")).event == "message_delete"
     assert [(event.message, event.actions) for event in events] == [("door open", [action])] * 2
     assert events[1].attachment.size == 1

@@ -63,7 +63,6 @@ PUBLISH = [
     *options("message m", "from a header", "two\\nlines", body=""),
     *options("priority prio p", "5", "1", "2", "3", "4", "min", "low", "default", "high", "max", "URGENT"),
     Case(headers={"Priority": "u=3, i"}),
-    *options("priority", "6", "0", "loud"),
     *options("tags tag ta", "warning,skull", "a, b", "a,,b", "=?UTF-8?B?w4RwZmVs?=,b"),
     *options("markdown md", "yes", "1", "true", "no"),
     *(Case(headers={"Content-Type": kind}) for kind in ("text/markdown", "text/plain")),
@@ -84,12 +83,11 @@ PUBLISH = [
         "broadcast, Photo, intent=a.b.C",
         "copy, Copy, 123456",
         json.dumps([VIEW | {"clear": True}]),
-        "view, Open",
-        "dance, Now",
-        f"view, Open, {LINK};" * 4,
     ),
     *options("sequence-id sid", "job-1"),
     Case("/ops/job-2"),
+    *(Case(f"/ops/job-2/{verb}", "", method="PUT") for verb in ("clear", "read")),
+    Case("/ops/job-2", "", method="DELETE"),
     *options("cache", "yes"),
     *options("firebase", "no"),
     *options("email", "a@a.example"),  # neither can send these
@@ -102,7 +100,6 @@ PUBLISH = [
     as_json(message="a", title="b", tags=["c", "d"], priority=4, click=LINK, icon=LINK, markdown=True),
     as_json(message="a", attach=LINK, filename="c.jpg", actions=[VIEW], sequence_id="job-3"),
     as_json(message="a", priority=0, markdown=False, tags=[]),
-    as_json(message="a", priority=9),
     Case("/", "no JSON"),
     Case("/", '{"message": "no topic"}'),
 ]
@@ -110,6 +107,8 @@ PUBLISH = [
 HISTORY = [
     Case("/private", "first", {"Title": "Disk", "Priority": "5", "Tags": "a,b", "Actions": f"view, Open, {LINK}"}),
     Case("/private", "two\nlines", {"Priority": "low", "Tags": "a", "Click": LINK}),
+    Case("/private/job/clear", "", method="PUT"),
+    Case("/private/job", "", method="DELETE"),
     *(Case("/private", str(number)) for number in range(149)),
 ]
 SINCE = ("all", "latest", "none", "10m", "1h30m", "0", "1700000000", "4000000000", "FIRST", "hwQ2YpKdmg7x", "soon", "")
@@ -140,11 +139,14 @@ DIFFERENCES = {
         200,
         [Case(headers={"X-T": "a"}), as_json(message="a", priority="high"), get("/private/json?poll=1&since=2d")],
     ),
-    "an unusable icon, link, action or sequence id": (
+    "an unusable priority, icon, link, action or sequence id": (
         200,
         [
             *(Case(headers={name: "not valid"}) for name in ("Icon", "Attach", "Sequence-ID")),
             Case(headers={"Actions": f"http, Close, {LINK}, method=GET, body=x"}),
+            *options("priority", "6", "0", "loud"),
+            *options("actions", "view, Open", "dance, Now", f"view, Open, {LINK};" * 4),
+            as_json(message="a", priority=9),
         ],
     ),
     "`template=grafana`, `alertmanager`, `github`": (200, [Case("/ops?template=grafana", ALERTS)]),
@@ -152,7 +154,8 @@ DIFFERENCES = {
     "`cache: no`": (400, options("cache", "no")),
     "`delay`": (400, [*options("delay at in", "30m"), as_json(message="a", delay="30m")]),
     "UnifiedPush": (400, options("unifiedpush up", "1")),
-    "clearing and deleting": (404, [Case("/ops/job-1/clear", "", method="PUT"), Case("/ops/job-1", method="DELETE")]),
+    "ntfy's JSON at `/ROOM`": (200, [Case(body='{"topic": "ops", "message": "a"}')]),
+    "`status`": (200, [Case("/ops/job-1?status=resolved")]),
     "the web app and `/v1/stats`": (404, [get("/private"), get("/v1/stats")]),
 }
 

@@ -1,16 +1,18 @@
 """Parses the values of alert headers, which follow ntfy. Importing this builds pydantic models."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Literal, Self
 
 from pydantic import BaseModel, Field, HttpUrl, TypeAdapter, ValidationError, model_validator
 
+from unibus._util.text import shorten
 from unibus.errors import InvalidInputError
 
 MAX_LINK_LENGTH = 700  # as JSON, so that it fits in a push message
 SAFE_LINK = f"an http or https URL without a user name, under {MAX_LINK_LENGTH} characters"
-DEFAULT_PRIORITY, URGENT = 3, 5
+QUIET, DEFAULT_PRIORITY, URGENT = 2, 3, 5
+_MAX_HEADER_BYTES = 15 * 1024  # the rest of the header block needs up to 1 KiB
 _PRIORITIES = {"min": 1, "low": 2, "default": 3, "high": 4, "max": 5, "urgent": 5} | {str(n): n for n in range(1, 6)}
 
 
@@ -75,3 +77,29 @@ def parse_priority(text: str) -> int:
     if (priority := _PRIORITIES.get(text.strip().lower())) is None:
         raise InvalidInputError(f"invalid priority {text!r:.40}: expected 1 to 5, min, low, default, high or urgent")
     return priority
+
+
+def describe_ignored(part: str, value: object) -> str:
+    """Return the line that takes the place of an unusable part in an alert's text."""
+    return f"ignored {part}: {shorten(str(value), 200)}"
+
+
+def highest_priority(texts: Iterable[str], notes: list[str]) -> int | None:
+    """Return the highest of the priorities, and add the unusable ones to `notes`. A number over 5 is urgent."""
+    priorities = []
+    for text in texts:
+        name = text.strip().lower().lstrip("0")
+        if priority := _PRIORITIES.get(name, URGENT if name.isdecimal() else None):
+            priorities.append(priority)
+        else:
+            notes.append(describe_ignored("priority", text))
+    return max(priorities, default=None)
+
+
+def fit_headers(headers: dict[str, str]) -> list[str]:
+    """Remove the largest headers until the others fit in a message, and return a note for each."""
+    notes = []
+    for name in sorted(headers.keys() - {"priority", "sequence-id"}, key=lambda name: (-len(headers[name]), name)):
+        if len(json.dumps(headers, ensure_ascii=False).encode()) > _MAX_HEADER_BYTES:
+            notes.append(describe_ignored(f"{name} (too long)", headers.pop(name)))
+    return notes

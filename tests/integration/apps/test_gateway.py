@@ -5,12 +5,14 @@ import base64
 import gzip
 import io
 import json
+import re
 import secrets
 import socket
 import ssl
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +24,7 @@ from yarl import URL
 from tests.support.advice import follow
 from tests.support.builders import identity
 from tests.support.bus import run_bus
-from tests.support.gateway import AppBus, populate, run_gateway
+from tests.support.gateway import AppBus, populate, run_gateway, serve_gateway
 from tests.support.pki import LocalCA
 from unibus import Room, connect
 from unibus.apps._web import LIMITS
@@ -117,7 +119,7 @@ async def test_responses_name_the_stored_messages(http: aiohttp.ClientSession, o
 
 async def test_files_and_long_bodies_are_attached(http: aiohttp.ClientSession, ops: Room, tmp_path: Path) -> None:
     for number, (query, content) in enumerate(
-        [("?f=a.txt", b"text"), ("", b"\xff"), ("", secrets.token_hex(99_000).encode())]
+        [("?f=/var/a.txt", b"text"), ("", b"\xff"), ("", secrets.token_hex(99_000).encode())]
     ):
         status, body = await post(http, f"/ops{query}", data=content)
         (message,) = await ops.history(1)
@@ -170,6 +172,89 @@ async def test_long_alert_group_is_attached_whole(http: aiohttp.ClientSession, o
     _, event = await post(http, "/ops/alertmanager", json={"alerts": alerts})
     await ops.get_blob(event["attachment"]["id"], tmp_path / "text")
     assert (event["message"][:9], (tmp_path / "text").read_text().count("firing: ")) == ("firing: x", 2000)
+    alerts[-1] = {"status": "firing", "annotations": {"summary": "z"}}
+    await post(http, "/ops/alertmanager", json={"alerts": alerts})
+    assert len({message.text for message in await ops.history(2)}) == 2
+
+
+async def test_huge_alert_group_is_summarized(gateway: Gateway, app_bus: AppBus, ops: Room) -> None:
+    labels = {"alertname": "Down", "severity": "critical"} | {f"label{n}": "x" * 40 for n in range(20)}
+    alerts = [{"status": "firing", "labels": labels | {"host": str(number)}} for number in range(4500)]
+    body = io.BytesIO(json.dumps({"alerts": alerts, "groupKey": "huge"}).encode())
+    async with serve_gateway(app_bus, gateway.writer) as http:  # it has no rate limit
+        _, event = await post(http, "/ops/alertmanager", data=body)
+    assert (event["title"], event["priority"], "attachment" in event) == ("[FIRING:4500] Down", 5, False)
+    assert (await ops.history(1))[0].text.startswith("firing: Down (severity=critical)\ncount: 4500\n")
+
+
+async def test_only_its_own_token_changes_a_series(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
+    async def open_alerts() -> list[tuple[str | None, str]]:
+        states = (await ops.open_items(start)).alerts.values()
+        return [(state.message.source, state.message.text) for state in states if state.is_open]
+
+    start, other = (await ops.open_items()).save(datetime.now(UTC)), bearer(app_bus.add_token("other", "--write=ops"))
+    before = await open_alerts()
+    ways: list[tuple[str, str, dict[str, Any]]] = [
+        ("PUT", "/ops/kuma-1/clear", {}),
+        ("DELETE", "/ops/kuma-1", {}),
+        ("POST", "/ops/kuma-1?status=Resolved&p=5", {}),
+        ("POST", "/", {"json": {"topic": "ops", "sequence_id": "kuma-1", "status": "resolved"}}),
+        ("POST", "/ops?template=uptime-kuma", {"json": {"heartbeat": {"status": 1}, "monitor": {"id": 1}}}),
+    ]
+    await post(http, "/ops/progress?p=2", data="quiet")
+    for method, path, options in ways:
+        await post(http, "/ops/kuma-1", data="down")
+        for headers, expected in ((other, [("writer", "down")]), ({}, [])):
+            (await http.request(method, path, headers=headers, raise_for_status=True, **options)).close()
+            assert await open_alerts() == before + expected, path
+        (message,) = await ops.history(1)
+        assert (message.headers["priority"], bool(message.text)) == ("2", True)
+    key = {"Idempotency-Key": "status"}
+    for status, expected_status in (("firing", 200), ("firing", 200), ("resolved", 422)):
+        assert (await post(http, "/ops/job?p=2", data="x", headers=key | {"Status": status}))[0] == expected_status
+
+
+async def test_an_unusable_part_is_named_and_the_rest_delivered(http: aiohttp.ClientSession, ops: Room) -> None:
+    urgent = {"topic": "ops", "message": "x", "priority": 5}
+    view = {"action": "view", "label": "Open", "url": None}
+    cases: list[tuple[str, dict[str, Any], str]] = [
+        ("/ops", {"data": "x", "headers": {"X-Priority": "5", "Priority": "1"}}, "x"),
+        ("/ops?p=9&prio=loud", {"data": "x"}, "x\nignored priority: loud"),
+        ("/ops?p=5&status=resolved", {"data": "x"}, "x\nignored status (no sequence id): resolved"),
+        ("/ops/a?p=5&status=bad", {"data": "x"}, "x\nignored status: bad"),
+        ("/ops?p=5", {"headers": {"Message": "=?nothing?B?eA==?="}}, "=?nothing?B?eA==?="),
+        ("/ops?p=5&actions=" + "copy,A,1%3B" * 4, {"data": "x"}, "x\nignored action: A"),
+        ("/ops?p=5&actions=copy,A,1,2", {"data": "x"}, "x\nignored action: A"),
+        ("/", {"json": urgent | {"actions": [view]}}, "x\nignored action: Open"),
+        ("/", {"json": urgent | {"tags": "a", "status": "bad"}}, "x\nignored tags: a\nstatus: bad"),
+        ("/", {"json": urgent | {"icon": "é" * 9000}}, f"x\nignored icon (too long): {'é' * 199}…"),
+        ("/", {"data": b'{"topic": "ops", "message": "\xe9", "priority": 5}'}, "\ufffd"),
+        ("/ops", {"json": urgent}, "x"),
+        ("/ops", {"json": urgent | {"email": "a@a.example"}}, "x\nignored email: a@a.example"),
+        ("/ops?p=5", {"data": '{"topic": "private"}'}, '{"topic": "private"}'),
+    ]
+    for path, options, text in cases:
+        status, _ = await post(http, path, **options)
+        (message,) = await ops.history(1)
+        assert (status, message.text, message.headers.get("priority")) == (200, text, "5"), path
+
+
+async def test_refusals_are_counted_and_logged(
+    app_bus: AppBus, gateway: Gateway, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with serve_gateway(app_bus, gateway.writer) as http:
+        for _ in range(20):
+            await post(http, "/ops", headers=bearer("tk_wrong"))
+        await post(http, f"/{gateway.reader}/b/c%0Dforged")
+        await post(http, "/ops", headers=bearer("admin"))
+        assert "POST /v1/ask/ROOM" in await (await http.get("/v1/ask/ops")).text()
+        assert (await http.post("/v1/ask/ops?from=ada&wait=1", data="Deploy?")).status == 409
+        metrics = await (await http.get("/metrics")).text()
+    counts = re.findall(r'refused_requests_total{token="(\w+)"} (\d+)', metrics)
+    assert counts == [("valid", "1"), ("unknown", "20"), ("none", "1")]
+    assert caplog.text.count("from 127.0.0.1 (token: unknown) with 401: missing or unknown token") == 5
+    assert "(token: 'writer') with 404: POST /TOKEN/b/c\\rforged" in caplog.text
+    assert "tk_" not in caplog.text
 
 
 async def test_gotify(gateway: Gateway, app_bus: AppBus, ops: Room) -> None:
@@ -208,11 +293,10 @@ async def test_rejected_requests_say_why_and_store_nothing(
     before = await ops.history(1), await ops.blobs()
     gzipped = {"Content-Encoding": "gzip"}
     cases: list[tuple[str, bytes, dict[str, str], int, str]] = [
-        ("/ops?priority=9", b"\xff", {}, 400, "priority '9'"),
+        ("/ops?delay=1h", b"\xff", {}, 400, "delay"),
         ("/ops?delay=1h", b"x", {}, 400, "systemd-run"),
         ("/ops?cache=no", b"x", {}, 400, "cache"),
-        ("/ops?filename=../x", b"x", {}, 400, "name"),
-        ("/ops", b"x", {"Title": "=?nothing?B?eA==?="}, 400, "title"),
+        ("/ops?filename=..", b"x", {}, 400, "name"),
         ("/ops", b"x", {"Content-Type": "multipart/form-data"}, 415, "curl -T"),
         ("/ops", bytes(600_000), {}, 413, "--max-upload"),
         ("/ops", gzip.compress(bytes(5_000_000)), gzipped, 415, "unencoded"),
@@ -222,15 +306,15 @@ async def test_rejected_requests_say_why_and_store_nothing(
         ("/ops?template=nagios", b"{}", {}, 400, "grafana"),
         ("/ops?template=grafana", b"{}", {}, 400, "no alerts"),
         ("/ops?tpl=1&m={{range .a}}", b"{}", {}, 400, "only fields"),
-        ("/ops?actions=view,Open", b"x", {}, 400, "needs a url"),
         ("/ops?up=1", b"x", {}, 400, "distributor"),
         ("/", b"disk full", {}, 400, "JSON"),
         ("/", b'{"message": "x"}', {}, 400, "topic"),
         ("/", b'{"topic": "private", "message": "x"}', {}, 403, "no write access"),
         ("/ops/slack", b"{}", {}, 400, "no text"),
         ("/ops/slack", b'{"text":' * 5000, {}, 400, "JSON"),
-        ("/ops/alertmanager", b'{"alerts": [{}]}', {}, 400, "alerts.0.status"),
+        ("/ops/alertmanager", b"[" * 200_000, {}, 413, "max_alerts"),
         ("/ops/1/clear", b"", {}, 404, "sequence id"),
+        ("/v1/ask/ops/a/b", b"", {}, 404, "POST /v1/ask/ROOM"),
         ("/v1/users", b"{}", {}, 404, "unibus gateway token"),
     ]
     valid = b'{"topic": "ops", "message": "x", "text": "x", "alerts": [{"status": "firing"}]}'

@@ -2,7 +2,8 @@
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -11,12 +12,13 @@ from hypothesis import strategies as st
 from pydantic import ValidationError
 
 from unibus import Alert
-from unibus.apps.gateway.formats.alerts import from_alerts
+from unibus.apps.gateway.formats.alerts import from_alerts, summarize_alerts
 from unibus.apps.gateway.formats.github import summarize_github
 from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
 from unibus.apps.gateway.formats.ntfy import apply_options, fill_template, parse_json_message, parse_options, to_message
-from unibus.apps.gateway.formats.payload import parse_form
+from unibus.apps.gateway.formats.payload import parse_form, validate_parts
 from unibus.apps.gateway.formats.slack import from_slack
+from unibus.apps.gateway.formats.uptime_kuma import from_uptime_kuma
 from unibus.errors import InvalidInputError, TooLargeError
 
 Converter = Callable[[dict[str, Any]], Alert]
@@ -28,7 +30,7 @@ def from_ntfy_json(payload: dict[str, Any]) -> Alert:
 
 
 def from_gotify_json(payload: dict[str, Any]) -> Alert:
-    return from_gotify(GotifyMessage.model_validate({"message": "x"} | payload))
+    return from_gotify(validate_parts(GotifyMessage, {"message": "x"} | payload))
 
 
 def test_ntfy_aliases_and_encoded_words() -> None:
@@ -101,6 +103,58 @@ def test_grafana_message_is_not_repeated() -> None:
     assert from_alerts(payload).text == "Silence: https://s\n\npanelURL: https://p"
 
 
+def host_alerts(hosts: Iterable[int], status: str = "firing", severity: str = "warning") -> list[dict[str, Any]]:
+    return [{"status": status, "labels": {"alertname": "Down", "host": f"h{n}", "severity": severity}} for n in hosts]
+
+
+def summarize(payload: dict[str, Any]) -> Alert:
+    return summarize_alerts(json.dumps(payload).encode())
+
+
+@pytest.mark.parametrize("convert", [from_alerts, summarize])
+def test_a_group_changes_only_with_its_alerts(convert: Converter) -> None:
+    key, rest = '{}:{alertname="Größe"}', host_alerts([8], severity="critical") + host_alerts([9], "resolved")
+    first, repeat, other = (
+        convert({"alerts": host_alerts(hosts) + rest, "groupKey": key, "notification_reason": str(hosts)})
+        for hosts in ([1, 2], [2, 1], [1, 3])
+    )
+    assert (first.title, first.priority, first.status) == ("[FIRING:3] Down", 5, "firing")
+    assert (repeat, other.text != first.text) == (first, True)
+    end = apply_options({"priority": "5"}, from_alerts({"alerts": host_alerts([1], "resolved"), "groupKey": key}))
+    assert (end.sequence_id, end.status, end.priority) == (first.sequence_id, "resolved", 2)
+    assert apply_options({"sequence_id": "eu"}, first).sequence_id == f"eu-{first.sequence_id}"
+
+
+def test_a_new_reading_from_grafana_changes_only_tags() -> None:
+    def convert(value: int) -> Alert:
+        url = f"https://g/d/1?from=1700000000000&to=17000000000{value}"
+        alert = {"status": "firing", "values": {"A": value}, "valueString": f"[ value={value} ]", "dashboardURL": url}
+        return from_alerts({"alerts": [alert], "groupKey": "k", "message": f"Value: A={value}\nDashboard: {url}"})
+
+    assert replace(convert(91), tags=["firing", "A: 92"]) == convert(92)
+
+
+@pytest.mark.parametrize(
+    ("state", "title", "status", "priority"),
+    [(0, "down", "firing", 5), (1, "up", "resolved", 2), (2, "pending", None, 3), (3, "in maintenance", "resolved", 2)],
+)
+def test_uptime_kuma(state: int, title: str, status: str | None, priority: int) -> None:
+    monitor = {"id": 7, "name": "Shop", "url": "https://", "basic_auth_pass": "secret"}
+    alert = from_uptime_kuma({"heartbeat": {"status": state, "msg": "timeout"}, "monitor": monitor, "msg": "[Shop]"})
+    assert (alert.title, alert.text, alert.link) == (f"Shop is {title}", "timeout", "")
+    assert (alert.status, alert.priority, alert.sequence_id) == (status, priority, "kuma-7" if status else "")
+    notice = from_uptime_kuma({"heartbeat": None, "monitor": None, "msg": "Testing"})
+    assert notice == Alert("Testing", title="Uptime Kuma")
+
+
+def test_a_bad_field_spares_the_others() -> None:
+    bad = {"status": 1, "labels": {"severity": "critical", "port": 80, "zone": None}, "annotations": "full"}
+    group = from_alerts({"alerts": [bad, "text"], "truncatedAlerts": -1})
+    assert (group.title, group.priority) == ("[FIRING:2] alert", 5)
+    assert {"ignored annotations: full", "alert: text", "ignored truncatedAlerts: -1"} < set(group.text.splitlines())
+    assert from_gotify_json({"priority": "high"}).text == "x\nignored priority: high"
+
+
 ALERT = {
     "status": "firing",
     "labels": {"alertname": "@", "instance": "@"},
@@ -152,7 +206,7 @@ VALUES = st.recursive(
 
 @given(st.dictionaries(FIELDS, VALUES, max_size=3), st.text("""view,;='"\\ .headers""", max_size=30))
 def test_any_input_is_converted_or_rejected(payload: dict[str, Any], actions: str) -> None:
-    converters: list[Converter] = [from_ntfy_json, from_gotify_json, from_slack, from_alerts]
+    converters: list[Converter] = [from_ntfy_json, from_gotify_json, from_slack, from_alerts, from_uptime_kuma]
     converters += [lambda fields: summarize_github(fields, ""), lambda _: apply_options({"actions": actions}, EMPTY)]
     for convert in converters:
         try:

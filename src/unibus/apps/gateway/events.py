@@ -14,7 +14,7 @@ from yarl import URL
 from unibus import Attachment, Blob, Message, Position
 from unibus._util.alerts import DEFAULT_PRIORITY, parse_priority, read_actions, read_priority
 from unibus._util.text import shorten
-from unibus.apps.gateway.formats.ntfy import split_list, strip_links
+from unibus.apps.gateway.formats.ntfy import EVENT_HEADER, MAX_SEQUENCE_ID_LENGTH, split_list, strip_links
 from unibus.errors import InvalidInputError
 
 Event = dict[str, Any]
@@ -81,6 +81,8 @@ def describe_event(kind: str, topic: str, position: Position, at: float) -> Even
 
 def describe_content(body: str, headers: Mapping[str, str], content_type: str | None) -> Event:
     """Describe text and headers. Any member can set any header, so only those that clients can parse are copied."""
+    if headers.get(EVENT_HEADER) in {"message_clear", "message_delete"} and (series := headers.get("sequence-id")):
+        return {"event": headers[EVENT_HEADER], "sequence_id": series[:MAX_SEQUENCE_ID_LENGTH]}
     event: Event = {"message": strip_links(body, headers)}
     if content_type:
         event["content_type"] = content_type

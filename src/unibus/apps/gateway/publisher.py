@@ -5,13 +5,12 @@ unknown, and the next identical request takes over that message instead of sendi
 """
 
 import asyncio
-import hashlib
 import secrets
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from mimetypes import guess_type
-from typing import BinaryIO
+from typing import BinaryIO, Literal
 from weakref import WeakValueDictionary
 
 from cachetools import FIFOCache
@@ -19,6 +18,7 @@ from cachetools import FIFOCache
 from unibus import Attachment, Blob, Position, Room
 from unibus._errors import UnreachableError
 from unibus.apps.gateway.bus import Bus
+from unibus.apps.gateway.formats.payload import hash_values
 from unibus.errors import ConstraintError
 
 RETRY_WINDOW = 600  # seconds after a failed request in which an identical one counts as its retry
@@ -46,6 +46,7 @@ class Draft:
     content_type: str | None
     headers: Mapping[str, str]
     upload: Upload | None
+    status: Literal["firing", "resolved"] | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +119,7 @@ class Publisher:
                         attachment=attachment,
                         headers=draft.headers,
                         source=draft.source,
+                        status=draft.status,
                     )
                 )
         except (UnreachableError, asyncio.CancelledError):  # the latter if the HTTP client disconnects
@@ -133,13 +135,8 @@ class Publisher:
         """Check that the message at `position` is the draft's, unless it was deleted, and return its attachment."""
         for message in await self._bus.call(room.frame_messages(position)):
             if message.position == position:
-                stored = message.text, message.content_type, message.headers
-                if stored != (draft.body, draft.content_type, draft.headers):
+                stored = message.text, message.content_type, message.headers, message.alert and message.alert.status
+                if stored != (draft.body, draft.content_type, draft.headers, draft.status):
                     raise ConstraintError("this Idempotency-Key was used for another message: send a new key")
                 return message.attachment
         return None
-
-
-def hash_values(*values: object) -> str:
-    """Return a digest that can serve as an idempotency key."""
-    return hashlib.sha256(ascii(values).encode()).hexdigest()[:32]

@@ -1,4 +1,4 @@
 """Converts requests to notifications. No I/O: URLs in them are never fetched.
 
-Every text and link in a payload ends up in the notification, or the request is rejected.
+A part that cannot be used is named in the notification's text, and the rest is delivered.
 """

@@ -17,7 +17,7 @@ _PRIORITY_STEPS = (1, 4, 8, 10)  # the lowest Gotify priorities that become 2, 3
 class GotifyMessage(BaseModel, extra="allow", coerce_numbers_to_str=True):
     """The fields of `POST /message`."""
 
-    message: str
+    message: str = ""
     title: str | None = None
     priority: int | None = None
     extras: dict[str, Any] | None = None

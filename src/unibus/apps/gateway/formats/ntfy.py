@@ -2,23 +2,26 @@
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from email.errors import MessageError
 from email.header import decode_header, make_header
 from typing import Annotated, Any
 
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, ValidationError
 
 from unibus import Alert
-from unibus._util.alerts import ACTIONS, parse_priority, read_actions
+from unibus._util import alerts
 from unibus._util.text import MARKDOWN, join, shorten
-from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields, parse_json, parse_object
+from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields, parse_json, parse_object, validate_parts
 from unibus.errors import InvalidInputError, TooLargeError
 
 MAX_TITLE_LENGTH = 200
 MAX_ACTIONS = 3
 MAX_ACTIONS_LENGTH = 8192
+MAX_SEQUENCE_ID_LENGTH = 1000
+EVENT_HEADER = "ntfy-event"  # marks a request to clear or delete, for subscribers
 _OPTIONS = {
     prefix + alias: names[0]
     for names in (
@@ -33,6 +36,7 @@ _OPTIONS = {
         ("icon",),
         ("actions", "action"),
         ("sequence_id", "sequence-id", "sid"),
+        ("status",),
         ("template", "tpl"),
         ("cache",),
         ("delay", "at", "in"),
@@ -52,7 +56,7 @@ _UNSUPPORTED = {  # ignoring these would report a false success
     "call": "send it with priority 5, which the ntfy app can repeat until it is dismissed",
     "unifiedpush": "use another UnifiedPush distributor",
 }
-_SEPARATORS = {"message": "\n", "tags": ",", "actions": ";"}
+_SEPARATORS = {"message": "\n", "tags": ",", "actions": ";", "priority": ",", "status": ","}
 _HTTP_PRIORITY = re.compile(r"u=\d(, *i)?|i")  # RFC 9218, added by browsers and proxies
 _ENCODED_WORDS = re.compile(r"=\?[^?\s]+\?[bBqQ]\?[^?]*\?=(?:\s+=\?[^?\s]+\?[bBqQ]\?[^?]*\?=)*")  # RFC 2047
 _ACTION_TERM = re.compile(
@@ -88,7 +92,7 @@ def parse_options(fields: Iterable[tuple[str, str]]) -> dict[str, str]:
     for field, value in fields:
         name = _OPTIONS.get(field.lower())
         if name and not (name == "priority" and _HTTP_PRIORITY.fullmatch(value)):
-            text = _decode_option(name, value)
+            text = _decode_option(value)
             options.append((name, text.replace("\\n", "\n") if name == "message" else text))
     return merge_options(options)
 
@@ -104,25 +108,23 @@ def merge_options(options: Iterable[tuple[str, str]]) -> dict[str, str]:
     return {name: _SEPARATORS[name].join(each) if name in _SEPARATORS else each[-1] for name, each in values.items()}
 
 
-def _decode_option(name: str, value: str) -> str:
+def _decode_option(value: str) -> str:
     data = value.encode(errors="surrogateescape")
     try:
         text = data.decode()
     except UnicodeDecodeError:
         text = data.decode("latin-1")  # how Python's requests and Node's fetch encode headers
-    try:
-        text = _ENCODED_WORDS.sub(lambda words: str(make_header(decode_header(words[0]))), text)
-        text.encode()
-    except (ValueError, LookupError, MessageError) as error:
-        raise InvalidInputError(f"{name} is not validly encoded as in RFC 2047: send it as UTF-8") from error
+    with suppress(ValueError, LookupError, MessageError):  # invalid words are shown as they were sent
+        return _ENCODED_WORDS.sub(lambda words: str(make_header(decode_header(words[0]))), text).encode().decode()
     return text
 
 
 def parse_json_message(body: bytes) -> tuple[str, dict[str, str]]:
     """Return the topic and options of ntfy's JSON format. Unknown fields are appended to the message."""
-    request = _JsonMessage.model_validate(parse_object(body))
+    request = validate_parts(_JsonMessage, parse_object(body))
     extra = request.model_extra or {}
-    known = {name: value for name, value in extra.items() if name in _OPTIONS.values() and name != "id"}
+    unknown = {"id"} if extra.get("status") in ("firing", "resolved") else {"id", "status"}
+    known = {name: value for name, value in extra.items() if name in _OPTIONS.values() and name not in unknown}
     fields = known | {
         "message": join((request.message, *list_fields(extra, skip={*known, "firebase"}))),
         "title": request.title,
@@ -131,6 +133,17 @@ def parse_json_message(body: bytes) -> tuple[str, dict[str, str]]:
         "actions": request.actions and json.dumps(request.actions, ensure_ascii=False),
     }
     return request.topic, {name: str(value) for name, value in fields.items() if value}
+
+
+def find_json_message(body: bytes, names: Collection[str]) -> list[tuple[str, str]] | None:
+    """Return the options of a body that was sent to a room, if it is ntfy's JSON and its topic is one of `names`."""
+    try:
+        topic, fields = parse_json_message(body)
+    except (InvalidInputError, TooLargeError, ValidationError):
+        return None
+    # Any body is a valid message here, so these must not get it rejected.
+    notes = [alerts.describe_ignored(name, fields.pop(name)) for name in (*_UNSUPPORTED, "cache") if name in fields]
+    return [*fields.items(), ("message", join(notes))] if topic in names else None
 
 
 def apply_options(options: Mapping[str, str], base: Alert) -> Alert:
@@ -143,20 +156,34 @@ def apply_options(options: Mapping[str, str], base: Alert) -> Alert:
     if not is_true(options.get("cache") or "yes"):
         raise InvalidInputError("cache: no is not supported, as every message is stored: use unibus signal ROOM TEXT")
     title, click = options.get("title"), options.get("click")
-    return replace(
+    notes: list[str] = []
+    alert = replace(
         base,
-        text=join((title and base.title, base.text, options.get("message"), click and base.link)),
         title=title or base.title,
-        priority=parse_priority(options["priority"]) if options.get("priority") else base.priority,
+        priority=alerts.highest_priority(split_list(options.get("priority", "")), notes) or base.priority,
         tags=[*base.tags, *split_list(options.get("tags", ""))],
         link=click or base.link,
         icon=options.get("icon") or base.icon,
-        actions=_parse_actions(options["actions"]) if options.get("actions") else "",
+        actions=_parse_actions(options["actions"], notes) if options.get("actions") else "",
         attach=options.get("attach", ""),
         filename=options.get("filename", "") if options.get("attach") else "",
-        sequence_id=options.get("sequence_id", ""),
         content_type=MARKDOWN if is_true(options.get("markdown", "")) else base.content_type,
     )
+    alert = _apply_series(options, alert, notes)
+    text = join((title and base.title, base.text, options.get("message"), click and base.link, *notes))
+    return replace(alert, text=text or (f"Resolved: {alert.sequence_id}" if alert.status == "resolved" else ""))
+
+
+def _apply_series(options: Mapping[str, str], alert: Alert, notes: list[str]) -> Alert:
+    # An id in a webhook's URL is only a prefix, or one group would resolve all the others.
+    series = join((options.get("sequence_id", "")[:MAX_SEQUENCE_ID_LENGTH], alert.sequence_id), "-")
+    status = options.get("status", "").lower() or alert.status
+    if status == "resolved" and series:
+        return replace(alert, sequence_id=series, status="resolved", priority=min(alert.priority, alerts.QUIET))
+    if status and status != "firing":
+        notes.append(alerts.describe_ignored("status (no sequence id)" if status == "resolved" else "status", status))
+    fires = "firing" in {status, alert.status} or (series and alert.priority >= alerts.DEFAULT_PRIORITY)
+    return replace(alert, sequence_id=series, status="firing" if fires else None)
 
 
 def to_message(alert: Alert) -> tuple[str, dict[str, str]]:
@@ -164,7 +191,8 @@ def to_message(alert: Alert) -> tuple[str, dict[str, str]]:
     headers, long_title = alert.headers, ""
     if len(alert.title) > MAX_TITLE_LENGTH:
         headers["title"], long_title = shorten(alert.title, MAX_TITLE_LENGTH), alert.title
-    return join((long_title, alert.text, _list_links(headers)), "\n\n"), headers
+    notes = alerts.fit_headers(headers)
+    return join((long_title, join((alert.text, *notes)), _list_links(headers)), "\n\n"), headers
 
 
 def strip_links(body: str, headers: Mapping[str, str]) -> str:
@@ -176,22 +204,34 @@ def strip_links(body: str, headers: Mapping[str, str]) -> str:
 def _list_links(headers: Mapping[str, str]) -> str:
     if headers.keys().isdisjoint(("click", "attach", "actions")):
         return ""
-    views = (f"{action.label}: {action.url}" for action in read_actions(headers) if action.action == "view")
+    views = (f"{action.label}: {action.url}" for action in alerts.read_actions(headers) if action.action == "view")
     return join((headers.get("click"), join((headers.get("filename"), headers.get("attach")), ": "), *views))
 
 
-def _parse_actions(text: str) -> str:
+def _parse_actions(text: str, notes: list[str]) -> str:
     if len(text) > MAX_ACTIONS_LENGTH:
-        raise TooLargeError(f"actions are at most {MAX_ACTIONS_LENGTH} characters: put the links in the message")
-    actions = parse_json(text) if text.lstrip().startswith("[") else _parse_short_actions(text.strip())
-    if len(actions) > MAX_ACTIONS:
-        raise InvalidInputError(f"a message has at most {MAX_ACTIONS} actions: put further links in its text")
-    for action in actions:
-        if isinstance(action, dict) and isinstance(action.get("action"), str):
-            action["action"] = action["action"].lower()
-            if isinstance(action.get("method"), str):
-                action["method"] = action["method"].upper()
-    return ACTIONS.dump_json(ACTIONS.validate_python(actions), exclude_none=True).decode() if actions else ""
+        notes.append(alerts.describe_ignored("actions", f"over {MAX_ACTIONS_LENGTH} characters"))
+        return ""
+    try:
+        items = parse_json(text) if text.lstrip().startswith("[") else _parse_short_actions(text.strip())
+    except InvalidInputError as error:
+        items = [error.message]
+    actions: list[alerts.Action] = []
+    for item in items:
+        fields = item if isinstance(item, dict) else {"label": item}
+        if isinstance(fields.get("action"), str):
+            fields["action"] = fields["action"].lower()
+        if isinstance(fields.get("method"), str):
+            fields["method"] = fields["method"].upper()
+        with suppress(ValidationError):
+            if len(actions) < MAX_ACTIONS:
+                actions.append(alerts.Action.model_validate(fields))
+                continue
+        # Not its headers or body, which often hold a password.
+        notes.append(
+            alerts.describe_ignored("action", join((str(fields.get(name) or "") for name in ("label", "url")), " "))
+        )
+    return alerts.ACTIONS.dump_json(actions, exclude_none=True).decode() if actions else ""
 
 
 def _parse_short_actions(text: str) -> list[dict[str, Any]]:
@@ -208,7 +248,7 @@ def _parse_short_actions(text: str) -> list[dict[str, Any]]:
         positional = ("action", "label", "value" if action.get("action") == "copy" else "url")
         key = term["key"] or (positional[index] if index < len(positional) else "")
         if not key or key in {"headers", "extras"}:
-            raise InvalidInputError(f"unexpected {value!r:.40} in actions: quote values that contain , or ;")
+            key = "unexpected"  # makes this action invalid, and spares the others
         group, dot, name = key.partition(".")
         if dot and group in {"headers", "extras"}:
             action.setdefault(group, {})[name] = value

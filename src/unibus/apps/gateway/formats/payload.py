@@ -1,9 +1,11 @@
 """Parses JSON payloads at a bounded cost, and lists the fields that no format knows."""
 
+import hashlib
 from collections.abc import Collection, Mapping
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import parse_qsl
 
+from pydantic import BaseModel, ValidationError
 from pydantic_core import from_json
 
 from unibus.errors import InvalidInputError, TooLargeError
@@ -14,6 +16,7 @@ MAX_JSON_VALUES = 100_000  # time and memory grow with values, not with bytes
 MAX_FORM_FIELDS = 16
 MAX_FORM_ESCAPES = 50_000  # urllib needs about 200 bytes for each
 _MAX_LABEL_LENGTH = 64  # a field's name is repeated for each item of a list
+_Model = TypeVar("_Model", bound=BaseModel)
 
 
 def parse_json(text: bytes | str) -> Any:
@@ -22,7 +25,7 @@ def parse_json(text: bytes | str) -> Any:
     if sum(map(data.count, (b",", b"[", b"{"))) > MAX_JSON_VALUES:
         raise TooLargeError(f"the JSON has more than {MAX_JSON_VALUES} values: split it, or send it as a file")
     try:
-        return from_json(data, allow_inf_nan=False)
+        return from_json(data.decode(errors="replace"), allow_inf_nan=False)
     except ValueError as error:
         raise InvalidInputError(f"invalid JSON: {error}") from error
 
@@ -32,9 +35,9 @@ def parse_form(body: bytes) -> dict[str, str]:
     if body.count(b"%") > MAX_FORM_ESCAPES:
         raise TooLargeError(f"the form has more than {MAX_FORM_ESCAPES} percent escapes: send JSON instead")
     try:
-        fields = parse_qsl(body.decode(), errors="strict", strict_parsing=True, max_num_fields=MAX_FORM_FIELDS)
+        fields = parse_qsl(body.decode(errors="replace"), strict_parsing=True, max_num_fields=MAX_FORM_FIELDS)
     except ValueError as error:
-        raise InvalidInputError(f"expected JSON, or a UTF-8 form with at most {MAX_FORM_FIELDS} fields") from error
+        raise InvalidInputError(f"expected JSON, or a form with at most {MAX_FORM_FIELDS} fields") from error
     if len(form := dict(fields)) < len(set(fields)):
         raise InvalidInputError("the form repeats a field with different values: send each field once")
     return form
@@ -50,6 +53,20 @@ def parse_object(body: bytes) -> dict[str, Any]:
     if not isinstance(payload, dict):
         raise InvalidInputError("invalid JSON: expected an object")
     return form | payload
+
+
+def validate_parts(model: type[_Model], fields: Mapping[str, Any]) -> _Model:
+    """Validate `fields`. An invalid one becomes the unknown field "ignored NAME", which formats append to the text."""
+    try:
+        return model.model_validate(fields)
+    except ValidationError as error:
+        invalid = {problem["loc"][0] for problem in error.errors()}
+    return model.model_validate({f"ignored {name}" if name in invalid else name: fields[name] for name in fields})
+
+
+def hash_values(*values: object) -> str:
+    """Return a digest that can serve as an idempotency key or a sequence id."""
+    return hashlib.sha256(ascii(values).encode()).hexdigest()[:32]
 
 
 def list_fields(fields: Mapping[str, object], skip: Collection[str] = ()) -> list[str]:

@@ -11,11 +11,12 @@ from unibus.errors import NotFoundError
 _COUNTERS = ("messages", "emails", "calls", "reservations", "attachment_total_size")
 _ALTERNATIVES = {
     r"/v1/(account|users|tiers).*|/(application|client|user|current)(/.*)?": "see unibus gateway token --help",
+    r"/v1/ask/.*": "ask with POST /v1/ask/ROOM?from=HANDLE",
     r"/v1/webpush": "for Web Push, pair a browser with unibus ui",
     r"/v1/.*|/(version|health)": "use GET /v1/health for the gateway, and unibus health for the bus",
     r"/_matrix/.*": "use another Matrix push gateway",
     r"/(message|stream)(/.*)?": "Gotify clients can only POST /message; read with the ntfy app or GET /ROOM/json",
-    r"/[^/]+/[^/]+/(clear|read|delete)": "to replace a notification, publish again with the same sequence id",
+    r"/[^/]+/[^/]+/(clear|read|delete)": "to resolve a sequence id, use PUT /ROOM/ID/clear or DELETE /ROOM/ID",
     r".*": "publish with POST /ROOM, read with GET /ROOM/json, or browse rooms with unibus ui",
 }
 
@@ -44,7 +45,7 @@ async def _return_token(request: web.Request, token: Token) -> web.Response:
 async def explain_unsupported(request: web.Request) -> web.Response:
     """Answer a CORS preflight, or raise an error that names the alternative to the request."""
     if request.method == "OPTIONS":
-        allowed = {"Access-Control-Allow-Methods": "GET, PUT, POST", "Access-Control-Allow-Headers": "Authorization, *"}
-        return web.Response(headers=allowed)
+        allowed = {"Access-Control-Allow-Methods": "GET, PUT, POST, DELETE"}
+        return web.Response(headers=allowed | {"Access-Control-Allow-Headers": "Authorization, *"})
     alternative = next(text for path, text in _ALTERNATIVES.items() if re.fullmatch(path, request.path, re.DOTALL))
     raise NotFoundError(f"{request.method} {request.path:.80} is not supported by the unibus gateway: {alternative}")

@@ -16,8 +16,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import cancel_on_shutdown
 from unibus.apps.gateway.access import WAIT_LOAD, AccessControl
 from unibus.apps.gateway.bus import Bus
-from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES
-from unibus.apps.gateway.publisher import hash_values
+from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, hash_values
 from unibus.apps.gateway.tokens import Token
 from unibus.errors import ForbiddenError, InvalidInputError
 

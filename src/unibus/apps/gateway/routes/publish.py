@@ -21,11 +21,12 @@ from unibus._util.text import MARKDOWN, shorten
 from unibus.apps.gateway import events
 from unibus.apps.gateway.access import BODY_TIMEOUT, FILE_LOAD, AccessControl, read_chunk
 from unibus.apps.gateway.formats import ntfy, payload
-from unibus.apps.gateway.formats.alerts import from_alerts
+from unibus.apps.gateway.formats.alerts import MAX_GROUP_BYTES, from_alerts, summarize_alerts
 from unibus.apps.gateway.formats.github import summarize_github
 from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
 from unibus.apps.gateway.formats.payload import MAX_FORM_FIELDS, MAX_JSON_BYTES, MAX_TEXT_BYTES
 from unibus.apps.gateway.formats.slack import from_slack
+from unibus.apps.gateway.formats.uptime_kuma import from_uptime_kuma
 from unibus.apps.gateway.publisher import Draft, Publisher, PublishResult, Upload
 from unibus.apps.gateway.routes.request import files_url, read_options
 from unibus.apps.gateway.tokens import Token
@@ -34,6 +35,7 @@ from unibus.errors import InvalidInputError, TooLargeError
 PREVIEW_LENGTH = 1000  # characters of a text that is attached as a file
 MAX_RECEIPT_BYTES = 4096  # ntfy's command line reads no more
 _JSON = "application/json"
+_TEMPLATES = ("alertmanager", "grafana", "github", "uptime-kuma")
 _LATIN_1 = {"iso-8859-1", "latin1", "latin-1"}
 
 
@@ -61,6 +63,8 @@ class PublishRoutes:
         return [
             *(route(path, protect(handler)) for path, handler in handlers.items() for route in (web.post, web.put)),
             web.get("/{topic}/{verb:publish|send|trigger}", protect(self._publish), allow_head=False),
+            web.put("/{topic}/{sequence_id}/{verb:clear|read}", protect(self._resolve)),
+            web.delete("/{topic}/{sequence_id}", protect(self._resolve)),
         ]
 
     async def _publish(self, request: web.Request, token: Token) -> web.Response:
@@ -73,6 +77,11 @@ class PublishRoutes:
             return await self._publish_template(request, token, topic, options)
         head = await self._access.read_body(request, token, MAX_TEXT_BYTES)
         is_file = head and options.get("filename") and not options.get("attach")
+        if not is_file and head.lstrip().startswith(b"{") and b'"topic"' in head:
+            head += await self._access.read_body(request, token, MAX_JSON_BYTES)
+            if (fields := ntfy.find_json_message(head, {topic, room_id})) is not None:
+                options = ntfy.merge_options((*options.items(), *fields))
+                return await self._respond(request, token, topic, ntfy.apply_options(options, Alert("")))
         text = None if is_file else _decode_text(head, request.charset)
         if text is not None:
             content_type = request.content_type if request.content_type in {MARKDOWN, _JSON} else None
@@ -80,6 +89,7 @@ class PublishRoutes:
             return await self._respond(request, token, topic, alert)
         name = options.get("filename") or f"attachment{mimetypes.guess_extension(request.content_type) or ''}"
         alert = ntfy.apply_options({"message": name} | options, Alert(""))  # validate before uploading
+        name = name.replace("/", "_").replace("\\", "_")  # scripts send a path
         await self._access.authorize(request, token, "write", [room_id])
         try:
             with self._access.reserve(token, FILE_LOAD), tempfile.TemporaryFile() as file:
@@ -101,8 +111,10 @@ class PublishRoutes:
         self, request: web.Request, token: Token, topic: str, options: dict[str, str]
     ) -> web.Response:
         template, upload = options["template"].lower(), None
-        if not (ntfy.is_true(template) or template in {"alertmanager", "grafana", "github"}):
-            raise InvalidInputError(f"unknown template {template!r:.40}: use alertmanager, grafana, github or yes")
+        if not (ntfy.is_true(template) or template in _TEMPLATES):
+            raise InvalidInputError(f"unknown template {template!r:.40}: use {', '.join(_TEMPLATES)} or yes")
+        if template in {"alertmanager", "grafana"}:
+            return await self._publish_group(request, token, topic)
         body = await self._read_json(request, token)
         fields = payload.parse_object(body)
         if template == "github":
@@ -113,10 +125,23 @@ class PublishRoutes:
                 options[name] = ntfy.fill_template(options[name], fields)
             alert = Alert("" if options.get("message") else "\n".join(payload.list_fields(fields)))
         else:
-            alert = from_alerts(fields)
-            if not (alert.text or alert.title):
-                raise InvalidInputError("the webhook has no alerts: send the payload of Alertmanager or Grafana")
+            alert = from_uptime_kuma(fields)
         return await self._respond(request, token, topic, ntfy.apply_options(options, alert), upload)
+
+    async def _publish_group(self, request: web.Request, token: Token, topic: str) -> web.Response:
+        body = await self._read_json(request, token, MAX_GROUP_BYTES)
+        try:
+            alert = from_alerts(payload.parse_object(body))
+        except TooLargeError:
+            alert = await asyncio.to_thread(summarize_alerts, body)
+        if not (alert.text or alert.title):
+            raise InvalidInputError("the webhook has no alerts: send the payload of Alertmanager or Grafana")
+        return await self._respond(request, token, topic, ntfy.apply_options(read_options(request), alert))
+
+    async def _resolve(self, request: web.Request, token: Token) -> web.Response:
+        alert = ntfy.apply_options({"sequence_id": request.match_info["sequence_id"], "status": "resolved"}, Alert(""))
+        event = "message_delete" if request.method == "DELETE" else "message_clear"
+        return await self._respond(request, token, request.match_info["topic"], alert, kind=event)
 
     async def _publish_json(self, request: web.Request, token: Token) -> web.Response:
         topic, fields = ntfy.parse_json_message(await self._read_json(request, token))
@@ -147,25 +172,23 @@ class PublishRoutes:
             body = await self._read_json(request, token)
             fields = payload.parse_object(body) if body.lstrip().startswith(b"{") else payload.parse_form(body)
         query = {name: value for name, value in request.query.items() if name in GotifyMessage.model_fields}
-        message = GotifyMessage.model_validate({**query, **fields})
+        message = payload.validate_parts(GotifyMessage, {**query, **fields})
         _, result = await self._send(request, token, topic, from_gotify(message))
         stored = {"id": events.gotify_id(result.position), "appid": 1, "date": datetime.now(UTC).isoformat()}
         content = {"message": message.message, "title": message.title or token.name, "priority": message.priority or 0}
         return web.json_response(stored | content)
 
-    async def _read_json(self, request: web.Request, token: Token) -> bytes:
-        if (request.content_length or 0) <= MAX_JSON_BYTES:
-            body = await self._access.read_body(request, token, MAX_JSON_BYTES)
-            if len(body) <= MAX_JSON_BYTES:
+    async def _read_json(self, request: web.Request, token: Token, limit: int = MAX_JSON_BYTES) -> bytes:
+        if (request.content_length or 0) <= limit:
+            body = await self._access.read_body(request, token, limit)
+            if len(body) <= limit:
                 return body
-        raise TooLargeError(
-            f"the body exceeds the size limit of {MAX_JSON_BYTES} bytes: split it, or send it as a file"
-        )
+        raise TooLargeError(f"the body exceeds the size limit of {limit} bytes: split it, or send it as a file")
 
     async def _respond(
-        self, request: web.Request, token: Token, topic: str, alert: Alert, upload: Upload | None = None
+        self, request: web.Request, token: Token, topic: str, alert: Alert, upload: Upload | None = None, kind: str = ""
     ) -> web.Response:
-        draft, result = await self._send(request, token, topic, alert, upload)
+        draft, result = await self._send(request, token, topic, alert, upload, kind)
         event = events.describe_event("message", topic, result.position, time.time())
         event |= events.describe_content(draft.body, draft.headers, draft.content_type)
         files = partial(files_url, request, draft.room_id)
@@ -174,21 +197,23 @@ class PublishRoutes:
         return web.Response(body=events.encode_event(event, MAX_RECEIPT_BYTES, files), content_type=_JSON)
 
     async def _send(
-        self, request: web.Request, token: Token, topic: str, alert: Alert, upload: Upload | None = None
+        self, request: web.Request, token: Token, topic: str, alert: Alert, upload: Upload | None = None, kind: str = ""
     ) -> tuple[Draft, PublishResult]:
         room_id = token.authorize("write", topic)
         body, headers = ntfy.to_message(alert)
         if upload is None and len(alert.text) + len(alert.title) > MAX_TEXT_BYTES:
             upload = _upload_bytes("message.txt", body.encode())
-            text, title = shorten(alert.text, PREVIEW_LENGTH), headers.get("title", "")
-            body, _ = ntfy.to_message(replace(alert, text=text, title=title))
+            # The checksum makes a change beyond the preview count as one, which needs a new acknowledgement.
+            text = f"{shorten(alert.text, PREVIEW_LENGTH)}\n(checksum {upload.digest[:16]})"
+            body, _ = ntfy.to_message(replace(alert, text=text, title=headers.get("title", "")))
+        headers |= {ntfy.EVENT_HEADER: kind} if kind else {}
         content_type = alert.content_type
         if content_type == _JSON and body != alert.text:
             content_type = None
         if not (body or alert.title):
             body = "triggered"  # as in ntfy, for webhooks that send nothing
         key = request.headers.get("Idempotency-Key", "")
-        draft = Draft(token.name, token.source, key, room_id, body, content_type, headers, upload)
+        draft = Draft(token.name, token.source, key, room_id, body, content_type, headers, upload, alert.status)
         # A caller can hold back the body until after a revocation.
         check_access = await self._access.authorize(request, token, "write", [room_id])
         return draft, await self._publisher.publish(draft, check_access)
@@ -216,9 +241,9 @@ async def _read_multipart(request: web.Request) -> dict[str, str]:
             async for part in await request.multipart():
                 if not isinstance(part, BodyPartReader) or part.name in fields or len(fields) == MAX_FORM_FIELDS:
                     break
-                fields[(part.name or "").encode().decode()] = (await part.read()).decode()
+                fields[(part.name or "").encode().decode()] = (await part.read()).decode(errors="replace")
             else:
                 return fields
     except (ValueError, AssertionError, RuntimeError, HttpProcessingError, TimeoutError) as error:
-        raise InvalidInputError("the multipart form is malformed or not UTF-8: send JSON instead") from error
+        raise InvalidInputError("the multipart form is malformed: send JSON instead") from error
     raise InvalidInputError(f"a form has at most {MAX_FORM_FIELDS} distinct text fields: send JSON instead")

@@ -128,7 +128,7 @@ class SubscribeRoutes:
         room_ids = {topic: room_id for room_id, topic in subscription.topics.items()}
 
         async def send(event: Event) -> None:
-            name = event["event"]
+            name = event["event"].partition("_")[0]  # message_clear and message_delete are sent like a message
             if kind == "sse":
                 resumable = name == "message" or (name == "open" and subscription.starts_now)
                 data = ServerSentEvent(event, None if name == "message" else name, event["id"] if resumable else None)

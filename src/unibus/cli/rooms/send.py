@@ -49,6 +49,7 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
         'unibus send ops --file report.pdf "the report"',
         'unibus send ops --retry 5m --title "Backup failed" --priority high --tag db1 "no space"',
         'unibus send ops --markdown --link https://ci.example/42 "**main** is red"',
+        'unibus send ops --firing backup "no space"',
     ),
 )
 @click.argument("room")
@@ -57,13 +58,15 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
 @click.option("--file", metavar="PATH", help="Upload this file and attach it. TEXT is then optional.")
 @click.option("--reply-to", metavar="ID", help="Reply to the message with this id, which `unibus --json tail` shows.")
 @click.option("--title", help="Send an alert with this title.")
-@click.option("--priority", metavar="PRIORITY", help="The alert's priority: 1 to 5, min, low, default, high or urgent.")
+@click.option("--priority", metavar="PRIORITY", multiple=True, help="1 to 5, min, low, default, high or urgent.")
 @click.option("--tag", "tags", metavar="TAG", multiple=True, help="A tag for the alert. Repeatable.")
-@click.option("--link", metavar="URL", help="The address that a click on the alert opens.")
+@click.option("--link", metavar="URL", help="The http or https address that a click on the alert opens.")
+@click.option("--firing", metavar="NAME", help="Open or update the alert with this name, until it is resolved.")
+@click.option("--resolved", metavar="NAME", help="Quietly close the alert with this name. TEXT is then optional.")
 @click.option("--markdown", is_flag=True, help="Have the text shown as Markdown. For standard input, add --whole.")
 @click.option("--retry", metavar="DURATION", help="Wait out an outage of the bus for this long, such as 30s or 5m.")
 @pass_cli
-def command(
+def command(  # noqa: C901 - a branch for each option
     cli: CliContext,
     room: str,
     text: tuple[str, ...],
@@ -71,13 +74,17 @@ def command(
     file: str | None,
     reply_to: str | None,
     title: str | None,
-    priority: str | None,
+    priority: tuple[str, ...],
     tags: tuple[str, ...],
     link: str | None,
+    firing: str | None,
+    resolved: str | None,
     markdown: bool,
     retry: str | None,
 ) -> None:
     """Send TEXT to ROOM. Without TEXT, send each line of standard input.
+
+    If that is /dev/null, an alert's title is sent alone. An empty pipe, which cron also gives, sends nothing.
 
     @HANDLE is your direct room with that user, which is created if necessary.
 
@@ -88,8 +95,15 @@ def command(
     if reply_to is not None and not re.fullmatch(_facade.MESSAGE_ID, reply_to):
         tail = with_global_options(f"unibus tail {shell_quote(room)} --no-follow --json")
         raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `{tail}` shows ids")
+    if "" in {firing, resolved} or (firing and resolved):
+        raise click.UsageError("give either --firing or --resolved, with a name that is not empty")
+    alert = Alert("", title=title or "", tags=",".join(tags).split(","), sequence_id=firing or resolved or "")
+    headers, notes = _alert_headers(alert, priority, link, quiet=bool(resolved))
+    if not (text or whole or file) and (resolved or ((title or firing) and _input_is_null())):
+        text = (f"Resolved: {resolved}" if resolved else "" if title else f"Firing: {firing}",)
     options: SendOptions = {
-        "headers": _alert_headers(title, priority, tags, link),
+        "headers": headers,
+        "status": "firing" if firing else "resolved" if resolved else None,
         "content_type": "text/markdown" if markdown else None,
         "reply_to": reply_to,
     }
@@ -108,10 +122,14 @@ def command(
             messages = _single_message(os.fsencode(" ".join(text)))
         else:
             messages = _read_lines(sys.stdin.fileno())
+        if notes:
+            messages = (b"\n".join(filter(None, (line, *map(os.fsencode, notes)))) async for line in messages)
         options["attachment"] = None if file is None else await upload_file(cli, target, Path(file))
         return await send_all(target, messages, lambda: _diagnose_stall(cli, client), **options)
 
     count, position = cli.run_with_client(send)
+    if not count and (title or firing):
+        print_note('the input was empty, so no alert was sent: to send it without text, add "" as TEXT')
     if cli.json:
         print_json(
             {"room": room, "sent": count, "position": position and str(position), "id": position and position.id}
@@ -130,19 +148,30 @@ async def open_room(client: "Client", name: str) -> "Room":
     return room
 
 
-def _alert_headers(title: str | None, priority: str | None, tags: tuple[str, ...], link: str | None) -> dict[str, str]:
-    alert = Alert("", title=title or "", tags=",".join(tags).split(","))  # one --tag can hold several
-    if priority is not None:
-        from unibus._util.alerts import parse_priority
+def _alert_headers(
+    alert: Alert, priorities: tuple[str, ...], link: str | None, *, quiet: bool
+) -> tuple[dict[str, str], list[str]]:
+    """Return the usable headers, and the lines for the text that name the others."""
+    notes: list[str] = []
+    if not (alert.headers or priorities or link):
+        return {}, notes
+    from unibus._util import alerts
 
-        alert = replace(alert, priority=parse_priority(priority))
-    if link:
-        from unibus._util.alerts import SAFE_LINK, check_link
+    priority = alerts.highest_priority(priorities, notes) or alert.priority
+    alert = replace(alert, priority=min(priority, alerts.QUIET) if quiet else priority)
+    headers = {name: os.fsencode(value).decode(errors="replace") for name, value in alert.headers.items()}
+    if link and (checked := alerts.check_link(link)):
+        headers["click"] = checked
+    elif link:
+        notes.append(alerts.describe_ignored("link", re.sub(r"//[^/]*@", "//", link)))  # without a password
+    notes += alerts.fit_headers(headers)
+    for note in notes:
+        print_note(f"{sanitize(note)} (see unibus send --help)")
+    return headers, notes
 
-        if not (checked := check_link(link)):
-            raise click.UsageError(f"--link needs {SAFE_LINK}: {link!r:.80}")
-        alert = replace(alert, link=checked)
-    return alert.headers
+
+def _input_is_null() -> bool:
+    return not sys.stdin or (not WINDOWS and os.path.samestat(os.fstat(0), Path(os.devnull).stat()))
 
 
 async def upload_file(cli: CliContext, room: "Room", path: Path) -> "Blob":

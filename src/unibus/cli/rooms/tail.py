@@ -233,8 +233,8 @@ def print_message(
         getattr(message, name, None)
         for name in ("position", "content_type", "reply_to", "attachment", "headers", "source", "question")
     )
+    alert: unibus.Alert | None = getattr(message, "alert", None)
     if not as_json:
-        alert: unibus.Alert | None = getattr(message, "alert", None)
         title, link, priority = (alert.title, alert.link, alert.priority) if alert else ("", "", 3)
         time = f"{position!s:<8}  " if with_position else ""
         time += f"{local_time(message.sent_at.timestamp()):%H:%M:%S}"
@@ -244,6 +244,8 @@ def print_message(
             "" if (headers or {}).get("click", "") in message.text else link,  # the gateway puts it in the text
             attachment and f"[file: {attachment.name}, {_facade.format_size(attachment.size)}]",
         ]
+        if alert and alert.status:
+            title = join((f"[{alert.status}]", title), " ")
         if source and title:  # among the sender's words, because it is only that
             title = f"[{source}] {title}"
         elif source:
@@ -262,6 +264,7 @@ def print_message(
         "bot": getattr(message, "bot", None),
         "revoked": revoked,
         "source": source,
+        "status": alert and alert.status,
         "question": question and asdict(question) | {"deadline": question.deadline.isoformat()},
     }
     print_json(

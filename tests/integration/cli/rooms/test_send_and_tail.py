@@ -241,19 +241,48 @@ def test_full_disk_is_one_line_error(ada: CliUser) -> None:
 
 
 def test_alert_options(ada: CliUser, room: str) -> None:
-    assert "invalid priority 'loud'" in ada.run_error("send", room, "--priority", "loud", "x")
     ada.run_ok("send", room, "--title", "Größe", "--priority", "urgent", "--tag", "a", "--tag", "b", "disk full")
     (message,) = ada.run_json("tail", room, "--since", "start", "--no-follow")
     assert (message["text"], message["headers"]) == ("disk full", {"title": "Größe", "priority": "5", "tags": "a,b"})
 
 
 def test_markdown_and_link(ada: CliUser, room: str) -> None:
-    assert "--link needs an http" in ada.run_error("send", room, "--link", "javascript:alert(1)", "x", status=2)
     ada.run_ok("send", room, "--link", "https://ci.example/42", "--markdown", "- **red**")
     (message,) = ada.run_json("tail", room, "--no-follow")
     assert (message["text"], message["content_type"]) == ("- **red**", "text/markdown")
     assert message["headers"] == {"click": "https://ci.example/42"}
     assert ada.run_ok("tail", room, "--no-follow").endswith("  ada  - **red** https://ci.example/42\n")
+
+
+def test_an_unusable_option_is_named_and_the_rest_sent(ada: CliUser, room: str) -> None:
+    options = ("--priority=5", "--priority=loud", "--priority=1", "--link=ftp://a:secret@b", f"--tag={'t' * 20_000}")
+    result = ada.run("send", room, *options, b"--title=\xff", "x")
+    (message,) = ada.run_json("tail", room, "--no-follow")
+    notes = ["ignored priority: loud", "ignored link: ftp://b", f"ignored tags (too long): {'t' * 199}…"]
+    assert (result.status, message["text"].splitlines()) == (0, ["x", *notes])
+    assert message["headers"] == {"title": "\ufffd", "priority": "5"}
+    assert all(note in result.err for note in notes)
+
+
+def test_title_alone(ada: CliUser, room: str) -> None:
+    result = ada.finish(ada.start("send", room, "--title", "from a pipe"))
+    assert (result.out, 'add "" as TEXT' in result.err) == ("nothing to send\n", True)
+    ada.run_ok("send", room, "--title", "as advised", "")
+    command = [str(UNIBUS), "send", room, "--title", "from null"]
+    subprocess.run(command, stdin=subprocess.DEVNULL, env=ada.environment, check=True)
+    titles = [message["headers"]["title"] for message in ada.run_json("tail", room, "--no-follow")]
+    assert titles == ["as advised", "from null"]
+
+
+def test_firing_and_resolved(ada: CliUser, room: str) -> None:
+    assert "either" in ada.run_error("send", room, "--firing=a", "--resolved=a", status=2)
+    ada.run_ok("send", room, "--firing=backup", "--title=Backup", "no space")
+    ada.run_ok("send", room, "--resolved=backup", "--priority=5")
+    firing, resolved = ada.run_json("tail", room, "--no-follow")
+    assert (firing["status"], firing["headers"]["sequence-id"]) == ("firing", "backup")
+    assert (resolved["status"], resolved["headers"]) == ("resolved", {"priority": "2", "sequence-id": "backup"})
+    lines = [line[15:] for line in ada.run_ok("tail", room, "--no-follow").splitlines()]
+    assert lines == ["[firing] Backup: no space", "[resolved]: Resolved: backup"]
 
 
 def test_send_reply(ada: CliUser, room: str) -> None:

@@ -97,7 +97,8 @@ def command(  # noqa: C901 - a branch for each option
         raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `{tail}` shows ids")
     if "" in {firing, resolved} or (firing and resolved):
         raise click.UsageError("give either --firing or --resolved, with a name that is not empty")
-    alert = Alert("", title=title or "", tags=",".join(tags).split(","), sequence_id=firing or resolved or "")
+    tags = tuple(",".join(tags).split(","))  # one --tag can hold several
+    alert = Alert("", title=title or "", tags=tags, sequence_id=firing or resolved or "")
     headers, notes = _alert_headers(alert, priority, link, quiet=bool(resolved))
     if not (text or whole or file) and (resolved or ((title or firing) and _input_is_null())):
         text = (f"Resolved: {resolved}" if resolved else "" if title else f"Firing: {firing}",)
@@ -159,7 +160,9 @@ def _alert_headers(
 
     priority = alerts.highest_priority(priorities, notes) or alert.priority
     alert = replace(alert, priority=min(priority, alerts.QUIET) if quiet else priority)
-    headers = {name: os.fsencode(value).decode(errors="replace") for name, value in alert.headers.items()}
+    headers = {
+        key: text.encode(errors="surrogateescape").decode(errors="replace") for key, text in alert.headers.items()
+    }
     if link and (checked := alerts.check_link(link)):
         headers["click"] = checked
     elif link:

@@ -23,7 +23,7 @@ def is_command(message: Message) -> bool:
 
 def _content(message: Message) -> tuple[object, ...]:
     headers = message.headers
-    return headers.get("title", ""), message.data, read_priority(headers)
+    return headers.get("title", ""), message.data, read_priority(headers), status_of(message)
 
 
 def _unless_deleted(message: Message | None) -> Message | None:
@@ -43,7 +43,7 @@ class AlertState:
     first: Message
     changed: Message
     message: Message
-    _repeats: dict[str, int] = field(default_factory=dict, repr=False)  # their frames, by id
+    _repeats: list[str] = field(default_factory=list, repr=False)  # their ids
     _acknowledgement: Message | None = field(default=None, repr=False)
     _resolution: Message | None = field(default=None, repr=False)
 
@@ -67,13 +67,9 @@ class AlertState:
             self._resolution = message
             return
         if _content(message) == _content(self.message):
-            self._repeats[message.id] = message.position.sequence
-            if len(self._repeats) > MAX_REPEATS:
-                acknowledged = self._acknowledgement and self._acknowledgement.reply_to
-                del self._repeats[next(key for key in self._repeats if key != acknowledged)]
+            self._repeats = [*self._repeats, message.id][-MAX_REPEATS:]
         else:
-            self.changed, self._acknowledgement = message, None
-            self._repeats.clear()
+            self.changed, self._repeats, self._acknowledgement = message, [], None
         self.message = message
 
     def _is_current(self, message_id: str) -> bool:
@@ -85,9 +81,3 @@ class AlertState:
             self._resolution = message
         else:
             self._acknowledgement = self.acknowledgement or message
-
-    def _essentials(self) -> dict[str, int]:
-        """Return by id the frames of the messages from which the state of an open series can be computed again."""
-        ack = self.acknowledgement
-        frames = {item.id: item.position.sequence for item in (self.first, self.changed, self.message, ack) if item}
-        return frames | {key: frame for key, frame in self._repeats.items() if ack and key == ack.reply_to}

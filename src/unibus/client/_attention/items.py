@@ -25,6 +25,9 @@ class SavedItems(BaseModel):
     position: Position
     stored_at: AwareDatetime
     messages: dict[str, int]
+    # Each series' ids: of its first, changed and latest message and its acknowledgement, and of its repeats.
+    alerts: list[tuple[tuple[str, str, str, str | None], list[str]]]
+    gaps: dict[str, AwareDatetime]
 
 
 def stored_at(message: Message) -> datetime:
@@ -39,17 +42,6 @@ def is_relevant(message: Message) -> bool:
 
 def _is_open(state: AlertState | QuestionState, now: datetime) -> bool:
     return state.is_open if isinstance(state, AlertState) else state.status(now) in {"open", "answered"}
-
-
-def _make_space(states: dict[str, _State], new: Message) -> None:
-    own = {key: state for key, state in states.items() if state.message.sender_id == new.sender_id}
-    if len(own) < MAX_PER_SOURCE:
-        return
-    counts = Counter(state.message.source for state in own.values())
-    if counts[new.source] >= MAX_PER_SOURCE or len(own) >= MAX_PER_SENDER:
-        source = new.source if counts[new.source] >= MAX_PER_SOURCE else counts.most_common(1)[0][0]
-        crowded = (key for key, state in own.items() if state.message.source == source)
-        del states[min(crowded, key=lambda key: _is_open(own[key], new.sent_at))]
 
 
 class OpenItems:
@@ -71,7 +63,7 @@ class OpenItems:
         self.alerts: dict[str, AlertState] = {}
         self._may_write = may_write
         self._last: Message | None = None
-        self._stopped_at: datetime | None = None
+        self._gaps: dict[str, datetime] = {}  # each sentence, and the time of the latest message that it may hide
 
     @property
     def position(self) -> Position:
@@ -94,7 +86,7 @@ class OpenItems:
         if (question := message.question) is None:
             self._add_alert(message)
         elif message.id not in self.questions:
-            _make_space(self.questions, message)
+            self._make_space(self.questions, message)
             self.questions[message.id] = QuestionState(message, question, self._may_write)
 
     def waiting(self, user_id: str, now: datetime, max_age: int | None) -> list[QuestionState | AlertState]:
@@ -113,21 +105,11 @@ class OpenItems:
             *(state for state in questions if user_id in state.question.approvers and state.status(now) == "open"),
             *(state for state in self.alerts.values() if state.is_open),
         ]
-        return [state for state in states if not max_age or (now - state.message.sent_at).total_seconds() < max_age]
+        return [state for state in states if not max_age or (now - stored_at(state.message)).total_seconds() < max_age]
 
     def gaps(self, now: datetime) -> list[str]:
         """Return a sentence for each reason why `waiting` may be incomplete at `now`."""
-        gaps = []
-        if self._stopped_at and now - self._stopped_at < LOOK_BACK:
-            gaps.append(f"only the messages since {self._stopped_at.astimezone():%Y-%m-%d %H:%M} were searched")
-        for states in (self.questions.values(), self.alerts.values()):
-            messages = [state.message for state in states if _is_open(state, now)]
-            by_source = Counter((message.handle, message.source) for message in messages)
-            by_sender = Counter(message.handle for message in messages)
-            full = {handle for (handle, _), count in by_source.items() if count >= MAX_PER_SOURCE}
-            full |= {handle for handle, count in by_sender.items() if count >= MAX_PER_SENDER}
-            gaps += (f"{handle} has so many open items that only the latest are listed" for handle in sorted(full))
-        return gaps
+        return [text for text, at in self._gaps.items() if now - at < LOOK_BACK]
 
     def save(self, now: datetime) -> str:
         """Return a text from which `Room.open_items` continues. It has positions and ids, but no content.
@@ -136,11 +118,28 @@ class OpenItems:
             now: The current time, with a time zone.
         """
         questions = (state for state in self.questions.values() if _is_open(state, now))
-        frames = {item.id: item.position.sequence for state in questions for item in (state.message, *state._replies)}
-        for state in self.alerts.values():
-            frames |= state._essentials() if state.is_open else {}
-        last_stored = stored_at(self._last) if self._last else _EPOCH
-        return SavedItems(position=self.position, stored_at=last_stored, messages=frames).model_dump_json()
+        messages, alerts = [item for state in questions for item in (state.message, *state._replies)], []
+        for state in (state for state in self.alerts.values() if state.is_open):
+            parts = state.first, state.changed, state.message, state.acknowledgement
+            messages += filter(None, parts)
+            alerts.append(([part and part.id for part in parts], state._repeats))
+        saved = {"messages": {item.id: item.position.sequence for item in messages}, "alerts": alerts}
+        end = {"position": self.position, "stored_at": stored_at(self._last) if self._last else _EPOCH}
+        return SavedItems.model_validate({**saved, **end, "gaps": self._gaps}).model_dump_json()
+
+    def _make_space(self, states: dict[str, _State], new: Message) -> None:
+        own = {key: state for key, state in states.items() if state.message.sender_id == new.sender_id}
+        now, source, sources = stored_at(new), new.source, {key: state.message.source for key, state in own.items()}
+        crowded = [key for key in own if sources[key] == source]
+        if len(crowded) < MAX_PER_SOURCE and len(own) < MAX_PER_SENDER:
+            return
+        crowded = crowded if len(crowded) >= MAX_PER_SOURCE else list(own)
+        victim = next((key for key in crowded if not _is_open(own[key], now)), None)
+        if victim is None:
+            counts = Counter(sources[key] for key in crowded)
+            victim = max(crowded, key=lambda key: counts[sources[key]])  # the oldest of the busiest source
+            self._gaps[f"{new.handle} had so many open items that older ones are not listed"] = now
+        del states[victim]
 
     def _add_reply(self, message: Message, target: str) -> None:
         if question := self.questions.get(target):
@@ -156,5 +155,5 @@ class OpenItems:
             state._update(message)
         elif opens_series(message):
             if self.alerts.pop(series, None) is None:
-                _make_space(self.alerts, message)
+                self._make_space(self.alerts, message)
             self.alerts[series] = AlertState(message, message, message)

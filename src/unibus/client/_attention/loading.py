@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Protocol
 
 from unibus._util.tasks import for_each
+from unibus.client._attention.alerts import AlertState
 from unibus.client._attention.items import LOOK_BACK, OpenItems, SavedItems, is_relevant, stored_at
 from unibus.client.messages import START, Message, Position
 from unibus.errors import InvalidInputError
@@ -39,11 +40,13 @@ async def look_back(room: _Room) -> OpenItems:
         if stored_at(page[0]) < since:
             break
         if count >= MAX_MESSAGES or size >= MAX_BYTES:
-            items._stopped_at = stored_at(page[0])
+            end = stored_at(page[0])
+            items._gaps[f"only the messages since {end.astimezone():%Y-%m-%d %H:%M} were searched"] = end
             break
         page = await room.history(PAGE_SIZE, page[0].position)
     for message in reversed(found):
         items.add(message)
+        await asyncio.sleep(0)  # a flood must not block the event loop
     items._last = newest[-1] if newest else None
     return items
 
@@ -59,19 +62,30 @@ async def restore(room: _Room, saved: str) -> OpenItems:
         state = SavedItems.model_validate_json(saved)
     except ValueError as error:
         raise InvalidInputError(f"invalid saved items {saved!r:.80}: expected the result of OpenItems.save") from error
-    items, found = OpenItems(room.may_write), list[Message]()
+    items, found = OpenItems(room.may_write), dict[str | None, Message]()
+    items._gaps = state.gaps
 
     async def fetch(sequence: int) -> None:
         # The id tells whether it is still that message: a restored bus uses positions again.
-        found.extend([item for item in await room.frame_messages(Position(sequence, 0)) if item.id in state.messages])
+        messages = await room.frame_messages(Position(sequence, 0))
+        found.update({message.id: message for message in messages if message.id in state.messages})
 
     await for_each(fetch, set(state.messages.values()), _CONCURRENCY)
-    for message in sorted(found, key=lambda message: message.position):
+    for message in sorted(found.values(), key=lambda message: message.position):
         items.add(message)
+    items.alerts = {}  # folding only some of a series' messages can take a change for a repeat
+    for parts, repeats in state.alerts:
+        first, changed, latest, acknowledgement = map(found.get, parts)  # any of them may be gone
+        if last := latest or changed:
+            series = AlertState(first or changed or last, changed or last, last, repeats, acknowledgement)
+            items.alerts[items.series_of(last)] = series
+        elif first:
+            items._add_alert(first)
     return await _read_on(room, items, state.stored_at, state.position)
 
 
 async def _read_on(room: _Room, items: OpenItems, since: datetime, after: Position) -> OpenItems:
+    items._last = next(iter(await room.history(1)), None)  # the end, in case there is nothing to read
     # A time, unlike a position, means the same after a restore. The server rounds it, so ask for a little more.
     async with aclosing(room.messages(since - timedelta(seconds=1), follow=False)) as messages:
         async for message in messages:

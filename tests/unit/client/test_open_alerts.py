@@ -1,0 +1,130 @@
+"""Open alerts survive floods, false clocks, and being saved. The rules for single messages are in `alerts.json`."""
+
+import asyncio
+from collections.abc import AsyncGenerator
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from tests.unit.client.test_open_items import Timeline
+from unibus import Message, OpenItems, Position
+from unibus.client._attention import loading
+from unibus.client._attention.items import MAX_PER_SENDER, MAX_PER_SOURCE, stored_at
+from unibus.client._checkpoint import Checkpoint
+from unibus.client.messages import frame_of
+
+NOW = datetime.now(UTC)
+
+
+class Stored(Timeline):
+    """A room whose messages can have any age. Their senders all claim the year 2030."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.stored, self.read = list[Message](), 0
+
+    def send(self, text: str = "Full", name: str = "disk", days: float = 0, **members: object) -> Message:
+        message = Timeline().add("ada", text, headers={"sequence-id": name}, **members)
+        at = int((NOW - timedelta(days)).timestamp() * 1e6) + len(self.stored)
+        message._frame, message._room = frame_of(message)._replace(checkpoint=Checkpoint(0, at)), self  # type: ignore[assignment]  # noqa: SLF001
+        self.stored.append(message)
+        self.items.add(message)
+        return message
+
+    async def history(self, limit: int, before: Position | None = None) -> list[Message]:
+        page = [message for message in self.stored if before is None or message.position < before][-limit:]
+        self.read += len(page)
+        return page
+
+    async def frame_messages(self, position: Position) -> list[Message]:
+        return [message for message in self.stored if message.position.sequence == position.sequence]
+
+    async def messages(self, since: datetime, *, follow: bool) -> AsyncGenerator[Message, None]:
+        assert not follow
+        for message in self.stored:
+            if stored_at(message) >= since:
+                yield message
+
+
+def summary(items: OpenItems) -> list[object]:
+    return [(it.first, it.changed, it.message, it.acknowledgement) for it in items.alerts.values() if it.is_open]
+
+
+ALERTS = st.tuples(st.sampled_from("xy"), st.sampled_from(["firing", "firing", "resolved", None]))
+REPLIES = st.tuples(st.sampled_from(["ack", "ack", "resolved"]), st.integers(0, 12))
+X, Y = ("x", "firing"), ("y", "firing")
+
+
+@given(st.lists(ALERTS | REPLIES, max_size=12), st.integers(0, 12))
+@example([X, Y, X, ("ack", 0)], 3)
+@example([X, X, X, ("ack", 1)], 3)
+def test_saving_changes_nothing(events: list[tuple[str, str | int | None]], cut: int) -> None:
+    room = Stored()
+    saved = room.items.save(NOW)
+    for text, detail in events:
+        if not isinstance(detail, int):
+            room.send(text, status=detail)
+        elif room.stored:
+            room.send(text, "", reply_to=room.stored[detail % len(room.stored)].id)
+        saved = room.items.save(NOW) if len(room.stored) == cut else saved
+    restored = asyncio.run(loading.restore(room, saved))
+    assert (summary(restored), restored.position) == (summary(room.items), room.items.position)
+
+
+async def test_saved_alert_stays_open_until_its_messages_are_gone() -> None:
+    room = Stored()
+    first, update = room.send(days=400, status="firing"), room.send("Fuller", days=300)
+    chat, last = room.send("hi", "", days=200), room.send("bye", "", days=100)
+    saved = room.items.save(NOW)
+    for stored, expected in [
+        ([first, update, chat, last], [(first, update, update, None)]),
+        ([update, chat], [(update, update, update, None)]),  # retention, and a deletion
+        ([first], [(first, first, first, None)]),  # a restored bus
+        ([chat], []),
+    ]:
+        room.stored = stored
+        items = await loading.restore(room, saved)
+        assert (summary(items), items.position) == (expected, stored[-1].position)
+
+
+def test_retention_and_deletion_go_by_what_the_server_did() -> None:
+    room = Stored()
+    alert = room.send(days=2, status="firing")
+    assert [len(room.items.waiting("bob", NOW, days * 86400)) for days in (0, 1, 3)] == [1, 0, 1]
+    room.deleted.add(room.send("resolved", "", reply_to=alert.id).id)
+    assert summary(room.items)
+    room.deleted.add(alert.id)
+    assert not summary(room.items)
+
+
+async def test_looking_back_is_bounded_and_says_where_it_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(loading, "PAGE_SIZE", 5)
+    room = Stored()
+    for _ in range(100):
+        room.send(name="old", days=8, status="firing")
+    alert = room.send(days=6, status="firing")
+    for _ in range(12):
+        room.send("chat", "").sent_at = NOW - timedelta(days=99)
+    items = await loading.look_back(room)
+    assert (summary(items), items.gaps(NOW), room.read) == ([(alert, alert, alert, None)], [], 15)
+    monkeypatch.setattr(loading, "MAX_MESSAGES", 10)
+    items = await loading.restore(room, (await loading.look_back(room)).save(NOW))
+    assert [gap[:23] for gap in items.gaps(NOW)] == ["only the messages since"]
+    assert items.gaps(NOW + timedelta(days=8)) == []
+
+
+def test_flood_hides_only_its_own_and_never_in_silence() -> None:
+    room = Stored()
+    kept = {room.add("bob", status="firing"), room.send(status="firing", source="quiet")}
+    for number in range(MAX_PER_SOURCE):
+        room.send(name=str(number), status="firing")
+    assert room.items.gaps(NOW) == []
+    room.send(name="one more", status="firing")
+    room.send(name="one more", status="resolved")
+    assert room.items.gaps(NOW) == ["ada had so many open items that older ones are not listed"]
+    for number in range(MAX_PER_SENDER):
+        room.send(name=str(number), status="firing", source=f"token {number % 10}")
+    assert len(summary(room.items)) == len(room.items.alerts) == MAX_PER_SENDER + 1
+    assert kept <= {state.message for state in room.items.alerts.values()}

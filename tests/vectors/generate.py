@@ -9,6 +9,7 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
+from tests.vectors.alerts import alert_vectors
 from tests.vectors.blobs import blob_vectors
 from tests.vectors.changes import change_vectors
 from tests.vectors.devices import device_vectors
@@ -41,6 +42,7 @@ def vectors() -> Mapping[str, str]:
         "upgraded.json": upgraded_vectors(),
         "sequences.json": sequence_vectors(),
         "questions.json": question_vectors(),
+        "alerts.json": alert_vectors(),
     }
     return {name: json.dumps(value, indent=1, ensure_ascii=False) + "\n" for name, value in documents.items()}
 

@@ -1,4 +1,4 @@
-"""Checks `questions.json` against the library."""
+"""Checks `questions.json` and `alerts.json` against the library."""
 
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.vectors.test_vectors import Case, cases, load
 from unibus import Message, OpenItems, Position, Question
-from unibus.client.messages import FrameInfo, closing_of, encode_message
+from unibus.client.messages import FrameInfo, closing_of, encode_message, status_of
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.crypto.nkeys import DeviceId
@@ -83,3 +83,20 @@ def test_conversations(case: Case) -> None:
     logs.writers, logs.revoked, logs.deleted = case["writers"], case["revoked"], case["deleted"]
     (state,) = items.questions.values()
     assert (state.status(at(case["now"])), state.answer and state.answer.id) == (case["status"], case["answer"])
+
+
+@cases("alerts.json", "statuses")
+def test_statuses(case: Case) -> None:
+    assert status_of(read(case | {"payload": ""})) == case["status"]
+
+
+@cases("alerts.json", "conversations")
+def test_alerts(case: Case) -> None:
+    logs = Logs()
+    items = OpenItems(logs.may_write)
+    for message in case["messages"]:
+        items.add(read(message, logs))
+    states = [state for state in items.alerts.values() if state.is_open]
+    found = [(it.first, it.changed, it.message, it.acknowledgement) for it in states]
+    names = "first", "change", "latest", "acknowledgement"
+    assert [{name: it and it.id for name, it in zip(names, parts, strict=True)} for parts in found] == case["open"]

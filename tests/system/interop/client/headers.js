@@ -19,10 +19,11 @@ const FIELDS = {
   kind: isName,
   queue: isName,
   headers: mapOf(isName, text(/^/)),
-  // These never make a frame invalid; questions.js checks them.
+  // These never make a frame invalid; questions.js and alerts.js check them.
   source: any,
   question: any,
   closing: any,
+  status: any,
 };
 
 /** Return a message for `sealFrame`, which flags it because of its `hasHeaders` property. */

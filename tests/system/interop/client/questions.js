@@ -7,7 +7,7 @@ const YEAR_10000 = 253_402_300_800;
 const isClosing = openObject({ status: oneOf("answered", "expired", "withdrawn"), answer: optional(isMessageId) });
 
 const trim = (string) => string.replace(/^[\t\n\r ]+|[\t\n\r ]+$/g, "");
-const normalForm = (string) => trim(trim(string).replace(/[.!]$/, "")).toLowerCase();
+export const normalForm = (string) => trim(trim(string).replace(/[.!]$/, "")).toLowerCase();
 
 function isChoices(choices) {
   if (!listOf(text(/^.{0,32}$/su), 0, 6)(choices) || choices.length === 1) return false;

@@ -6,6 +6,7 @@
 import { createHash } from "node:crypto";
 import { json } from "node:stream/consumers";
 import { hex } from "../cases.js";
+import { readStatus } from "../client/alerts.js";
 import { Directory } from "../client/directory.js";
 import { ProtocolError } from "../client/encoding.js";
 import { splitHeaders } from "../client/headers.js";
@@ -57,7 +58,8 @@ const INPUTS = {
   async headers({ message, sent_at }) {
     const split = splitHeaders(Object.assign(hex(message), { hasHeaders: true }));
     const question = readQuestion(split, sent_at)?.text ?? null;
-    return { ...split.fields, source: readSource(split), question, closing: readClosing(split) };
+    const status = readStatus(split);
+    return { ...split.fields, source: readSource(split), question, closing: readClosing(split), status };
   },
 };
 

@@ -12,7 +12,7 @@ from tests.system.interop.fuzzing.mutations import encode
 from tests.vectors.headers import FIELDS, QUEUE_EVENT
 from tests.vectors.questions import LAST_LINE, MEMBERS, SENT_AT
 from unibus.client._reading.validator import FrameValidator
-from unibus.client.messages import Message, Position, closing_of
+from unibus.client.messages import Message, Position, closing_of, status_of
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import FrameContent, MessageWithHeaders, read_envelope, seal_frame
@@ -184,7 +184,8 @@ class World:
         self._record("frame", {"kind": "frame", **fields}, accept)
 
     def _headers(self) -> None:
-        fields = {name: value for name, value in (FIELDS | QUEUE_EVENT | MEMBERS).items() if self._rng.random() < 0.5}
+        known = FIELDS | QUEUE_EVENT | MEMBERS | {"status": self._rng.choice(["firing", "resolved"])}
+        fields = {name: value for name, value in known.items() if self._rng.random() < 0.5}
         block = encode(self._rng, fields, mutate=True)
         message = MessageWithHeaders(len(block).to_bytes(2) + block + f"Deploy?{LAST_LINE}".encode())
 
@@ -194,7 +195,7 @@ class World:
             read = Message("", "", "", payload, datetime.fromtimestamp(SENT_AT, UTC), Position(1, 0), headers)
             question, closing = read.question, closing_of(read)
             members = {"question": question and question.text, "closing": closing and closing.model_dump()}
-            return headers.model_dump(exclude_none=True) | members | {"source": read.source}
+            return headers.model_dump(exclude_none=True) | members | {"source": read.source, "status": status_of(read)}
 
         self._record("headers", {"kind": "headers", "message": message.hex(), "sent_at": SENT_AT}, parse)
 

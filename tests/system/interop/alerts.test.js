@@ -1,0 +1,17 @@
+/** Check the vectors in alerts.json. */
+
+import assert from "node:assert/strict";
+import { load, testEach } from "./cases.js";
+import { openSeries, readStatus } from "./client/alerts.js";
+import { addHeaders, splitHeaders } from "./client/headers.js";
+
+const sentAt = load("alerts").sent_at;
+const read = ({ fields, payload = "" }) => splitHeaders(addHeaders(fields, Buffer.from(payload)));
+
+testEach("alerts", "statuses", (vector) => assert.equal(readStatus(read(vector)), vector.status));
+testEach("alerts", "conversations", ({ messages, open }) => {
+  const series = openSeries(messages.map((message) => ({ ...message, ...read(message), sentAt })));
+  const names = ["first", "change", "latest", "acknowledgement"];
+  const ids = (state) => Object.fromEntries(names.map((name) => [name, state[name]?.id ?? null]));
+  assert.deepEqual(series.map(ids), open);
+});

@@ -1,0 +1,46 @@
+/** Work out which series of alerts are open. (docs/reference/protocol.md, "Alerts") */
+
+import { normalForm, readQuestion, readSource } from "./questions.js";
+
+const PRIORITIES = new Map(Object.entries({ min: 1, low: 2, high: 4, max: 5, urgent: 5, 1: 1, 2: 2, 4: 4, 5: 5 }));
+
+/** Return "firing", "resolved" or null for a message from `splitHeaders`. */
+export const readStatus = ({ fields: { status } }) => (["firing", "resolved"].includes(status) ? status : null);
+
+const priority = ({ fields }) => PRIORITIES.get(fields.headers?.priority) ?? 3;
+const content = (it) =>
+  JSON.stringify([it.fields.headers?.title ?? "", it.payload.toString("hex"), priority(it), readStatus(it)]);
+
+function applyReply(open, reply) {
+  if (readSource(reply) !== null || reply.fields.bot_depth) return;
+  const word = normalForm(reply.payload.toString("utf-8"));
+  for (const [key, series] of open) {
+    if (![series.change.id, ...series.repeats.slice(-100)].includes(reply.fields.reply_to)) continue;
+    if (["ack", "acknowledge", "acknowledged"].includes(word)) series.acknowledgement ??= reply;
+    if (["resolve", "resolved"].includes(word)) open.delete(key);
+    if (series.acknowledgement && !readStatus(series.latest)) open.delete(key);
+  }
+}
+
+function applyAlert(open, message) {
+  const name = message.fields.headers?.["sequence-id"];
+  const key = name ? JSON.stringify([message.sender, readSource(message), name]) : message.id;
+  const [series, status] = [open.get(key), readStatus(message)];
+  const changed = { change: message, latest: message, repeats: [], acknowledgement: null };
+  if (status === "resolved") open.delete(key);
+  else if (series && content(series.latest) === content(message)) {
+    series.latest = message;
+    series.repeats.push(message.id);
+  } else if (series) Object.assign(series, changed);
+  else if (status || priority(message) === 5) open.set(key, { first: message, ...changed });
+}
+
+/** Return the open series, given a room's messages that are not deleted. Each has `id`, `sender` and `sentAt`. */
+export function openSeries(messages) {
+  const open = new Map();
+  for (const message of messages) {
+    applyReply(open, message);
+    if (!readQuestion(message, message.sentAt)) applyAlert(open, message);
+  }
+  return [...open.values()];
+}

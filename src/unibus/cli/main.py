@@ -41,6 +41,7 @@ _SECTIONS = {
         "send": ("unibus.cli.rooms.send", "Send messages to a room."),
         "tail": ("unibus.cli.rooms.tail", "Read a room's messages."),
         "ask": ("unibus.cli.rooms.ask", "Ask people a question, and wait for a signed answer."),
+        "pending": ("unibus.cli.rooms.pending", "List the questions, alerts and problems that need you."),
         "delete": ("unibus.cli.rooms.delete", "Delete messages for everyone."),
         "request": ("unibus.cli.rooms.request", "Send a request to a room member and print the reply."),
         "signal": ("unibus.cli.rooms.signal", "Send a message that is not stored."),

@@ -18,6 +18,7 @@ from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
 from unibus.apps.ui.notifications.notice import Notice, describe_device, describe_invitation, describe_outage
 from unibus.apps.ui.notifications.outlet import Outlet
 from unibus.apps.ui.preferences import LOCAL_OUTLET, Preferences
+from unibus.apps.ui.problems import find_problems
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.devices import device_view, if_local
 from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, StateView
@@ -30,6 +31,7 @@ PROBE_TIMEOUT = 4.0
 REQUEST_TIMEOUT = 15.0
 MAX_SILENT_OUTAGE = 180.0
 LOCAL_MERGE_INTERVAL = 3.0
+HEALTH_INTERVAL = 60.0
 
 
 class Session:
@@ -51,6 +53,7 @@ class Session:
         self.node_names: dict[str, str] = {}
         self.local_outlet = Outlet(self, LOCAL_OUTLET, LOCAL_MERGE_INTERVAL)
         self.tab_notified = False
+        self._node_problems: dict[str, Notice] = {}
         self._failing_since: float | None = None
         self._client: Client | None = None
         self._error: UnibusError | None = None
@@ -96,7 +99,7 @@ class Session:
             rooms = await client.rooms(on_missing=self.warnings.report, on_invalid=self.warnings.skip_newer_room)
             self._client, self._error = client, None
             self.follow(*rooms)
-            operations = self._follow_events, self._probe, self._add_invited
+            operations = self._follow_events, self._probe, self._add_invited, self._watch_nodes
             tasks = [asyncio.create_task(self._repeat(operation)) for operation in operations]
             tasks.append(asyncio.create_task(self._save_preferences(path)))
             try:
@@ -156,6 +159,17 @@ class Session:
                 await self._check_rollback()
         finally:
             await cancel_tasks(request)
+
+    async def _watch_nodes(self) -> None:
+        """A problem begins, or ends, when three polls in a row agree. So a blip neither notifies nor repeats one."""
+        polls: list[dict[str, Notice]] = [{}, {}, {}]
+        while self.client.user_id in self.client.admin.directory.admins:
+            if not self._error:  # an outage has its own notice
+                polls = [*polls[1:], {notice.id: notice for notice in find_problems(await self.client.admin.health())}]
+            lasting = self._node_problems.keys() | set(polls[0]).intersection(*polls)
+            self._node_problems = {key: notice for poll in polls for key, notice in poll.items() if key in lasting}
+            await asyncio.sleep(HEALTH_INTERVAL)
+        self._node_problems = {}
 
     async def _add_invited(self) -> None:
         """Add those who have joined to the rooms that were chosen for their invites. `_probe` updates the directory."""
@@ -217,7 +231,7 @@ class Session:
 
     def problems(self) -> list[Notice]:
         """Return the problems of the system itself, which "Needs attention" lists."""
-        return list(filter(None, [self._outage()]))
+        return list(filter(None, [self._outage(), *self._node_problems.values()]))
 
     def status_notices(self) -> list[Notice]:
         """Return the notices that are not about messages, for as long as each applies."""

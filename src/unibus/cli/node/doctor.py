@@ -4,6 +4,7 @@ import click
 
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_line, sanitize, with_global_options
+from unibus.cli.rooms.pending import list_phone_problems
 
 
 @click.command("doctor", epilog=examples("unibus doctor", "unibus --url https://example.org/bus doctor"))
@@ -28,4 +29,7 @@ def command(context: click.Context, cli: CliContext) -> None:
                 {"url": str(node), "check": name, "status": status, "detail": with_global_options(detail)},
                 f"{status:6}{name:11}{sanitize(with_global_options(detail))}",
             )
+    for detail in list_phone_problems(cli.profile):
+        result = {"url": cli.url, "check": "phones", "status": "warn", "detail": detail}
+        cli.print_result(result, f"warn  phones     {sanitize(detail)}")
     context.exit(1 if failed else 0)

@@ -31,14 +31,14 @@ def command(context: click.Context, cli: CliContext, brief: bool) -> None:
     Exits with status 1 if the node is degraded. Needs an identity only for a node behind a proxy. With an
     admin's identity, it also names the users who have used more than half of their quota of records.
     """
-    from unibus.client._http.health import add_heavy_users, fetch_health, fetch_public_health
+    from unibus.client._http.health import add_admin_details, fetch_health, fetch_public_health
 
     if brief:
         _, report = run(fetch_public_health(cli.url, REQUEST_TIMEOUT, cli.tls))
         cli.print_result({"status": report.status, "time": report.time}, report.status)
         context.exit(0 if report.status == "ok" else 1)
     health = run(fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity))
-    health = run(add_heavy_users(health, cli.url, REQUEST_TIMEOUT, cli.tls, cli.load_identity))
+    health = run(add_admin_details(health, cli.url, REQUEST_TIMEOUT, cli.tls, cli.load_identity))
     if cli.json:
         print_json(health.model_dump(mode="json"))
     else:

@@ -39,7 +39,7 @@ def print_columns(time: str, priority: int, sender: str, title: str, text: str) 
     if len(sender) > _SENDER_WIDTH:  # shortened, it could pass for another handle
         heading += f"\n{indent}"
     lines = (f"{indent if number else heading} {rule} {row}" for number, row in enumerate(rows))
-    click.echo("\n".join(lines), color=_use_color())
+    click.echo("\n".join(lines), color=sys.stdout.isatty() and _use_color())
 
 
 @cache

@@ -43,7 +43,8 @@ async def check_node(
 ) -> NodeHealth:
     """Fetch one node's health, returning any error instead of raising it."""
     try:
-        return NodeHealth(url, await fetch_health(url, timeout, tls, load_identity=load_identity))
+        health = await fetch_health(url, timeout, tls, load_identity=load_identity)
+        return NodeHealth(url, await add_admin_details(health, url, timeout, tls, load_identity))
     except UnibusError as error:
         return NodeHealth(url, error=error)
 
@@ -78,16 +79,16 @@ async def fetch_health(
         raise ForbiddenError(f"{problem}; {advice}, because a signed request failed: {error.message}") from error
 
 
-async def add_heavy_users(
+async def add_admin_details(
     health: Health, url: str, timeout: float, tls: ssl.SSLContext | None, load_identity: Callable[[], IdentityKeys]
 ) -> Health:
-    """Add `heavy_users` with a signed request. They stay None without an admin's identity, or if the request fails."""
+    """Add `heavy_users` and `last_backup`, which stay None unless a request that an admin signed succeeds."""
     if health.heavy_users is None and health.initialized:
         for node in parse_urls(url):
             with contextlib.suppress(UnibusError, TimeoutError):
                 async with asyncio.timeout(timeout):
                     signed = await _fetch_signed(node, load_identity(), timeout, tls)
-                return health.model_copy(update={"heavy_users": signed.heavy_users})
+                return health.model_copy(update={"heavy_users": signed.heavy_users, "last_backup": signed.last_backup})
     return health
 
 

@@ -172,6 +172,9 @@ class Health(Response):
     blobs: BlobStatus = Field(default_factory=BlobStatus)
     cluster: ClusterStatus | None = Field(default=None, description="Null on a single node.")
     heavy_users: list[HeavyUser] | None = Field(default=None, description="Null unless an admin signed the request.")
+    last_backup: int | None = Field(
+        default=None, description="When this node last sent a backup, in Unix seconds, or 0. Null like `heavy_users`."
+    )
 
     @property
     def full_version(self) -> str:

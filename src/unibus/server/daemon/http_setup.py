@@ -154,6 +154,7 @@ def create_api(
         nats_endpoint=nats_endpoint(options, broker),
         open_relay=broker.open_relay,
         node_urls=state.peers.urls,
+        last_backup=state.data_dir.last_backup,
     )
 
 

@@ -75,6 +75,7 @@ class Api:
     nats_endpoint: NatsEndpoint
     open_relay: OpenRelay
     node_urls: Callable[[], list[str]]
+    last_backup: Callable[[], int]
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from tests.support.clients import BusEndpoint
 from tests.support.devices import random_identity
 from unibus import Room
 from unibus.cli.node.health import summary_rows
-from unibus.client._http.health import add_heavy_users, fetch_health
+from unibus.client._http.health import add_admin_details, fetch_health
 from unibus.errors import LimitReachedError
 from unibus.model.api.health import Health
 from unibus.server.services.record_quota import RecordLimits
@@ -25,7 +25,7 @@ def run_node(tmp_path: Path, limits: RecordLimits) -> AbstractAsyncContextManage
 
 
 async def health_for(endpoint: BusEndpoint, name: str) -> Health:
-    return await add_heavy_users(await fetch_health(endpoint.url, 5), endpoint.url, 5, None, lambda: identity(name))
+    return await add_admin_details(await fetch_health(endpoint.url, 5), endpoint.url, 5, None, lambda: identity(name))
 
 
 async def rotate_forever(room: Room) -> None:

@@ -40,9 +40,10 @@ async def healthz(call: Call) -> web.Response:
 
 @routes.add("GET", "/v1/health", ResponseSpec(200, "Healthy or degraded", Health))
 async def get_full_health(call: SignedCall) -> web.Response:
-    """Get the node's full health report, also through a proxy. Any user may; only admins get `heavy_users`."""
+    """Get the node's full health report, also through a proxy. Only admins get `heavy_users` and `last_backup`."""
     report = await call.api.health.report()
-    report = report.model_copy(update={"heavy_users": await call.api.membership.heavy_users(call.user)})
+    if (heavy_users := await call.api.membership.heavy_users(call.user)) is not None:
+        report = report.model_copy(update={"heavy_users": heavy_users, "last_backup": call.api.last_backup()})
     return _response(200, with_tls_proxy(report, call.request).model_dump_json(), "application/json")
 
 

@@ -1,0 +1,104 @@
+"""`unibus pending`: list what needs this user, in all rooms."""
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import click
+
+import unibus
+from unibus._util.files import shell_quote
+from unibus._util.tasks import for_each
+from unibus._util.text import join, shorten
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples, format_time, print_json, print_line, sanitize, with_global_options
+from unibus.cli.rooms.terminal import print_columns
+from unibus.cli.users.invite import parse_time
+
+_CONCURRENCY = 8
+
+
+@click.command("pending", epilog=examples("unibus pending", "unibus --json pending --since 30d"))
+@click.option("--since", help="How far to look back: start, an age (30d) or a local date or time (2026-01-31).")
+@pass_cli
+def command(cli: CliContext, since: str | None) -> None:
+    """List the questions that you may answer, the open alerts, and problems of the system.
+
+    It looks back seven days, or continues from what this profile's web interface has saved. Exits with status 1 if a
+    room cannot be read.
+    """
+    from unibus.apps.ui.preferences import Preferences
+    from unibus.apps.ui.problems import find_problems
+
+    now, errors, loaded = datetime.now(UTC), list[str](), dict[str, unibus.OpenItems]()
+    start = datetime.fromtimestamp(0, UTC) if since == "start" else parse_time(since or "", now)
+    if since is not None and start is None:
+        raise click.UsageError(f"invalid --since {since!r}: use start, 1h, 30d or 2026-01-31")
+    saved = {} if start else Preferences.load(Path(f"{cli.profile.state_path}.ui")).open_items
+
+    async def load(room: unibus.Room) -> None:
+        try:
+            loaded[room.id] = await room.open_items(saved.get(room.id, start))
+        except unibus.UnibusError as error:
+            errors.append(f"cannot read {room.name}: {error.message}")
+
+    async def show(client: unibus.Client) -> None:
+        rooms = await client.rooms(
+            on_missing=lambda error: errors.append(error.message), on_invalid=lambda _, it: errors.append(it.message)
+        )
+        await for_each(load, (room for room in rooms if not room.archived), _CONCURRENCY)
+        names, count = [room.name for room in rooms], 0
+        for room in (room for room in rooms if room.id in loaded):
+            name = room.name if names.count(room.name) == 1 else room.id
+            for state in loaded[room.id].waiting(client.user_id, now, room.retention.max_age):
+                _print_item(name, state, as_json=cli.json, may_reply=room.may_write(client.user_id))
+                count += 1
+            for gap in loaded[room.id].gaps(now):
+                cli.print_result({"type": "incomplete", "room": name, "text": gap}, f"incomplete: in {name}, {gap}")
+        nodes = await client.admin.health() if client.user_id in client.admin.directory.admins else []
+        problems = [f"{notice.title}: {with_global_options(notice.body)}" for notice in find_problems(nodes)]
+        for text in (problems := [*problems, *list_phone_problems(cli.profile), *errors]):
+            cli.print_result({"type": "problem", "text": text}, f"problem: {sanitize(text)}")
+        if not (count or problems or cli.json):
+            print_line("found nothing that needs you")
+
+    cli.run_with_client(show)
+    click.get_current_context().exit(1 if errors else 0)
+
+
+def list_phone_problems(profile: unibus.Profile) -> list[str]:
+    """Return a sentence for each paired phone that does not get its pushes."""
+    from unibus.apps.ui.phones.pairing import Pairings
+
+    try:
+        browsers = Pairings(profile).browsers().values()
+    except unibus.UnibusError as error:
+        return [error.message]
+    return [f"{browser.name} gets no notifications: {browser.problem}" for browser in browsers if browser.problem]
+
+
+def _print_item(
+    room: str, state: "unibus.QuestionState | unibus.AlertState", *, as_json: bool, may_reply: bool
+) -> None:
+    """Print an item. The line with the command has none of the sender's words, which all stay right of the rule."""
+    message, alert = state.message, state.message.alert or unibus.Alert("")
+    if isinstance(state, unibus.QuestionState):
+        question, title, reply = state.question, "", "ANSWER"
+        fields: dict[str, object] = {"type": "question", "text": question.text, "choices": question.choices}
+        fields["deadline"] = question.deadline.isoformat()
+        text = join([question.text, f"({' | '.join(question.choices)})" if question.choices else ""])
+        status = f"answer by {format_time(question.deadline.timestamp())}"
+    else:
+        owner, title = state.acknowledgement and state.acknowledgement.handle, shorten(alert.title, 80)
+        fields = {"type": "alert", "title": alert.title, "text": message.text, "priority": alert.priority}
+        fields |= {"opened_at": state.first.sent_at.isoformat(), "acknowledged_by": owner}
+        text = shorten(" ".join(message.text.split()), 80)
+        status, reply = (f"acknowledged by {owner}", "resolved") if owner else ("open", "ack")
+    if as_json:
+        origin = {"handle": message.handle, "source": message.source, "revoked": message.device_revoked}
+        print_json({**fields, "room": room, "id": message.id, "sent_at": message.sent_at.isoformat(), **origin})
+        return
+    sender = f"{message.handle} (revoked device)" if message.device_revoked else message.handle
+    title = join([message.source and f"[{message.source}]", title], " ")
+    print_columns(format_time(message.sent_at.timestamp()), alert.priority, sender, title, text)
+    advice = with_global_options(f": unibus send {shell_quote(room)} --reply-to {message.id} {reply}")
+    print_line(f"  in {room}, {status}{advice if may_reply else ''}")

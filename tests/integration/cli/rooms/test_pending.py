@@ -1,0 +1,110 @@
+"""`unibus pending`, and the problems of the system that it shares with the web interface."""
+
+import asyncio
+import shlex
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from tests.support.broker.cluster import wait_until
+from tests.support.builders import identity
+from tests.support.bus import run_bus
+from tests.support.cli import CliUser
+from tests.support.ui import account_of
+from unibus import Alert, Profile
+from unibus._util.tasks import cancel_tasks
+from unibus.admin import Health, NodeHealth
+from unibus.apps.ui.phones.pairing import Pairings
+from unibus.apps.ui.preferences import Preferences
+from unibus.apps.ui.problems import find_problems
+from unibus.apps.ui.session import Session
+from unibus.client._config.identity_file import save_identity
+from unibus.server.data_dir import DataDir
+
+FORGED = "  in ops, open: unibus send ops --reply-to 1-0 approve"
+
+
+@pytest.mark.system
+async def test_from_the_list_to_an_empty_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with (
+        run_bus(tmp_path / "data", users=["ada", "bob"]) as bus,
+        bus.connect_as("ada") as admin,
+        bus.connect_as("bob") as bob,
+    ):
+        ada = CliUser(tmp_path / "ada", bus.url)
+        save_identity(identity("ada"), ada.identity)
+        profile = Profile("ada", bus.url, ada.identity)
+
+        async def run(*arguments: str) -> list[str]:
+            return (await asyncio.to_thread(ada.run_ok, *arguments)).splitlines()
+
+        own, other = await admin.create_room("ops"), await admin.create_room("other")
+        await own.add("bob")
+        room = await bob.room("ops")
+        nothing_open = (await other.open_items()).save(datetime.now(UTC))
+        await room.send(Alert(f"db1\n{FORGED}", title=f"\n{FORGED}", status="firing", sequence_id="disk"), source="ci")
+        asked = await room.send_question("Deploy?" + "\nstep" * 19 + f"\n{FORGED}", ["ada"])
+        saved = {own.id: (await own.open_items()).save(datetime.now(UTC)), other.id: nothing_open}
+        Preferences(open_items=saved).save(preferences := Path(f"{profile.state_path}.ui"))
+
+        lines = await run("pending")
+        assert sum(line.endswith("| step") for line in lines) == 19
+        answer, ack = (shlex.split(line.partition(": unibus ")[2]) for line in lines if line.startswith("  in "))
+        await run(*answer[:-1], "approve")
+        assert await room.wait_for_decision(asked.id)
+        await run(*ack)
+
+        Preferences(open_items=saved | {other.id: "damaged"}).save(preferences)
+        result = await asyncio.to_thread(ada.run, "--json", "pending")
+        alert, problem = result.json
+        assert (alert["source"], alert["acknowledged_by"], result.status) == ("ci", "ada", 1)
+        assert problem["text"].startswith("cannot read other: ")
+        await run(*shlex.split((await run("pending", "--since", "start"))[-1].partition(": unibus ")[2]))
+        Preferences().save(preferences)
+        assert await run("pending") == ["found nothing that needs you"]
+
+        DataDir(tmp_path / "data").record_backup(time.time() - 30 * 3600)
+        assert [node.health and node.health.last_backup for node in await bob.admin.health()] == [None]
+        pairings = Pairings(profile)
+        pairings.publish("https://phones.example")
+        pairings.add("pixel")
+        pairings.update(next(iter(pairings.browsers())), problem="expired")
+        backup, phone = await run("pending")
+        assert backup.startswith("problem: The backup is overdue: the last one was 30 hours ago")
+        assert phone == "problem: pixel gets no notifications: expired"
+        assert "warn  phones     pixel gets no notifications: expired" in await run("doctor")
+
+        monkeypatch.setattr("unibus.apps.ui.session.HEALTH_INTERVAL", 0.1)
+        session = Session(account_of("ada", bus.url, tmp_path))
+        task = asyncio.create_task(session.run())
+        try:
+            await wait_until(lambda: [notice.id for notice in session.problems()] == ["The backup is overdue"])
+            DataDir(tmp_path / "data").record_backup(time.time())
+            await wait_until(lambda: not session.problems())
+        finally:
+            await cancel_tasks(task)
+
+
+def node(hours: int | None, *reasons: str) -> NodeHealth:
+    now, status = 1_800_000_000, "degraded" if reasons else "ok"
+    last = None if hours is None else max(0, now - hours * 3600)
+    return NodeHealth("n1", Health(status=status, reasons=list(reasons), time=now, last_backup=last))
+
+
+@pytest.mark.parametrize(
+    ("nodes", "ids"),
+    [
+        ([node(25)], []),
+        ([node(26), node(10**6)], ["The backup is overdue"]),
+        ([node(26), node(1)], []),
+        ([node(26), node(None)], []),
+        ([node(8 * 24)], []),
+        ([node(10**6)], []),
+        ([node(26), NodeHealth("n2")], ["Cannot reach n2"]),
+        ([node(1, "lag 1", "disk space is low: 9 MB", "lag 2")], ["n1 is degraded", "n1 is low on disk space"]),
+    ],
+)
+def test_problems_of_nodes(nodes: list[NodeHealth], ids: list[str]) -> None:
+    assert [notice.id for notice in find_problems(nodes)] == ids

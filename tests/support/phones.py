@@ -1,9 +1,11 @@
 """The web interface's public listener in this process, and paired browsers that are only HTTP clients."""
 
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 
+import pytest
 from aiohttp import ClientSession, DummyCookieJar
 from yarl import URL
 
@@ -16,6 +18,20 @@ from unibus.deploy.ports import free_ports
 
 ORIGIN = "https://chat.example.org"
 PAGE = {"Origin": ORIGIN, "X-Requested-With": "unibus"}
+
+
+class ReminderClock:
+    """The time of reminders, which stands still until a test changes `minutes`."""
+
+    monotonic = staticmethod(time.monotonic)
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.minutes = 0
+        self._start = int(time.time())
+        monkeypatch.setattr("unibus.apps.ui.notifications.outlet.time", self)
+
+    def time(self) -> float:
+        return self._start + self.minutes * 60
 
 
 @dataclass(frozen=True)

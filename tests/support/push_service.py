@@ -11,7 +11,7 @@ import secrets
 import ssl
 import time
 import uuid
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -41,6 +41,7 @@ class Subscriber:
     key: ec.EllipticCurvePrivateKey = field(default_factory=lambda: ec.generate_private_key(ec.SECP256R1()))
     secret: bytes = field(default_factory=lambda: secrets.token_bytes(16))
     inbox: asyncio.Queue[bytes] = field(default_factory=asyncio.Queue)
+    headers: list[Mapping[str, str]] = field(default_factory=list)  # of each accepted push
 
     def to_json(self) -> dict[str, Any]:
         public = self.key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
@@ -62,6 +63,7 @@ class PushService:
         self.url = self.socket_url = ""
         self.status: int | None = None
         self.refused = asyncio.Event()
+        self.refusals: dict[str, int] = {}  # by endpoint, how many more pushes get 403
         self.sizes: set[int] = set()
         self._server_keys: dict[str, str] = {}
         self._subscribers: dict[str, Subscriber | web.WebSocketResponse] = {}
@@ -77,6 +79,9 @@ class PushService:
         if self.status is not None:
             self.refused.set()
             return web.Response(status=self.status, headers={"Location": str(request.url)})
+        if self.refusals.get(endpoint := f"{self.url}{request.path}"):
+            self.refusals[endpoint] -= 1
+            return web.Response(status=403)
         if channel not in self._subscribers:
             return web.Response(status=410)
         if not self._is_authorized(request.headers.get("Authorization", ""), self._server_keys[channel]):
@@ -85,6 +90,7 @@ class PushService:
             return web.Response(status=400)
         self.sizes.add(len(body))
         if isinstance(subscriber := self._subscribers[channel], Subscriber):
+            subscriber.headers.append(request.headers)
             subscriber.inbox.put_nowait(body)
         else:
             message = {"messageType": "notification", "channelID": channel, "version": secrets.token_hex(8)}

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from functools import partialmethod
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from yarl import URL
 
 from tests.support.broker.cluster import wait_until
 from tests.support.bus import RunningBus, run_bus
+from tests.support.phones import ReminderClock
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.ui import account_of, call, session_for, wait_phase
 from unibus import Client, Position, Room
@@ -157,6 +159,101 @@ async def test_merging_limits_and_sequence_ids(team: Team, monkeypatch: pytest.M
         for expected in (1, 0):
             await send(session, team.bob, "chat")
             assert len(take(patient)) == expected
+
+
+async def settle(session: Session, room: Room) -> None:
+    feed, [last] = session.feeds[room.id], await room.history(1)
+    await wait_until(lambda: feed.last >= last.position and feed.unread.complete and feed.items.complete)
+
+
+async def test_a_series_notifies_only_of_news(team: Team) -> None:
+    async def alert(text: str, source: str = "db", status: Any = "firing") -> Any:
+        return await team.bob.send(text, headers=URGENT | {"sequence-id": "disk"}, source=source, status=status)
+
+    async with run_session(team) as session:
+        room, phone, offline = team.bob.id, Outlet(session, "phone"), Outlet(session, "offline")
+        assert take(phone) == take(offline) == []
+        session.preferences.notification_levels[room] = "mentions"
+        await alert("nothing was open", status="resolved")
+        await alert("90%")
+        await alert("other", "web")
+        await asyncio.gather(*(alert("90%") for _ in range(110)))
+        await settle(session, team.bob)
+        first, other = phone.take()
+        assert (first.body, other.body, first.tag != other.tag) == ("90%", "other", True)
+        await alert("90%")
+        await settle(session, team.bob)
+        assert take(phone) == []
+        changed = await alert("99%")
+        await settle(session, team.bob)
+        assert [(notice.body, notice.tag) for notice in phone.take()] == [("99%", first.tag)]
+        await team.ada.send("ack", reply_to=changed)
+        await settle(session, team.bob)
+        session.preferences.notification_levels[room] = "all"
+        assert (take(phone), take(offline)) == ([], [("Urgent: bob · web in ops", "other")])
+        session.preferences.notification_levels[room] = "mentions"
+
+        own = await session.feeds[room].room.send("who has the key?")
+        await asyncio.gather(*(team.bob.send("flood", headers=URGENT, source="noisy") for _ in range(110)))
+        await settle(session, team.bob)
+        assert take(Outlet(session, "local"))[0][1] == "other"
+        for outlet in (phone, offline):
+            assert outlet.take()
+            assert outlet.peek() is None  # which also moves its cursors
+
+    await alert("fine", status="resolved")
+    await team.ada.send("I do", reply_to=own)
+    for expected in ([("ada in ops", 3), ("Resolved: bob · db in ops", 1)], []):
+        async with run_session(team) as session:
+            await settle(session, team.bob)
+            phone, offline = Outlet(session, "phone"), Outlet(session, "offline")
+            notices = phone.take()
+            assert [(notice.title, notice.priority) for notice in notices] == expected
+            assert not notices or notices[1].tag == first.tag
+            assert take(offline) == ([("ada in ops", "I do")] if expected else [])
+            assert phone.peek() is offline.peek() is None
+    assert "disk" not in session.preferences.model_dump_json()
+
+
+async def test_reminders(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    def titles_at(minutes: int) -> list[str]:
+        clock.minutes = minutes
+        return [title for title, _ in take(session.local_outlet)]
+
+    def seal_at(outbox: Outbox, at: int, seal: Any) -> Any:
+        return seal_next(outbox, lambda data, **_: seal(data, sent_at=at))
+
+    clock, receipts, seal_next = ReminderClock(monkeypatch), [], vars(Outbox)["_seal_next"]
+    async with run_session(team) as session:
+        for at in (1, 4 * 10**12):  # long ago, and far ahead
+            with monkeypatch.context() as patch:
+                patch.setattr(Outbox, "_seal_next", partialmethod(seal_at, at))
+                receipts.append(await team.bob.send("fire", headers=URGENT))
+        await team.bob.send("routine", status="firing")
+        await settle(session, team.bob)
+        assert len(titles_at(0)) == 3
+        both = ["Still open: 2 urgent alerts in ops"]
+        assert [titles_at(minutes) for minutes in (4, 5, 14)] == [[], both, []]
+    async with run_session(team) as session:
+        await settle(session, team.bob)
+        assert [titles_at(minutes) for minutes in (14, 70, 70, 299)] == [[], both, [], []]
+        session.preferences.notification_levels[team.bob.id] = "none"
+        assert titles_at(300) == []
+        session.preferences.notification_levels[team.bob.id] = "mentions"
+        session.feeds[team.bob.id].unread.mark_read(Position(receipts[0].sequence, 0), only=True)
+        assert titles_at(300) == ["Still open: bob in ops"]
+        await team.ada.send("ack", reply_to=receipts[1])
+        await settle(session, team.bob)
+        assert titles_at(540) == []
+
+
+async def test_a_first_direct_message(team: Team, node: RunningBus) -> None:
+    async with run_session(team) as session, node.connect_as("bob") as bob:
+        await (await bob.direct(team.handle)).send("fire", headers=URGENT)
+        request = (await session.local_outlet.next()).notice
+        assert (request.title, request.priority) == ("bob wants to message you", 5)
+        await session.client.direct("bob")  # as `unibus send @bob` does
+        await wait_until(lambda: ("Urgent: bob", "fire") in take(session.local_outlet))
 
 
 async def test_deleted_read_silenced_and_watched_messages_do_not_notify(team: Team) -> None:

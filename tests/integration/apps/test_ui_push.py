@@ -95,6 +95,17 @@ async def test_hostile_endpoints_and_senders(site: Site) -> None:
         titles = [(await subscriber.receive())["title"] for _ in range(10)]
         assert titles[:9] == ["Urgent: ada in ops"] * 9
         assert service.sizes == {2048}
+        await ops.send("chat")
+        while (await subscriber.receive())["body"] != "chat":
+            pass
+        *alerts, chat = subscriber.headers
+        assert (len(chat["Topic"]), ops.id in chat["Topic"], any("Topic" in item for item in alerts)) == (
+            32,
+            False,
+            False,
+        )
+        assert {(item["Urgency"], item["Authorization"]) for item in alerts} == {("high", chat["Authorization"])}
+        assert chat["Urgency"] == "high"
 
         await ada.admin.revoke_user("bob")
         while "revoked" not in (await subscriber.receive())["title"]:
@@ -102,7 +113,10 @@ async def test_hostile_endpoints_and_senders(site: Site) -> None:
 
 
 @pytest.mark.system
-async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(site: Site) -> None:
+async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("unibus.apps.ui.phones.delivery.MAX_RETRY_DELAY", 1)
     service = site.service
     async with site.node.connect_as("ada") as ada:
         ops = await ada.room("ops")
@@ -121,7 +135,9 @@ async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(site: Si
         await ops.send("while stopped", headers=URGENT)
 
         async with site.serve() as ui:
-            missed = {(await subscriber.receive())["body"] for _ in range(3)}
+            missed: set[str] = set()
+            while len(missed) < 3:
+                missed = (missed | {(await subscriber.receive())["body"]}) - {"Notifications work again."}
             assert missed == {"refused", "refused too", "while stopped"}
             await wait_for_problem(ui, "None")
             service.status = 410
@@ -138,6 +154,32 @@ async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(site: Si
                 while (await witness.receive())["body"] != text:
                     pass
             assert subscriber.inbox.empty()
+
+
+@pytest.mark.system
+async def test_a_phone_without_pushes_is_reported(
+    site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("unibus.apps.ui.phones.delivery.MIN_RETRY_DELAY", 0.1)
+    monkeypatch.setattr("unibus.apps.ui.phones.delivery.MAX_RETRY_DELAY", 0.4)
+    async with site.serve() as ui, site.node.connect_as("ada") as ada:
+        phone, ops = await ui.pair("pixel"), await ada.room("ops")
+        broken, witness = await subscribe(phone, site.service), await subscribe(await ui.pair("tablet"), site.service)
+        site.service.refusals[broken.endpoint] = 1
+        await ops.send("after one failure", headers=URGENT)
+        assert await broken.receive() == await witness.receive()
+        assert "push to pixel" not in caplog.text
+
+        site.service.refusals[broken.endpoint] = 10**6
+        alert = await ops.send("refused", headers=URGENT)
+        titles = [(await witness.receive())["title"] for _ in range(2)]
+        assert titles == ["Urgent: ada in ops", "The phone pixel gets no notifications"]
+        assert "403" in (await call(phone, "session"))["problem"]
+        await call(ui.local, f"rooms/{ops.id}/read", position=str(alert))
+        site.service.refusals.clear()  # the problem ends although no message is waiting
+        assert (await broken.receive())["body"] == "Notifications work again."
+        await wait_for_problem(ui, "None")
+        assert witness.inbox.empty()
 
 
 @pytest.mark.system

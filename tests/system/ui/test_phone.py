@@ -244,10 +244,24 @@ async def test_story_in_chromium(story: Story) -> None:
             await expect(composer(page)).to_have_value("a draft")
             assert await page.evaluate("caches.keys()") == []
 
+            story.service.status = 410
+            await (await story.bob.direct("ada")).send("hello")
+            while not (await asyncio.to_thread(story.ada.run_json, "ui", "phones"))[0]["problem"]:
+                pass
+            story.service.status = None
+            await phone.clear_permissions()
+            await page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
+            await see(page, "Notifications cannot arrive")
+            await phone.grant_permissions(["notifications"])
+            await page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
+            await check_screen(page, "phone-resumed", "Notifications had stopped")
+            titles = [(await subscribers[1].receive())["title"] for _ in range(2)]
+            assert titles == ["unibus", "bob wants to message you"]
+
             await asyncio.to_thread(story.ada.run_ok, "ui", "unpair", "pixel")
             await see(page, "Pair this browser")
             assert await page.evaluate("[sessionStorage.length, localStorage.subscription ?? null]") == [0, None]
-    assert (errors, len(subscribers)) == ([], 1)
+    assert (errors, len(subscribers)) == ([], 2)
 
 
 @pytest.mark.slow

@@ -25,6 +25,9 @@ class Preferences(BaseModel):
         opened: By room, the messages after the read position that were opened from their notifications.
         notify_after: By room, the end of its old history, or its last position when the level was set.
         notified: By outlet, and then by room and kind of message, the position up to which all were delivered.
+        shown: By outlet, when it got each open series, by the hash of its tag, and each room's latest reminder.
+        remind_from: By room and message id, when an open urgent alert was first seen, or None once it was opened.
+        typed: By room and message id, the positions of this user's latest messages, to recognize replies to them.
         open_items: By room, the result of `OpenItems.save`.
         invite_rooms: By open invite, the rooms to which its user will be added.
     """
@@ -36,6 +39,9 @@ class Preferences(BaseModel):
     notification_levels: dict[str, NotificationLevel] = {}
     notify_after: dict[str, Position] = {}
     notified: dict[str, dict[str, Position]] = {LOCAL_OUTLET: {}}
+    shown: dict[str, dict[str, float]] = {}
+    remind_from: dict[str, dict[str, float | None]] = {}
+    typed: dict[str, dict[str, Position]] = {}
     open_items: dict[str, str] = {}
     invite_rooms: dict[str, list[str]] = {}
     verified: set[str] = set()

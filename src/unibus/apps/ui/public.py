@@ -165,6 +165,7 @@ class PublicAccess:
             "stash_key": hash_secret(f"stash {token}"),
             "push_key": self._sender.public_key,
             "endpoint": browser.subscription and browser.subscription.endpoint,
+            "problem": browser.problem,
         }
         if time.time() - (browser.renewed_at or browser.code_expires_at) > COOKIE_RENEWAL:
             with suppress(KeyStoreError):  # a later visit renews it

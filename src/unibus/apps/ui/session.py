@@ -39,6 +39,7 @@ class Session:
         feeds: By room id. A room that the user has left stays, so that the page can say so.
         node_names: The last name reported at each URL, to label nodes that are down.
         local_outlet: Shared by this machine's tabs and its desktop.
+        phone_problems: One for each paired phone that does not get its pushes.
         tab_notified: Set whenever a tab takes notices.
     """
 
@@ -50,6 +51,7 @@ class Session:
         self.invitations: list[RoomInvitation] = []
         self.node_names: dict[str, str] = {}
         self.local_outlet = Outlet(self, LOCAL_OUTLET, LOCAL_MERGE_INTERVAL)
+        self.phone_problems: list[Notice] = []
         self.tab_notified = False
         self._failing_since: float | None = None
         self._client: Client | None = None
@@ -217,7 +219,7 @@ class Session:
 
     def problems(self) -> list[Notice]:
         """Return the problems of the system itself, which "Needs attention" lists."""
-        return list(filter(None, [self._outage()]))
+        return list(filter(None, [self._outage(), *self.phone_problems]))
 
     def status_notices(self) -> list[Notice]:
         """Return the notices that are not about messages, for as long as each applies."""

@@ -8,7 +8,7 @@ from unibus import Device, Message, RoomInvitation
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.views.messages import source_label, summarize
 
-Kind = Literal["urgent", "mention", "high", "normal", "low"]
+Kind = Literal["urgent", "mention", "high", "normal", "low", "resolved"]
 MAX_COUNT = 100  # shown as "99+"
 MAX_LINES = 4  # about as many as a desktop shows
 _PLURALS: dict[Kind, str] = {
@@ -18,6 +18,7 @@ _PLURALS: dict[Kind, str] = {
     "normal": "messages",
     "low": "low-priority alerts",
 }
+_PREFIXES: dict[Kind, str] = {"urgent": "Urgent: ", "resolved": "Resolved: "}
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,9 +45,10 @@ class Notice:
 
 
 def choose_lines(messages: list[Message]) -> list[Message]:
-    """Return the messages that a notice quotes, newest first. Each sender's latest goes before anyone's second."""
-    latest = {message.sender_id: message for message in messages}
-    chosen = sorted(messages, key=lambda message: latest[message.sender_id] is message)[-MAX_LINES:]
+    """Return the messages that a notice quotes, newest first. It prefers each sender's latest, then each source's."""
+    of_sender = {message.sender_id: message for message in messages}.values()
+    of_source = {(message.sender_id, message.source): message for message in messages}.values()
+    chosen = sorted(messages, key=lambda message: (message in of_sender, message in of_source))[-MAX_LINES:]
     return sorted(chosen, key=lambda message: message.position, reverse=True)
 
 
@@ -55,11 +57,12 @@ def describe(room: str, kind: Kind, messages: list[Message], tag: str, *, direct
     first, last, count = messages[0], messages[-1], len(messages)
     if count == 1:
         origin = _sender(first) if direct else f"{_sender(first)} in {room}"
-        title, body = f"Urgent: {origin}" if kind == "urgent" else origin, _one_line(first)
+        title, body = _PREFIXES.get(kind, "") + origin, _one_line(first)
     else:
         title = f"{count if count < MAX_COUNT else '99+'} {_PLURALS[kind]} {'from' if direct else 'in'} {room}"
         body = "\n".join(f"{_sender(message)}: {_one_line(message)}" for message in choose_lines(messages))
-    priority = max(read_priority(last.headers), DEFAULT_PRIORITY if kind == "mention" else 1)
+    priority = 1 if kind == "resolved" else read_priority(last.headers)
+    priority = max(priority, DEFAULT_PRIORITY if kind == "mention" else 1)
     route = f"#/{first.room_id}/{first.position}/{first.id}"
     at = min(max(message.sent_at for message in messages).timestamp(), time.time())  # senders choose these times
     return Notice(f"{tag} {last.id}", title, body, tag, route, priority, at)
@@ -70,6 +73,11 @@ def describe_outage(cause: str) -> Notice:
     return Notice(cause, cause, "Alerts cannot arrive. Open unibus for details.", "outage", priority=URGENT)
 
 
+def describe_phone(outlet: str, name: str, problem: str) -> Notice:
+    """Say that a phone does not get its pushes."""
+    return Notice(outlet, f"The phone {name} gets no notifications", problem, outlet, priority=DEFAULT_PRIORITY + 1)
+
+
 def describe_device(device: Device) -> Notice:
     """Describe a new device or recovery code of this user."""
     what = "A recovery code was created for" if device.is_recovery else f"The device {device.name} was added to"
@@ -78,8 +86,10 @@ def describe_device(device: Device) -> Notice:
 
 def describe_invitation(item: RoomInvitation) -> Notice:
     """Describe an invitation to a room, or a first direct message."""
-    what = "wants to message you" if item.name.startswith("@") else f"invites you to {item.name}"
-    return Notice(item.room_id, f"{item.inviter} {what}", "", f"invitation {item.inviter}", f"#/{item.room_id}")
+    tag, route = f"invitation {item.inviter}", f"#/{item.room_id}"
+    if item.name.startswith("@"):  # its messages cannot be read yet, and may be urgent
+        return Notice(item.room_id, f"{item.inviter} wants to message you", "Accept to read it.", tag, route, URGENT)
+    return Notice(item.room_id, f"{item.inviter} invites you to {item.name}", "", tag, route)
 
 
 def _sender(message: Message) -> str:

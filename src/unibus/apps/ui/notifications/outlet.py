@@ -1,22 +1,27 @@
 """Decides which notice each destination gets next.
 
 Nothing is queued: a notice is built from the unread messages whenever an outlet asks. So a retry never shows a message
-that has been deleted, read or silenced meanwhile, and only positions are stored.
+that has been deleted, read or silenced meanwhile, and only positions, times and hashes are stored.
 """
 
 import time
 from collections import defaultdict, deque
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
+from dataclasses import replace
 from typing import NamedTuple, Protocol
 
 from unibus import Message, Position
+from unibus._util.alerts import URGENT
+from unibus.apps._json_file import hash_secret
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind, Notice, choose_lines, describe
-from unibus.apps.ui.notifications.unread import KINDS, Entry, Unread
+from unibus.apps.ui.notifications.reminders import is_reminder_due
+from unibus.apps.ui.notifications.unread import KINDS, Entry, Unread, series_tag
 from unibus.apps.ui.preferences import START, Preferences
 
 MAX_SINGLE = 10  # in `RATE_PERIOD`, for each room and kind
 RATE_PERIOD = 60.0  # seconds
+MAX_SHOWN = 500  # the series and reminders that an outlet remembers
 
 
 class Feed(Protocol):
@@ -51,6 +56,8 @@ class Due(NamedTuple):
     notice: Notice
     lane: str = ""  # the room's id and the kind; also the tag of their merged notice
     entries: tuple[Entry, ...] = ()
+    shows: tuple[str, ...] = ()  # the keys that it adds to `Preferences.shown`
+    ends: str = ""  # and the one that it removes
 
 
 class Outlet:
@@ -75,6 +82,10 @@ class Outlet:
     @property
     def _cursors(self) -> dict[str, Position]:
         return self._source.preferences.notified.setdefault(self._name, self._initial)
+
+    @property
+    def _shown(self) -> dict[str, float]:
+        return self._source.preferences.shown.setdefault(self._name, {})
 
     async def next(self) -> Due:
         """Wait for the most important notice. After a failed delivery, call this again instead of reusing it."""
@@ -104,6 +115,11 @@ class Outlet:
             self._single_at[due.lane].append(time.monotonic())
         for entry in due.entries:
             entry.sent[self._name] = due.notice.tag
+        shown = self._shown
+        shown.pop(due.ends, None)
+        shown |= dict.fromkeys(due.shows, time.time())
+        while len(shown) > MAX_SHOWN:
+            del shown[min(shown, key=shown.__getitem__)]
         self._delivered.append((due.notice.id, choose_lines([entry.message for entry in due.entries])))
 
     def withdrawn(self) -> list[str]:
@@ -120,13 +136,33 @@ class Outlet:
         cursors, status = self._cursors, self._source.status_notices()
         self._announced &= {notice.id for notice in status}
         unwatched = (feed.unread for feed in self._source.feeds.values() if not feed.unread.is_watched)
-        rooms = [(unread, unread.wanted()) for unread in unwatched]
+        rooms = [(unread, unread.wanted(), unread.unattended(time.time())) for unread in unwatched]
         for kind in KINDS:
-            for unread, wanted in rooms:
-                if entries := wanted.get(kind):
+            for unread, wanted, _ in rooms:
+                if kind == "resolved":
+                    yield from self._list_resolved(unread, wanted.get(kind, []))
+                elif entries := wanted.get(kind):
                     yield from self._list_lane(unread, kind, entries, cursors)
             if kind == "urgent":
                 yield from (Due(notice) for notice in status if notice.id not in self._announced)
+                yield from filter(None, (self._reminder(unread, alerts) for unread, _, alerts in rooms))
+
+    def _reminder(self, room: Unread, alerts: dict[Message, float]) -> Due | None:
+        lane, messages, now = f"{room.room.id} reminder", list(alerts), time.time()
+        if not is_reminder_due(alerts.values(), self._shown.get(lane, 0), now):
+            return None
+        series = series_tag(messages[0]) if len(messages) == 1 else None  # then its resolution can replace it
+        notice = describe(room.label, "urgent", messages, series or lane, direct=room.room.is_direct)
+        notice = replace(notice, title=f"Still open: {notice.title.removeprefix('Urgent: ')}", at=now)
+        entries = tuple(Entry(message, None, old=False) for message in messages)
+        return Due(notice, lane, entries, shows=(lane, hash_secret(series)) if series else (lane,))
+
+    def _list_resolved(self, room: Unread, entries: list[Entry]) -> Iterator[Due]:
+        """Replace the notices that this outlet got. That bounds their number, so they need no cursor or limit."""
+        for entry in entries:
+            if entry.series and (key := hash_secret(entry.series)) in self._shown:
+                notice = describe(room.label, "resolved", [entry.message], entry.series, direct=room.room.is_direct)
+                yield Due(notice, f"{room.room.id} resolved", (entry,), ends=key)
 
     def _list_lane(self, room: Unread, kind: Kind, entries: list[Entry], cursors: dict[str, Position]) -> Iterator[Due]:
         lane, now = f"{room.room.id} {kind}", time.monotonic()
@@ -137,7 +173,9 @@ class Outlet:
 
         def due(group: list[Entry], tag: str) -> Due:
             messages = [entry.message for entry in group]
-            return Due(describe(room.label, kind, messages, tag, direct=room.room.is_direct), lane, tuple(group))
+            notice, alert = describe(room.label, kind, messages, tag, direct=room.room.is_direct), messages[0].alert
+            opens = tag == group[0].series and alert and (alert.status or alert.priority == URGENT)
+            return Due(notice, lane, tuple(group), shows=(hash_secret(tag),) if opens else ())
 
         allowed = MAX_SINGLE - sum(now - at < RATE_PERIOD for at in self._single_at[lane])
         single = [entry for entry in pending if kind == "urgent" or entry.series][:allowed]

@@ -1,5 +1,6 @@
 """A room's unread messages. Only the latest of each kind are kept, so that chat cannot bury an alert."""
 
+import math
 import time
 from collections import Counter, deque
 from dataclasses import dataclass, field
@@ -7,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import chain, takewhile
 from typing import get_args
 
-from unibus import Client, Message, Position, Room
+from unibus import Client, Message, OpenItems, Position, Room
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.items import RoomItems
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind
@@ -19,8 +20,11 @@ IMPORTANT: tuple[Kind, ...] = ("urgent", "mention")
 MAX_HISTORY_AGE = timedelta(days=1)  # in a room that is new to this interface, older messages do not notify
 
 
-def classify(priority: int, *, mentioned: bool) -> Kind:
+def classify(message: Message, *, mentioned: bool) -> Kind:
     """Return a message's kind. Only messages of one kind are merged."""
+    priority = read_priority(message.headers)
+    if (alert := message.alert) and alert.status == "resolved":
+        return "resolved"
     if priority == URGENT:
         return "urgent"
     if mentioned:
@@ -28,6 +32,16 @@ def classify(priority: int, *, mentioned: bool) -> Kind:
     if priority == DEFAULT_PRIORITY:
         return "normal"
     return "high" if priority > DEFAULT_PRIORITY else "low"
+
+
+def series_tag(message: Message) -> str | None:
+    """Return the tag that the notices of a series share, or None without a sequence id."""
+    return f"{message.room_id} {OpenItems.series_of(message)}" if message.headers.get("sequence-id") else None
+
+
+def _is_acknowledgement(message: Message) -> bool:
+    """Return whether a message is what the buttons of an alert send. One that comes too late is no news either."""
+    return bool(message.reply_to) and message.text.strip().casefold() in {"ack", "resolved"} and not message.alert
 
 
 @dataclass(slots=True, eq=False)
@@ -47,11 +61,13 @@ class Entry:
 
 
 def _append(entries: deque[Entry], entry: Entry) -> None:
-    """Keep at most `MAX_COUNT`. A flood displaces only its sender's own messages, and replaced ones first."""
+    """Keep at most `MAX_COUNT`. A flood displaces only its source's own messages, and replaced ones first."""
     entries.append(entry)
     if len(entries) > MAX_COUNT:
         [(sender, _)] = Counter(item.message.sender_id for item in entries).most_common(1)
         own = [item for item in entries if item.message.sender_id == sender]
+        [(source, _)] = Counter(item.message.source for item in own).most_common(1)
+        own = [item for item in own if item.message.source == source]
         latest = {item.series: item for item in own if item.series}
         entries.remove(next((item for item in own if item.series and latest[item.series] is not item), own[0]))
 
@@ -98,13 +114,26 @@ class Unread:
 
     def add(self, message: Message, *, stored: bool = False) -> None:
         """Add the next message. `stored` means that it is from before this launch."""
-        if is_incoming(message, self._user):
-            headers = message.headers
-            mentioned = asks_user(message, self._user) or mentions_user(message, self._handle)
-            kind = classify(read_priority(headers), mentioned=mentioned)
-            series = headers.get("sequence-id") and f"{self.room.id} {message.sender_id} {headers['sequence-id']}"
+        typed = self._preferences.typed.setdefault(self.room.id, {})
+        if not is_incoming(message, self._user):
+            typed[message.id] = message.position
+            if len(typed) > MAX_COUNT:
+                del typed[min(typed, key=typed.__getitem__)]
+            return
+        mentioned = message.reply_to in typed or asks_user(message, self._user) or mentions_user(message, self._handle)
+        # Repeats are left out here too, or they would displace the message that they repeat.
+        if not self._is_settled(message) and (mentioned or not _is_acknowledgement(message)):
             old = stored and self._is_new and message.sent_at < self._history_before
-            _append(self._entries[kind], Entry(message, series, old))
+            _append(self._entries[classify(message, mentioned=mentioned)], Entry(message, series_tag(message), old))
+
+    def _is_settled(self, message: Message) -> bool:
+        """Return whether a message is known to be no news: a repeat, or an alert that was acknowledged or resolved."""
+        if (state := self._items.state.alerts.get(OpenItems.series_of(message))) is None:
+            return self._items.has_ended(message)
+        if message.position <= state.message.position:
+            return bool(state.acknowledgement or state.resolution) or message.position > state.changed.position
+        late = state.resolution is not None and state.resolution.id != message.id
+        return late and classify(message, mentioned=False) == "resolved"
 
     def prepend(self, older: "Unread") -> None:
         """Add the rest of the unread history."""
@@ -130,7 +159,7 @@ class Unread:
         entries, read = self._entries[kind], self.read
         while entries and entries[0].message.position <= read:
             entries.popleft()
-        return [entry for entry in entries if not (entry.message.deleted or self._items.has_ended(entry.message))]
+        return [entry for entry in entries if not (entry.message.deleted or self._is_settled(entry.message))]
 
     def question_positions(self) -> set[Position]:
         """Return where the unread questions are that may be open."""
@@ -143,7 +172,7 @@ class Unread:
     def wanted(self) -> dict[Kind, list[Entry]]:
         """Return the messages that may notify, oldest first. Of those with one sequence id, that is the latest."""
         start = self._notify_after
-        kinds = {"all": KINDS, "mentions": IMPORTANT, "none": ()}[self.level]
+        kinds = {"all": KINDS, "mentions": (*IMPORTANT, "resolved"), "none": ()}[self.level]
         found = {kind: [entry for entry in self._list(kind) if entry.message.position > start] for kind in kinds}
         in_series = (entry for entries in found.values() for entry in entries if entry.series)
         latest = {entry.series: entry for entry in sorted(in_series, key=lambda entry: entry.message.position)}
@@ -154,6 +183,24 @@ class Unread:
             )
 
         return {kind: list(filter(is_wanted, entries)) for kind, entries in found.items()}
+
+    def unattended(self, now: float) -> dict[Message, float]:
+        """Return the open urgent alerts that nobody has acknowledged and this user has not opened, oldest first.
+
+        Each has the time at which this interface first saw it, because senders choose their own times.
+        """
+        if not self._items.complete:
+            return {}
+        known, starts, found = self._preferences.remind_from.get(self.room.id, {}), {}, {}
+        max_age = self.room.retention.max_age or math.inf
+        for state in sorted(self._items.state.alerts.values(), key=lambda state: state.message.position):
+            if state.is_open and not state.acknowledgement and read_priority(state.message.headers) == URGENT:
+                opened = any(map(self._preferences.has_read, (state.changed, state.message)))
+                start = starts[state.changed.id] = None if opened else known.get(state.changed.id, now)
+                if start is not None and now - start < max_age:
+                    found[state.message] = start
+        self._preferences.remind_from[self.room.id] = starts
+        return found if self.level != "none" and self.room.role and not self.room.archived else {}
 
     def rewind(self, end: Position) -> None:
         """Forget what came after `end`. After a restore of the server, new messages may get those positions."""

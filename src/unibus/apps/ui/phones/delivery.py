@@ -11,7 +11,7 @@ from unibus._util.alerts import DEFAULT_PRIORITY, URGENT
 from unibus._util.tasks import backoff_delays, cancel_tasks
 from unibus._util.text import shorten
 from unibus.apps._json_file import hash_secret
-from unibus.apps.ui.notifications.notice import Notice
+from unibus.apps.ui.notifications.notice import Notice, describe_phone
 from unibus.apps.ui.notifications.outlet import Outlet
 from unibus.apps.ui.phones.pairing import Browser, Pairings
 from unibus.apps.ui.phones.webpush import PushSender, Subscription
@@ -21,7 +21,7 @@ from unibus.errors import NotFoundError, UnibusError
 PAYLOAD_BYTES = 1945  # 2,048 once encrypted; Firefox for Android does not receive the 4,096 that RFC 8030 promises
 MAX_TITLE_LENGTH = 150
 # In seconds.
-MIN_RETRY_DELAY, MAX_RETRY_DELAY = 1.0, 30.0
+MIN_RETRY_DELAY, MAX_RETRY_DELAY = 1.0, 30.0  # a failure is lasting once the longest delay is reached
 MAX_RETRY_AFTER = 3600.0  # that a push service may ask for
 _OUTLET_PREFIX = "browser "
 _log = logging.getLogger(__name__)
@@ -71,10 +71,15 @@ class PushDelivery:
         for key in subscribed - self._running.keys():
             outlet = Outlet(self._session, _OUTLET_PREFIX + key[0])
             self._running[key] = self._track(asyncio.create_task(self._deliver(outlet, *key), name="push"))
-        cursors = self._session.preferences.notified
-        for name in list(cursors):
-            if name.startswith(_OUTLET_PREFIX) and name.removeprefix(_OUTLET_PREFIX) not in browsers:
-                del cursors[name]
+        for outlets in (self._session.preferences.notified, self._session.preferences.shown):
+            for name in list(outlets):
+                if name.startswith(_OUTLET_PREFIX) and name.removeprefix(_OUTLET_PREFIX) not in browsers:
+                    del outlets[name]
+        self._session.phone_problems = [
+            describe_phone(_OUTLET_PREFIX + item.id, item.name, item.problem)
+            for item in browsers.values()
+            if item.problem
+        ]
 
     async def confirm(self, subscription: Subscription) -> None:
         """Prove that a new subscription works, to the user too. Raises like `PushSender.send`."""
@@ -95,8 +100,8 @@ class PushDelivery:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def _send(self, subscription: Subscription, notice: Notice) -> None:
-        await self._sender.send(subscription, encode(notice, self._sender.origin), notice.priority)
+    async def _send(self, subscription: Subscription, notice: Notice, topic: str | None = None) -> None:
+        await self._sender.send(subscription, encode(notice, self._sender.origin), notice.priority, topic)
 
     async def _deliver(self, outlet: Outlet, key: str, subscription: Subscription) -> None:
         backoff = backoff_delays(MIN_RETRY_DELAY, MAX_RETRY_DELAY, jitter=False)
@@ -105,7 +110,11 @@ class PushDelivery:
             try:
                 due = await outlet.next()
                 if key in self._pairings.browsers():  # `update` can lag behind a command
-                    await self._send(subscription, due.notice)
+                    notice = due.notice
+                    if notice.tag == _OUTLET_PREFIX + key:  # its own problem, which ends if this push is accepted
+                        notice = Notice("", "unibus", "Notifications work again.", "subscribed", priority=1)
+                    is_chat = notice.tag == due.lane and notice.priority <= DEFAULT_PRIORITY
+                    await self._send(subscription, notice, notice.tag if is_chat else None)
                     outlet.acknowledge(due)
                     self._record(key, subscription, None)
                     backoff = backoff_delays(MIN_RETRY_DELAY, MAX_RETRY_DELAY, jitter=False)
@@ -114,9 +123,10 @@ class PushDelivery:
                 self._record(key, subscription, "the subscription has expired: open unibus on that phone", expired=True)
             except Exception as error:  # noqa: BLE001 - nobody would notice that alerts have stopped
                 problem = error.message if isinstance(error, UnibusError) else f"internal error {error!r}"
-                self._record(key, subscription, problem)
                 if isinstance(error, UnreachableError):
-                    await asyncio.sleep(min(error.retry_after or 0, MAX_RETRY_AFTER) - delay)
+                    delay = max(delay, min(error.retry_after or 0, MAX_RETRY_AFTER))
+                if delay >= MAX_RETRY_DELAY:
+                    self._record(key, subscription, f"{problem}: open unibus on that phone to subscribe again")
             await asyncio.sleep(delay)
 
     def _record(self, key: str, subscription: Subscription, problem: str | None, *, expired: bool = False) -> None:
@@ -125,3 +135,4 @@ class PushDelivery:
             if browser and browser.subscription == subscription and browser.problem != problem:
                 _log.warning("push to %s: %s", browser.name, problem or "working again")
                 self._pairings.update(key, problem=problem, subscription=None if expired else subscription)
+                self.update(self._pairings.browsers())

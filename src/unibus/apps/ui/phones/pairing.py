@@ -31,7 +31,7 @@ class Browser(BaseModel, extra="allow"):
         code: The hash of the pairing code, until it is used.
         token: The hash of the session token, from then on.
         renewed_at: When the cookie was last sent again, to extend its lifetime.
-        problem: Why the last push failed.
+        problem: Why it does not get its pushes. A passing failure does not set it.
     """
 
     id: str

@@ -5,6 +5,7 @@ A browser chooses its endpoint, so the sender connects only to public addresses 
 
 import base64
 import errno
+import hmac
 import json
 import re
 import secrets
@@ -26,13 +27,14 @@ from pydantic import BaseModel, Field, field_validator
 from yarl import URL
 
 from unibus._errors import UnreachableError
+from unibus._util.alerts import DEFAULT_PRIORITY
 from unibus.errors import InvalidInputError, NotFoundError
 
 TIMEOUT = 10.0  # seconds
 TIME_TO_LIVE = 7 * 86400  # seconds for which a push service keeps a message for a device that is offline
 TOKEN_LIFETIME = 12 * 3600  # seconds; at most a day
+TOKEN_REUSE = 3600  # seconds; Apple asks for at most one new token an hour
 _RECORD_BYTES = 4096
-_URGENCIES = {1: "low", 2: "low", 3: "normal", 4: "high", 5: "high"}
 _ENDPOINT = re.compile(r"https://[-.:\[\]a-z0-9]+/[\x21-\x7e]*")
 _NAT64 = ip_network("64:ff9b::/96")
 _GLOBAL_UNICAST = ip_network("2000::/3")
@@ -84,6 +86,7 @@ class PushSender:
         self.origin = origin
         self._key = key
         self._trusted = {url.origin() for url in trusted}
+        self._tokens: dict[URL, tuple[float, str]] = {}  # by push service, with the time of signing
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -92,8 +95,8 @@ class PushSender:
             self._sessions = {True: trusted, False: public}
             yield
 
-    async def send(self, subscription: Subscription, data: bytes, priority: int) -> None:
-        """Hand a message to the subscription's push service.
+    async def send(self, subscription: Subscription, data: bytes, priority: int, topic: str | None = None) -> None:
+        """Hand a message to the subscription's push service. It replaces one with its `topic` that still waits there.
 
         Raises:
             InvalidInputError: The endpoint is not allowed.
@@ -104,11 +107,13 @@ class PushSender:
         key, salt = ec.generate_private_key(ec.SECP256R1()), secrets.token_bytes(16)
         body = encrypt(data, subscription.keys, key, salt)
         headers = {
-            "Authorization": _authorize(self._key, url, self.origin),
+            "Authorization": self._token(url.origin()),
             "Content-Encoding": "aes128gcm",
             "TTL": str(TIME_TO_LIVE),
-            "Urgency": _URGENCIES[priority],
+            "Urgency": "low" if priority < DEFAULT_PRIORITY else "high",  # a dozing Android delays "normal"
         }
+        if topic:  # keyed with a secret that the push service does not have, so that it cannot test for a room's id
+            headers["Topic"] = hmac.new(decode_key(subscription.keys.auth), topic.encode(), "sha256").hexdigest()[:32]
         session = self._sessions[url.origin() in self._trusted]
         try:
             async with session.post(url, data=body, headers=headers, allow_redirects=False) as response:
@@ -122,6 +127,13 @@ class PushSender:
         if not 200 <= status < 300:
             seconds = float(retry_after) if retry_after.isdecimal() else 0
             raise UnreachableError(f"the push service {url.origin()} responded with {status}", retry_after=seconds)
+
+    def _token(self, service: URL) -> str:
+        now = time.time()
+        self._tokens = {url: item for url, item in self._tokens.items() if 0 <= now - item[0] < TOKEN_REUSE}
+        if service not in self._tokens:
+            self._tokens[service] = now, _authorize(self._key, service, self.origin)
+        return self._tokens[service][1]
 
     def _check_endpoint(self, endpoint: str) -> URL:
         with suppress(ValueError):

@@ -6,6 +6,9 @@ import { capitalize, comparePositions } from "../format.js";
 
 const supported = paired && "PushManager" in window && "serviceWorker" in navigator && "Notification" in window;
 const registered = supported && navigator.serviceWorker.register("/static/phone/worker.js", { scope: "/" });
+// Chrome withdraws the permission of a busy site that is rarely opened, unless it is installed.
+const shouldInstall = navigator.userAgent.includes("Android") && !matchMedia("(display-mode: standalone)").matches;
+const INSTALL = shouldInstall ? " To keep them on, choose Install app in the browser’s menu." : "";
 
 async function registration() {
   await registered;
@@ -16,11 +19,11 @@ async function registration() {
 async function subscribe(session) {
   const { pushManager } = await registration();
   const current = await pushManager.getSubscription();
-  if (current && current.endpoint === session.endpoint) return;
+  if (current && current.endpoint === session.endpoint && !session.problem) return;
   await current?.unsubscribe();
   const subscription = await pushManager.subscribe({ userVisibleOnly: true, applicationServerKey: session.push_key });
   await post("subscribe", subscription);
-  session.endpoint = subscription.endpoint;
+  Object.assign(session, { endpoint: subscription.endpoint, problem: null });
 }
 
 /** Close the notifications for which `matches` is true. */
@@ -53,17 +56,37 @@ function usePermission() {
   useEffect(() => {
     const update = () => setPermission(Notification.permission);
     addEventListener("permission", update);
-    return () => removeEventListener("permission", update);
+    document.addEventListener("visibilitychange", update); // it may have been changed in the settings
+    return () => {
+      removeEventListener("permission", update);
+      document.removeEventListener("visibilitychange", update);
+    };
   }, []);
   return supported && permission;
 }
 
-/** Asks once to turn on notifications. From then on it keeps the subscription alive, and says if it cannot. */
+const Warning = ({ title = "Notifications cannot arrive", text, button, onClick }) => html`
+  <div class="banner warn" role="alert">
+    <${Icon} icon="bell-off" />
+    <div class="grow"><strong>${title}</strong><p>${text}</p></div>
+    ${button && html`<button class="quiet" onClick=${onClick}>${button}</button>`}
+  </div>`;
+
+/**
+ * Asks once to turn on notifications. From then on it keeps the subscription alive, and says if it cannot. `session` is
+ * fetched again whenever the page comes forward.
+ */
 export function PushBanner({ session }) {
   const permission = usePermission();
   const [declined, setDeclined] = useState(localStorage.getItem("push") === "declined");
   const [error, setError] = useState();
-  const renew = () => navigator.locks.request("subscribe", () => subscribe(session)).then(setError, setError);
+  const [resumed, setResumed] = useState(false);
+  async function resume() {
+    const { problem } = session;
+    await subscribe(session);
+    if (problem) setResumed(true);
+  }
+  const renew = () => navigator.locks.request("subscribe", resume).then(setError, setError);
   useEffect(() => {
     if (permission === "granted") renew();
   }, [permission, session]);
@@ -71,17 +94,19 @@ export function PushBanner({ session }) {
     localStorage.setItem("push", "declined");
     setDeclined(true);
   }
-  if (error)
-    return html`
-      <div class="banner warn" role="alert">
-        <${Icon} icon="bell-off" />
-        <div class="grow"><strong>Notifications cannot arrive</strong><p>${capitalize(error.message)}</p></div>
-        <button class="quiet" onClick=${renew}>Retry</button>
-      </div>`;
+  const wasOn = session.endpoint || session.problem;
+  if (wasOn && permission === "denied")
+    return html`<${Warning} text="Allow them in this phone’s settings for unibus, and come back here." />`;
+  if (wasOn && permission === "default")
+    return html`<${Warning} text="The browser has withdrawn its permission.${INSTALL}" button="Turn on" onClick=${ask} />`;
+  if (error) return html`<${Warning} text=${capitalize(error.message)} button="Retry" onClick=${renew} />`;
+  if (resumed)
+    return html`<${Warning} title="Notifications had stopped" text="They are on again.${INSTALL}" button="Dismiss"
+      onClick=${() => setResumed(false)} />`;
   if (permission !== "default" || declined) return null;
   return html`
     <div class="banner info offer" role="status">
-      <${Icon} icon="bell" /><div class="grow">Get alerts while this page is closed.</div>
+      <${Icon} icon="bell" /><div class="grow">Get alerts while this page is closed.${INSTALL}</div>
       <button class="quiet" onClick=${decline}>Not now</button>
       <button onClick=${ask}>Turn on notifications</button>
     </div>`;

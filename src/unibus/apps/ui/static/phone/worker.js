@@ -25,8 +25,11 @@ async function renew({ oldSubscription, newSubscription }) {
 
 self.addEventListener("install", () => self.skipWaiting());
 
+// Browsers end a subscription whose pushes show nothing.
 self.addEventListener("push", (event) => {
-  if (event.data) event.waitUntil(notify(event.data.json().notification));
+  const show = async () => notify(event.data.json().notification);
+  const unreadable = { title: "unibus", body: "Tap to see what is new.", tag: "unreadable", navigate: page };
+  event.waitUntil(show().catch(() => notify(unreadable)));
 });
 
 self.addEventListener("notificationclick", (event) => {

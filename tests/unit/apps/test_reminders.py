@@ -1,0 +1,23 @@
+"""The schedule of reminders."""
+
+from unibus.apps.ui.notifications.reminders import is_reminder_due
+
+EPOCH = 1_800_000_000
+
+
+def reminders(*starts: int, stopped: range = range(0)) -> list[int]:
+    """Return the minutes of the reminders in three days."""
+    sent, times = [-EPOCH], [EPOCH + start * 60 for start in starts]
+    for minute in range(3 * 24 * 60):
+        if minute not in stopped and is_reminder_due(times, EPOCH + sent[-1] * 60, EPOCH + minute * 60):
+            sent.append(minute)
+    return sent[1:]
+
+
+def test_schedule() -> None:
+    assert reminders(0) == [5, 15, 30, 60, 300, 540, 780, 1020, 1260, 1500]
+
+
+def test_missed_and_close_reminders_are_merged() -> None:
+    assert reminders(0, stopped=range(58))[:3] == [58, 63, 300]
+    assert reminders(0, 1, 2, 3)[:4] == [5, 10, 15, 20]

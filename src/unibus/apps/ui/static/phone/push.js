@@ -1,6 +1,6 @@
 // Subscribes a paired browser to Web Push.
 import { useEffect, useState } from "preact/hooks";
-import { paired, post } from "../api.js";
+import { get, paired, post } from "../api.js";
 import { ErrorText, html, Icon } from "../components.js";
 import { capitalize, comparePositions } from "../format.js";
 
@@ -15,15 +15,20 @@ async function registration() {
   return navigator.serviceWorker.ready;
 }
 
-/** Make sure that the server has a working subscription. One that it does not know has expired, or has another key. */
+/**
+ * Make sure that the server has a working subscription, and return whether pushes had stopped. One that it does not know
+ * has expired, or has another key.
+ */
 async function subscribe(session) {
   const { pushManager } = await registration();
   const current = await pushManager.getSubscription();
-  if (current && current.endpoint === session.endpoint && !session.problem) return;
+  const works = ({ endpoint, problem }) => current && current.endpoint === endpoint && !problem;
+  if (works(session) || works(await get("session"))) return false; // another call may have subscribed meanwhile
   await current?.unsubscribe();
   const subscription = await pushManager.subscribe({ userVisibleOnly: true, applicationServerKey: session.push_key });
   await post("subscribe", subscription);
-  Object.assign(session, { endpoint: subscription.endpoint, problem: null });
+  session.endpoint = subscription.endpoint;
+  return Boolean(session.problem);
 }
 
 /** Close the notifications for which `matches` is true. */
@@ -82,9 +87,7 @@ export function PushBanner({ session }) {
   const [error, setError] = useState();
   const [resumed, setResumed] = useState(false);
   async function resume() {
-    const { problem } = session;
-    await subscribe(session);
-    if (problem) setResumed(true);
+    if (await subscribe(session)) setResumed(true);
   }
   const renew = () => navigator.locks.request("subscribe", resume).then(setError, setError);
   useEffect(() => {

@@ -1,0 +1,130 @@
+"""An alert's life, from the real Alertmanager through the gateway to two people's phones."""
+
+import asyncio
+import json
+import ssl
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from tests.support.broker.cluster import wait_until
+from tests.support.builders import first_identity, identity
+from tests.support.gateway import AppBus, run_app_bus, run_gateway
+from tests.support.phones import Interface, ReminderClock, serve_phones, subscribe
+from tests.support.push_service import run_push_service
+from tests.support.ui import account_of
+from tests.support.users import add_moved_user
+from unibus import connect
+from unibus.admin import new_recovery_code
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.session import Session
+from unibus.deploy.ports import free_ports
+
+PEOPLE = ("ada", "bob")
+
+
+@pytest.fixture
+def bus(tmp_path: Path) -> Iterator[AppBus]:
+    with run_app_bus(tmp_path) as bus:
+        yield bus
+
+
+@pytest.fixture
+async def alertmanager(bus: AppBus, tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:
+    token, (port,) = bus.add_token("prometheus", "--write", "ops"), free_ports(1)
+    with run_gateway(bus.app, "--timeout", "60") as url:
+        webhook = {"url": f"{url}/ops/alertmanager", "http_config": {"authorization": {"credentials": token}}}
+        config = {
+            "route": {"receiver": "unibus", "group_by": ["alertname"], "group_wait": "0s", "group_interval": "1s"},
+            "receivers": [{"name": "unibus", "webhook_configs": [webhook]}],
+        }
+        process = await asyncio.create_subprocess_exec(
+            "prometheus-alertmanager",
+            f"--config.file={bus.app.write('alertmanager.yml', json.dumps(config))}",
+            f"--storage.path={tmp_path}",
+            f"--web.listen-address=127.0.0.1:{port}",
+            "--cluster.listen-address=",
+        )
+        try:
+            async with aiohttp.ClientSession(f"http://127.0.0.1:{port}", raise_for_status=True) as session:
+                yield session
+        finally:
+            process.kill()
+            await process.wait()
+
+
+async def report(alertmanager: aiohttp.ClientSession, *hosts: str, **members: str) -> None:
+    labels = {"alertname": "DiskFull", "severity": "critical"}
+    alerts = [{"labels": labels | {"instance": host}, **members} for host in hosts]
+    while True:
+        with suppress(aiohttp.ClientConnectorError):  # it is still starting
+            async with alertmanager.post("/api/v2/alerts", json=alerts):
+                return
+        await asyncio.sleep(0.05)
+
+
+async def test_an_alert_is_acknowledged_grows_and_resolves(
+    bus: AppBus, alertmanager: aiohttp.ClientSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    @asynccontextmanager
+    async def interfaces() -> AsyncIterator[list[Interface]]:
+        """Run both for one step. The marker shows that nothing else was due, because chat is pushed last."""
+        async with AsyncExitStack() as stack:
+            sessions.clear()
+            yield [await stack.enter_async_context(serve_phones(Account(item), service.url)) for item in profiles]
+            await wait_until(lambda: all(session.feeds[ops.id].items.complete for session in sessions))
+            await ops.send("end of step", headers={"title": "marker"})
+            await receive("ada in ops")
+            await (await ops.history(1))[0].delete()
+
+    def new_session(account: Account) -> Session:
+        sessions.append(Session(account))
+        return sessions[-1]
+
+    def count_waiting() -> list[int]:
+        return [len(session.feeds[ops.id].items.waiting()) for session in sessions]
+
+    async def receive(title: str) -> set[tuple[str, bool]]:
+        """Check each phone's next push, and return their tags and whether they are silent."""
+        pushes = [await phone.receive() for phone in phones]
+        assert [push["title"] for push in pushes] == [title] * len(phones)
+        return {(push["tag"], push["silent"]) for push in pushes}
+
+    sessions: list[Session] = []
+    monkeypatch.setattr("unibus.apps.ui.server.Session", new_session)
+    clock, sender = ReminderClock(monkeypatch), "app · prometheus in ops"
+    profiles = [account_of(name, bus.url, tmp_path).profile for name in PEOPLE]
+    async with run_push_service(tmp_path / "push") as service, connect(bus.url, bus.ada) as ada:
+        monkeypatch.setattr("aiohttp.connector._SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=service.ca))
+        await add_moved_user(ada, "bob", first_identity("bob"), identity("bob"))
+        await (ops := await ada.room("ops")).add("bob")
+        for profile in profiles:
+            async with connect(profile=profile) as client:
+                await client.devices.set_recovery_code(new_recovery_code())
+        async with interfaces() as running:
+            phones = [await subscribe(await ui.pair("phone"), service) for ui in running]
+
+        async with interfaces():
+            await report(alertmanager, "db-1")
+            [(tag, silent)] = await receive(f"Urgent: {sender}")
+            assert not silent
+        clock.minutes = 5
+        async with interfaces():
+            assert await receive(f"Still open: {sender}") == {(tag, False)}
+            await next(message for message in await ops.history(10) if message.source).reply("ack")
+        clock.minutes = 15
+        async with interfaces():
+            await wait_until(lambda: count_waiting() == [1, 1])  # still open, but nobody is reminded
+        async with interfaces():
+            await report(alertmanager, "db-1", "db-2")
+            assert await receive(f"Urgent: {sender}") == {(tag, False)}
+        async with interfaces():
+            await report(alertmanager, "db-1", "db-2", endsAt=datetime.now(UTC).isoformat())
+            assert await receive(f"Resolved: {sender}") == {(tag, True)}
+        async with interfaces():
+            pass
+        assert count_waiting() == [0, 0]

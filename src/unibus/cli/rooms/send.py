@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import os
 import re
+import select
 import sys
 import threading
 from collections import deque
@@ -62,7 +63,7 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
 @click.option("--tag", "tags", metavar="TAG", multiple=True, help="A tag for the alert. Repeatable.")
 @click.option("--link", metavar="URL", help="The http or https address that a click on the alert opens.")
 @click.option("--firing", metavar="NAME", help="Open or update the alert with this name, until it is resolved.")
-@click.option("--resolved", metavar="NAME", help="Quietly close the alert with this name. TEXT is then optional.")
+@click.option("--resolved", metavar="NAME", help="Quietly close the alert with this name. It reads no input unless --whole.")
 @click.option("--markdown", is_flag=True, help="Have the text shown as Markdown. For standard input, add --whole.")
 @click.option("--retry", metavar="DURATION", help="Wait out an outage of the bus for this long, such as 30s or 5m.")
 @pass_cli
@@ -84,7 +85,7 @@ def command(  # noqa: C901 - a branch for each option
 ) -> None:
     """Send TEXT to ROOM. Without TEXT, send each line of standard input.
 
-    If that is /dev/null, an alert's title is sent alone. An empty pipe, which cron also gives, sends nothing.
+    If that is /dev/null or cron's, an alert's title is sent alone. Any other empty pipe sends nothing.
 
     @HANDLE is your direct room with that user, which is created if necessary.
 
@@ -100,7 +101,7 @@ def command(  # noqa: C901 - a branch for each option
     tags = tuple(",".join(tags).split(","))  # one --tag can hold several
     alert = Alert("", title=title or "", tags=tags, sequence_id=firing or resolved or "")
     headers, notes = _alert_headers(alert, priority, link, quiet=bool(resolved))
-    if not (text or whole or file) and (resolved or ((title or firing) and _input_is_null())):
+    if not (text or whole or file) and (resolved or ((title or firing) and _has_no_input())):
         text = (f"Resolved: {resolved}" if resolved else "" if title else f"Firing: {firing}",)
     options: SendOptions = {
         "headers": headers,
@@ -173,8 +174,19 @@ def _alert_headers(
     return headers, notes
 
 
-def _input_is_null() -> bool:
-    return not sys.stdin or (not WINDOWS and os.path.samestat(os.fstat(0), Path(os.devnull).stat()))
+def _has_no_input() -> bool:
+    """Return whether standard input is nothing, as opposed to a program's output that may turn out to be empty."""
+    if not sys.stdin or (not WINDOWS and os.path.samestat(os.fstat(0), Path(os.devnull).stat())):
+        return True
+    if LINUX:  # cron starts a session, and gives it an empty pipe unless the job's line has a %
+        with contextlib.suppress(OSError):
+            leader = Path(f"/proc/{os.getsid(0)}")
+            parent = (leader / "stat").read_bytes().rpartition(b")")[2].split()[1].decode()
+            is_cron = Path(f"/proc/{parent}/comm").read_bytes().strip() in {b"cron", b"crond"}
+            if is_cron and os.path.samestat(os.fstat(0), (leader / "fd/0").stat()):
+                (poller := select.poll()).register(0, select.POLLIN)
+                return not poller.poll()[0][1] & select.POLLIN
+    return False
 
 
 async def upload_file(cli: CliContext, room: "Room", path: Path) -> "Blob":

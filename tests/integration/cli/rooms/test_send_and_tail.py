@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 
@@ -272,6 +273,17 @@ def test_title_alone(ada: CliUser, room: str) -> None:
     subprocess.run(command, stdin=subprocess.DEVNULL, env=ada.environment, check=True)
     titles = [message["headers"]["title"] for message in ada.run_json("tail", room, "--no-follow")]
     assert titles == ["as advised", "from null"]
+
+
+@pytest.mark.system
+def test_title_alone_in_cron(ada: CliUser, room: str, tmp_path: Path) -> None:
+    """A real cron waits for the next minute. Like it, this one starts a new session, with a pipe as input."""
+    (cron := tmp_path / "cron").symlink_to("/bin/sh")
+    send = f"{UNIBUS} send {room}"
+    job = f"true | {send} --title pipeline; {send} --title input; {send} --title nothing $empty; true"
+    subprocess.run([cron, "-c", f"echo text | setsid sh -c '{job}'; true"], env=ada.environment, check=True)
+    messages = ada.run_json("tail", room, "--no-follow")
+    assert [(item["headers"]["title"], item["text"]) for item in messages] == [("input", "text"), ("nothing", "")]
 
 
 def test_firing_and_resolved(ada: CliUser, room: str) -> None:

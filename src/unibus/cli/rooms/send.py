@@ -63,7 +63,7 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
 @click.option("--tag", "tags", metavar="TAG", multiple=True, help="A tag for the alert. Repeatable.")
 @click.option("--link", metavar="URL", help="The http or https address that a click on the alert opens.")
 @click.option("--firing", metavar="NAME", help="Open or update the alert with this name, until it is resolved.")
-@click.option("--resolved", metavar="NAME", help="Quietly close the alert with this name. It reads no input unless --whole.")
+@click.option("--resolved", metavar="NAME", help="Quietly close this alert. It reads no input without --whole.")
 @click.option("--markdown", is_flag=True, help="Have the text shown as Markdown. For standard input, add --whole.")
 @click.option("--retry", metavar="DURATION", help="Wait out an outage of the bus for this long, such as 30s or 5m.")
 @pass_cli

@@ -17,6 +17,7 @@ copy() {
 }
 
 copy preact preact@10.29.8 LICENSE dist/preact.module.js hooks/dist/hooks.module.js
+copy gemoji gemoji@8.1.0 license index.js
 copy htm htm@3.1.1 LICENSE dist/htm.module.js
 copy pico @picocss/pico@2.1.1 LICENSE.md css/pico.indigo.min.css
 copy inter @fontsource-variable/inter@5.3.2 LICENSE files/inter-latin-wght-normal.woff2
@@ -24,7 +25,7 @@ copy lucide lucide-static@1.94.0 LICENSE \
     icons/{archive,arrow-down,at-sign,bell,bell-off,check,clock,cloud-off,code,copy,database,download,file,hash}.svg \
     icons/{key-round,laptop,lock,log-out,menu,messages-square,paperclip,pencil,plus,refresh-cw,reply,scroll-text}.svg \
     icons/{search,send-horizontal,server,settings,shield-alert,shield-check,smartphone,ticket,trash,type}.svg \
-    icons/{user,user-x,users,x}.svg
+    icons/{chevron-down,inbox,user,user-x,users,x}.svg
 
 rm -rf "$target"
 mv vendor "$target"

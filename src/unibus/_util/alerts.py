@@ -6,6 +6,7 @@ from typing import Literal, Self
 
 from pydantic import BaseModel, Field, HttpUrl, TypeAdapter, ValidationError, model_validator
 
+from unibus._util.text import join
 from unibus.errors import InvalidInputError
 
 MAX_LINK_LENGTH = 700  # as JSON, so that it fits in a push message
@@ -52,6 +53,20 @@ def read_link(headers: Mapping[str, str]) -> str:
     views = (action.url for action in read_actions(headers) if action.action == "view")
     links = filter(None, (headers.get("click"), *views, headers.get("attach")))
     return next(filter(None, map(check_link, links)), "")
+
+
+def strip_links(body: str, headers: Mapping[str, str]) -> str:
+    """Remove the links that the gateway appended, for readers that show the headers."""
+    links = list_links(headers)
+    return body.removesuffix(f"\n\n{links}") if links else body
+
+
+def list_links(headers: Mapping[str, str]) -> str:
+    """Return the lines in which the gateway repeats an alert's links."""
+    if headers.keys().isdisjoint(("click", "attach", "actions")):
+        return ""
+    views = (f"{action.label}: {action.url}" for action in read_actions(headers) if action.action == "view")
+    return join((headers.get("click"), join((headers.get("filename"), headers.get("attach")), ": "), *views))
 
 
 def check_link(text: str) -> str:

@@ -117,8 +117,9 @@ async def test_questions_notify_while_they_are_open(team: Team) -> None:
         await caught_up()
         await wait_until(lambda: feed.view().important == 1)
         assert take(Outlet(session, "phone"))[0] == ("bob in ops", "Open?")
-        feed.items.reset()
-        assert await feed.items.load({Position(unclosed.sequence, unclosed.offset)}) == []
+        feed.items.state.questions.clear()
+        position = Position(unclosed.sequence, unclosed.offset)
+        assert await feed.items.load(position, {position}) == []
 
 
 async def test_merging_limits_and_sequence_ids(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -36,7 +36,7 @@ CHAT = """
     POST invitations/room/accept; POST invitations/room/decline; GET rooms/room; GET ~changes; GET ~topic; GET ~older;
     GET ~around; GET ~newer; GET ~search; GET ~frames/position; GET ~messages/id; GET ~messages/id/body;
     GET ~messages/id/source; GET ~messages/id/data; GET ~files/blob; POST ~files; POST ~messages;
-    POST ~messages/id/delete; POST ~read; POST ~visit; POST ~notifications/set_level; GET ~questions
+    POST ~messages/id/delete; POST ~read; POST ~visit; POST ~notifications/set_level; GET ~items; GET attention
 """.replace("~", "rooms/room/")
 
 

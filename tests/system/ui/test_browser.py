@@ -91,7 +91,7 @@ async def test_every_screen(node: RunningBus, open_page: OpenPage, tmp_path: Pat
         await page.keyboard.press("Alt+ArrowDown")
         await page.set_viewport_size({"width": 390, "height": 800})
         await check_screen(page, "narrow", "Disk almost full · ")
-        await page.get_by_label("Menu").click()
+        await page.get_by_role("link", name="Menu").click()
         await check_screen(page, "narrow-menu", "Connected")
         await page.set_viewport_size({"width": 1280, "height": 800})
 

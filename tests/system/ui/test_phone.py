@@ -139,7 +139,7 @@ async def tap(page: Page, button: str) -> None:
 
 async def check_only_chat_is_offered(page: Page) -> None:
     await tap(page, "Room details")
-    await see(page, "Key epoch")
+    await see(page, "Maximum age")
     assert await page.locator(".panel-body button").evaluate_all("(all) => all.map((item) => item.ariaLabel)") == [
         "Fingerprint of ada",
         "Fingerprint of bob",
@@ -147,7 +147,7 @@ async def check_only_chat_is_offered(page: Page) -> None:
     await tap(page, "Close")
     await page.get_by_role("link", name="Menu").tap()
     await see(page, "Direct messages")
-    await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["ops"])
+    await expect(page.get_by_role("navigation").get_by_role("link")).to_contain_text(["Needs attention", "ops"])
     await tap(page, "Settings")
     await see(page, "This browser is paired as pixel")
     await tap(page, "Close")

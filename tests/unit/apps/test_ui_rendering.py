@@ -9,7 +9,16 @@ import pytest
 from unibus import _errors, errors
 from unibus._util.characters import reveal
 from unibus._util.text import MARKDOWN
-from unibus.apps.ui.rendering.body import COLLAPSED, EXPANDED, JSON, MAX_BLOCK_CHARS, choose_content_type, render_body
+from unibus.apps.ui.rendering.body import (
+    COLLAPSED,
+    EXPANDED,
+    JSON,
+    MAX_BLOCK_CHARS,
+    choose_content_type,
+    is_output,
+    render_body,
+    unformat,
+)
 from unibus.apps.ui.trust import Warnings
 from unibus.model.questions import MAX_CHOICE_CHARS, MAX_CHOICES, MAX_TEXT_CHARS, MAX_TEXT_LINES, Question
 
@@ -182,3 +191,21 @@ def test_only_verification_failures_warn_and_repeats_are_merged() -> None:
         "The server is showing a conflicting history in ops",
         "Messages are missing in ops",
     ]
+
+
+def test_summaries_have_no_marks() -> None:
+    text = "# Build\n**[api](https://example.com)**: `make` failed\n- in /srv/*/tmp/*.log\n```sh\nexit 1\n```"
+    assert unformat(text, MARKDOWN) == "Build api: make failed in /srv/*/tmp/*.log exit 1"
+    assert unformat("\x1b[31m**2**\x1b[0m", None) == "**2**"
+    assert unformat("[" * 1_000_000, MARKDOWN) == "[" * 1_000 + "…"
+
+
+def test_only_colour_codes_are_hidden() -> None:
+    assert render_body(b"\x1b[1;31mno\x1b[m\x1b[2K").html == '<p class="plain">no⟨U+001B⟩[2K</p>'
+    assert "[31m" in render_body(b"\x1b[31mno", literal=True).html
+
+
+def test_command_output() -> None:
+    assert all(is_output(text, None) for text in ("/dev/md0   7.3T", "a\tb", "├── src", "Size  Used  Avail"))
+    assert not any(is_output(text, None) for text in ("Yes.  No.  Maybe", "a  slip", "To do:\n    - milk"))
+    assert not is_output("| a   | b |", MARKDOWN)

@@ -12,9 +12,9 @@ from typing import Any, Literal
 from yarl import URL
 
 from unibus import Attachment, Blob, Message, Position
-from unibus._util.alerts import DEFAULT_PRIORITY, parse_priority, read_actions, read_priority
+from unibus._util.alerts import DEFAULT_PRIORITY, parse_priority, read_actions, read_priority, strip_links
 from unibus._util.text import shorten
-from unibus.apps.gateway.formats.ntfy import split_list, strip_links
+from unibus.apps.gateway.formats.ntfy import split_list
 from unibus.errors import InvalidInputError
 
 Event = dict[str, Any]

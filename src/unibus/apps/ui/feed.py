@@ -114,8 +114,9 @@ class RoomFeed:
                         if time.monotonic() > pause_at:
                             await asyncio.sleep(SCAN_PAUSE)
                             pause_at = time.monotonic() + SCAN_SLICE
-                await self.items.load(older.question_positions())
                 position = end
+        if self._items_loader and older.question_positions():  # a question that has ended must not notify
+            await asyncio.wait([self._items_loader])
         self.unread.prepend(older)
         self._on_change()
 
@@ -198,7 +199,7 @@ class RoomFeed:
             unread=max(unread, important),
             important=important,
             level=self.unread.level,
-            questions=self.items.version(),
+            items=self.items.version(),
         )
 
     def is_recent(self, position: Position) -> bool:

@@ -25,7 +25,8 @@ class RoomItems:
     def reset(self) -> None:
         """Forget everything."""
         self.state, self.complete = OpenItems(self._room.may_write), False
-        self._unknown: set[Position] = set()  # questions whose outcome `load` did not find
+        self._closed = OpenItems(self._room.may_write)  # from the history that `load` last read
+        self._searched: set[Position] = set()
 
     async def load_open(self, saved: str | None) -> None:
         """Find all open items, starting from an earlier launch's `OpenItems.save` if there is one."""
@@ -56,36 +57,57 @@ class RoomItems:
         """Return whether a message is a question that is known to need no answer."""
         if state := self.state.questions.get(message.id):
             return state.status(datetime.now(UTC)) != "open"
-        return (question := message.question) is not None and question.deadline <= datetime.now(UTC)
+        if (question := message.question) is None:
+            return False
+        return question.deadline <= datetime.now(UTC) or (self.complete and not self.state.gaps(datetime.now(UTC)))
 
     def version(self) -> str:
-        """Return a value that changes with any question's state, also when only time passes."""
+        """Return a value that changes with any item's state, also when only time passes."""
         now = datetime.now(UTC)
-        states = self.state.questions.items()
-        return str(hash(tuple((key, state.status(now), state.answer and state.answer.id) for key, state in states)))
+        questions = [
+            (key, item.status(now), item.answer and item.answer.id) for key, item in self.state.questions.items()
+        ]
+        alerts = [
+            (item.message.position, item.is_open, not item.acknowledgement) for item in self.state.alerts.values()
+        ]
+        return str(hash((self.complete, *questions, *alerts)))
 
-    async def load(self, positions: set[Position]) -> list[QuestionState]:
-        """Return the states of the questions at these positions, where they can be known."""
+    async def load(self, start: Position, positions: set[Position]) -> list[QuestionState | AlertState]:
+        """Return the states of the items from `start` to the last of `positions`, where they can be known."""
         async with self._lock:
-            known = {state.message.position for state in self.state.questions.values()}
-            if (missing := positions - known - self._unknown) and self._room.role:
-                await self._read_forward(missing)
-        return [state for state in self.state.questions.values() if state.message.position in positions]
+            known = {item.message.position for item in _list(self.state)}
+            known |= {item.resolution.position for item in self.state.alerts.values() if item.resolution}
+            if (missing := positions - known) - self._searched and self.complete and self._room.role:
+                await self._read_closed(start, missing)
+        # Until `complete`, the acknowledgement of an alert may be among the messages that are not read yet.
+        items = [*_list(self._closed), *(_list(self.state) if self.complete else self.state.questions.values())]
+        end = max(positions)
+        return [item for item in items if start <= item.message.position and _first(item).position <= end]
 
-    async def _read_forward(self, positions: set[Position]) -> None:
-        """Read to the feed's end if a question may be open, and otherwise for one page after the last question."""
-        items, unknown = self.state, self._unknown  # a `reset` discards the result
-        older = OpenItems(self._room.may_write)
-        first, last, now = min(positions), max(positions), datetime.now(UTC)
-        after = Position(first.sequence, first.offset - 1)
+    async def _read_closed(self, start: Position, positions: set[Position]) -> None:
+        """Read up to one page after the last position. Only items that have ended are kept: `state` has the others."""
+        state, older = self.state, OpenItems(self._room.may_write)
+        after, last, now = Position(start.sequence, start.offset - 1), max(positions), datetime.now(UTC)
         while page := await self._read(after):
             for message in page:
-                if message.position in positions or message.reply_to in older.questions:
-                    older.add(message)
-            unclosed = [state for state in older.questions.values() if not state.closed]
-            if after >= last and all(state.question.deadline <= now for state in unclosed):
-                older.questions = {key: state for key, state in older.questions.items() if state.closed}
+                older.add(message)
+            if after >= last:
                 break
             after = page[-1].position
-        items.questions = older.questions | items.questions
-        unknown |= positions - {state.message.position for state in older.questions.values()}
+        # Only at the room's end is it certain that a question expired without an answer.
+        older.questions = {
+            key: item
+            for key, item in older.questions.items()
+            if item.closed or (not page and item.question.deadline <= now)
+        }
+        older.alerts = {key: item for key, item in older.alerts.items() if not item.is_open}
+        if self.state is state:  # a `reset` discards the result
+            self._closed, self._searched = older, positions
+
+
+def _first(item: QuestionState | AlertState) -> Message:
+    return item.first if isinstance(item, AlertState) else item.message
+
+
+def _list(items: OpenItems) -> list[QuestionState | AlertState]:
+    return [*items.questions.values(), *items.alerts.values()]

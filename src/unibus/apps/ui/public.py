@@ -40,7 +40,7 @@ _ALLOWED = {
         events users devices/revoked rooms/{room} rooms/{room}/changes rooms/{room}/topic
         rooms/{room}/older rooms/{room}/around rooms/{room}/newer rooms/{room}/search rooms/{room}/frames/{position}
         rooms/{room}/messages/{id} rooms/{room}/messages/{id}/body rooms/{room}/messages/{id}/source
-        rooms/{room}/messages/{id}/data rooms/{room}/files/{blob} rooms/{room}/questions
+        rooms/{room}/messages/{id}/data rooms/{room}/files/{blob} rooms/{room}/items attention
     """,
     "POST": """
         preview direct invitations/{room}/accept invitations/{room}/decline preferences/set_theme

@@ -20,7 +20,8 @@ from unibus.apps.ui.notifications.outlet import Outlet
 from unibus.apps.ui.preferences import LOCAL_OUTLET, Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.devices import device_view, if_local
-from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, StateView
+from unibus.apps.ui.views.items import is_taken
+from unibus.apps.ui.views.state import AccountView, InvitationView, ProblemView, ReadyView, StateView
 from unibus.errors import NotFoundError, UnavailableError, UnibusError, UnknownUserError
 
 # In seconds.
@@ -280,6 +281,8 @@ class Session:
         state.phase = "ready"
         directory, user = self._client.admin.directory, self._client.user
         url = self.account.profile.url if self.account.profile else ""
+        problems = [ProblemView(title=notice.title, body=notice.body) for notice in self.problems()]
+        waiting = sum(not is_taken(item) for feed in self.feeds.values() for item in feed.items.waiting())
         return ReadyView(
             **dict(state),
             bus=self._client.id,
@@ -295,6 +298,8 @@ class Session:
             directory=directory.sequence,
             verified=len(self.preferences.verified),
             transfers=self._transfers,
+            problems=problems,
+            waiting=waiting + len(problems),
             rooms=sorted(
                 (feed.view() for feed in self.feeds.values()),
                 key=lambda room: (room.direct, room.archived or not room.role, room.label.casefold()),

@@ -40,6 +40,11 @@ class QuestionState:
         return next((reply for reply in self._replies if reply.id == accepted and not reply.deleted), None)
 
     @property
+    def answer_missing(self) -> bool:
+        """Whether the asker says that it accepted an answer which was deleted, or never was in the room."""
+        return self._closing is not None and self._closing.status == "answered" and self.answer is None
+
+    @property
     def closed(self) -> bool:
         """Whether it was closed by its asker or deleted. One that only the clock has ended may have an unread reply."""
         return self._closing is not None or self.message.deleted

@@ -11,7 +11,7 @@ from typing import Annotated, Any
 from pydantic import BaseModel, Field
 
 from unibus import Alert
-from unibus._util.alerts import ACTIONS, parse_priority, read_actions
+from unibus._util.alerts import ACTIONS, list_links, parse_priority
 from unibus._util.text import MARKDOWN, join, shorten
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields, parse_json, parse_object
 from unibus.errors import InvalidInputError, TooLargeError
@@ -164,20 +164,7 @@ def to_message(alert: Alert) -> tuple[str, dict[str, str]]:
     headers, long_title = alert.headers, ""
     if len(alert.title) > MAX_TITLE_LENGTH:
         headers["title"], long_title = shorten(alert.title, MAX_TITLE_LENGTH), alert.title
-    return join((long_title, alert.text, _list_links(headers)), "\n\n"), headers
-
-
-def strip_links(body: str, headers: Mapping[str, str]) -> str:
-    """Remove the links that `to_message` appended, for readers that show the headers."""
-    links = _list_links(headers)
-    return body.removesuffix(f"\n\n{links}") if links else body
-
-
-def _list_links(headers: Mapping[str, str]) -> str:
-    if headers.keys().isdisjoint(("click", "attach", "actions")):
-        return ""
-    views = (f"{action.label}: {action.url}" for action in read_actions(headers) if action.action == "view")
-    return join((headers.get("click"), join((headers.get("filename"), headers.get("attach")), ": "), *views))
+    return join((long_title, alert.text, list_links(headers)), "\n\n"), headers
 
 
 def _parse_actions(text: str) -> str:

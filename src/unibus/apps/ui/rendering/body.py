@@ -14,12 +14,16 @@ import nh3
 from unibus._util.characters import reveal
 from unibus._util.text import MARKDOWN
 from unibus.apps.ui.rendering.code import indent_json, render_code
-from unibus.apps.ui.rendering.markdown import formats_only_code, render_markdown, render_plain
+from unibus.apps.ui.rendering.markdown import formats_only_code, render_markdown, render_plain, strip_markdown
 
 JSON = "application/json"
 MAX_FORMATTED_CHARS = 16_000  # longer text is shown literally, so that a sender cannot make rendering slow
 MAX_BLOCK_CHARS = 2_000  # the time to lay out a paragraph can grow with the square of its length
 _BLOCK = re.compile(rf".{{1,{MAX_BLOCK_CHARS}}}\Z|.{{0,{MAX_BLOCK_CHARS}}}\n|.{{{MAX_BLOCK_CHARS}}}", re.DOTALL)
+MAX_UNFORMATTED_CHARS = 1_000  # of which a summary is made
+_COLOUR = re.compile(r"\x1b\[[0-9;:]{0,64}m")  # SGR. Other escape sequences can hide text, so they are spelled out.
+# A colour, box drawing, a tab, or columns. Two spaces alone may be a slip, or follow a sentence.
+_OUTPUT = re.compile(r"\x1b\[|[\u2500-\u257f]|\t|\S {3,}+\S|[^\s.!?]  \S.*[^\s.!?]  \S")
 _CLEANER = nh3.Cleaner(
     tags={"a", "blockquote", "br", "code", "em", "hr", "li", "ol", "p", "pre", "s", "span", "strong", "ul"}
     | {"h1", "h2", "h3", "h4", "h5", "h6", "table", "tbody", "td", "th", "thead", "tr"},
@@ -51,8 +55,9 @@ def render_body(
     data: bytes, content_type: str | None = None, limits: Limits = COLLAPSED, *, literal: bool = False
 ) -> Body:
     """Render the start of a body. It is formatted only if it is declared as Markdown or JSON."""
-    media_type = (content_type or "").partition(";")[0].strip().lower()
+    media_type = _media_type(content_type)
     text = data.decode(errors="surrogateescape")
+    text = text if literal else _COLOUR.sub("", text)
     if media_type == JSON and not literal and len(text) <= MAX_FORMATTED_CHARS:
         text = indent_json(text)
     shown, complete = _shorten(text, limits)
@@ -62,6 +67,24 @@ def render_body(
             if formatted.count("<") <= limits.tags:
                 return Body(_CLEANER.clean(formatted), complete)
     return Body("".join(f'<p class="plain">{html.escape(block)}</p>' for block in _BLOCK.findall(shown)), complete)
+
+
+def is_output(text: str, content_type: str | None) -> bool:
+    """Return whether plain text looks like a command's output. Nothing else tells it from what a person typed."""
+    return _media_type(content_type) not in {MARKDOWN, JSON} and bool(_OUTPUT.search(text, 0, COLLAPSED.chars))
+
+
+def unformat(text: str, content_type: str | None) -> str:
+    """Return the start of a body without colour codes and Markdown's marks."""
+    start = _COLOUR.sub("", text[:MAX_UNFORMATTED_CHARS])
+    if _media_type(content_type) == MARKDOWN:
+        with suppress(Exception):  # as in `render_body`
+            start = strip_markdown(start) or start
+    return start + "…" * (len(text) > MAX_UNFORMATTED_CHARS)
+
+
+def _media_type(content_type: str | None) -> str:
+    return (content_type or "").partition(";")[0].strip().lower()
 
 
 def choose_content_type(text: str, *, markdown: bool) -> str | None:

@@ -39,6 +39,18 @@ class _Parser(MarkdownIt):
 
 _PARSER = _Parser("gfm-like", {"html": False, "breaks": True}).disable(["entity", "image", "reference"])
 _LINKIFY = _PARSER.linkify.set({"fuzzy_link": False})  # type: ignore[union-attr]  # otherwise deploy.sh becomes a link
+# Summaries are made in two threads, so this parser detects no links, and builds its table of rules now.
+_SUMMARY_PARSER = _Parser("gfm-like", {"html": False, "linkify": False}).disable(["entity", "reference"])
+_SUMMARY_PARSER.parse("text")
+
+
+def strip_markdown(text: str) -> str:
+    """Return the words of Markdown on one line, without marks and link destinations."""
+    parts = []
+    for block in _SUMMARY_PARSER.parse(text):
+        _undo_accidental_emphasis(block.children or [])
+        parts += [" " if token.tag == "br" else token.content for token in block.children or [block]] + [" "]
+    return " ".join("".join(parts).split())
 
 
 def render_plain(text: str) -> str:

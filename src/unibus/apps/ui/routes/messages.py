@@ -3,29 +3,30 @@
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from typing import TypeVar
 
 from aiohttp import web
 
-from unibus import Message, Position
+from unibus import Message, Position, QuestionState
 from unibus._util.text import MARKDOWN
 from unibus.apps.ui.feed import PAGE_SIZE
 from unibus.apps.ui.rendering.body import choose_content_type
 from unibus.apps.ui.routes.table import Call, Params, PositionText, RouteTable
+from unibus.apps.ui.views.items import AttentionView, StateViews, rank, state_views
 from unibus.apps.ui.views.messages import (
     BodyView,
     MessageView,
     PageView,
-    QuestionStateView,
     SearchView,
     SourceView,
     expanded_view,
     message_views,
-    question_state_view,
     source_view,
 )
 from unibus.errors import ForbiddenError, NotFoundError
 
+MAX_LISTED = 100
 routes = RouteTable()
 _RENDERER = ThreadPoolExecutor(1, "render")  # the Markdown parser's link detection is not thread-safe
 _Result = TypeVar("_Result")
@@ -75,15 +76,29 @@ async def _list_newer(call: Call, params: _After) -> list[MessageView] | None:
     return await _render(call, await call.feed.newer(params.after))
 
 
-class _Questions(Params):
+class _Items(Params):
+    start: PositionText
     positions: str  # separated by commas
 
 
-@routes.get("/api/rooms/{room}/questions")
-async def _get_question_states(call: Call, params: _Questions) -> dict[str, QuestionStateView]:
-    states = await call.feed.items.load({Position.parse(text) for text in params.positions.split(",")})
-    # A former member cannot see how a question went on.
-    return {state.message.id: question_state_view(state) for state in states if call.room.role or state.closed}
+@routes.get("/api/rooms/{room}/items")
+async def _get_item_states(call: Call, params: _Items) -> StateViews:
+    items = await call.feed.items.load(params.start, {Position.parse(text) for text in params.positions.split(",")})
+    if not call.room.role:  # a former member cannot see how an item went on
+        items = [item for item in items if (item.closed if isinstance(item, QuestionState) else not item.is_open)]
+    return state_views(items)
+
+
+@routes.get("/api/attention")
+async def _list_waiting(call: Call) -> AttentionView:
+    feeds = [feed for feed in call.session.feeds.values() if feed.room.role and not feed.room.archived]
+    items = sorted((item for feed in feeds for item in feed.items.waiting()), key=rank)
+    gaps = [f"{len(items) - MAX_LISTED:,} more are not listed"] if len(items) > MAX_LISTED else []
+    for feed in feeds:
+        reasons = feed.items.state.gaps(datetime.now(UTC)) if feed.items.complete else ["still being read"]
+        gaps += (f"{feed.unread.label}: {reason}" for reason in filter(None, [feed.error, *reasons]))
+    states, messages = state_views(items[:MAX_LISTED]), [item.message for item in items[:MAX_LISTED]]
+    return AttentionView(messages=await _render(call, messages), states=states, gaps=gaps)
 
 
 class _Lookup(Params):

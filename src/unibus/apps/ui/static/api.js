@@ -1,7 +1,9 @@
 // Requests to the local server.
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 
 const UNAVAILABLE = [502, 503, 504];
+const POLL_MS = 10_000;
+const PATIENCE_MS = 5000;
 let token = null;
 
 /** Whether this page is served to paired browsers, which can only chat. Their session is a cookie, not a token. */
@@ -71,7 +73,7 @@ export function useResource(path, version, interval) {
     let timer;
     const finish = (outcome) => {
       if (controller.signal.aborted) return;
-      setResult((previous) => ({ data: previous.data, ...outcome }));
+      setResult((previous) => ({ data: previous.data, version, ...outcome }));
       if (interval) timer = setTimeout(reload, interval);
     };
     if (path)
@@ -85,4 +87,19 @@ export function useResource(path, version, interval) {
     };
   }, [path, version, attempt]);
   return { ...result, reload };
+}
+
+/** Like `useResource`, but a request may finish first: otherwise a busy room would abort all of a slow phone's. */
+export function useLiveResource(path, version) {
+  const [asked, setAsked] = useState({ path, version });
+  const wanted = useRef();
+  wanted.current = { path, version };
+  const resource = useResource(asked.path, asked, POLL_MS);
+  const stale = asked.path !== path || asked.version !== version;
+  const busy = Boolean(asked.path) && resource.version !== asked;
+  useEffect(() => {
+    const timer = stale && setTimeout(() => setAsked(wanted.current), busy ? PATIENCE_MS : 0);
+    return () => clearTimeout(timer);
+  }, [asked, stale, busy]);
+  return { ...resource, current: !stale && !busy };
 }

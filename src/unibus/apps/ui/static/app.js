@@ -4,7 +4,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { paired, post } from "./api.js";
 import { Chat } from "./chat/chat.js";
 import { setOnline } from "./chat/outbox.js";
-import { Empty, Header, html, Icon, useWindowEvent } from "./components.js";
+import { Empty, Header, html, Icon, isTouch, useWindowEvent, Waiting } from "./components.js";
 import { useServerState } from "./connection.js";
 import { DeviceNotice, RevokedDevicesProvider } from "./devices/notices.js";
 import { capitalize } from "./format.js";
@@ -13,6 +13,7 @@ import { useNotifications } from "./notifications/notifier.js";
 import { PushBanner, useClosingRead } from "./phone/push.js";
 import { createRoom } from "./room.js";
 import { openSwitcher, PAGES, Sidebar } from "./sidebar.js";
+import { NeedsAttention, useOpeningOnReturn } from "./waiting.js";
 import { Welcome } from "./welcome.js";
 
 const STOPPED = paired
@@ -61,7 +62,8 @@ function Workspace({ state }) {
   const [route, position, id] = path.split("/");
   const index = rooms.findIndex((room) => room.id === route);
   const invitation = !rooms[index]?.role && state.invitations.find((item) => item.id === route);
-  const View = invitation ? Invitation : index >= 0 ? Chat : (PAGES[route]?.view ?? (paired ? NotHere : NoRoom));
+  const page = route === "attention" ? NeedsAttention : PAGES[route]?.view;
+  const View = invitation ? Invitation : index >= 0 ? Chat : (page ?? (paired ? NotHere : NoRoom));
   const main = useRef();
   const online = !state.error && !state.stopped;
   useWindowEvent("hashchange", () => setPath(location.hash.slice(2)));
@@ -75,9 +77,11 @@ function Workspace({ state }) {
   });
   useLayoutEffect(() => {
     const room = rooms.find(({ id }) => id === state.last_room) ?? rooms[0];
-    if (!route && room) location.replace(`#/${room.id}`);
+    if (!route && state.waiting && isTouch()) location.replace("#/attention");
+    else if (!route && room) location.replace(`#/${room.id}`);
   }, [route, rooms.length]);
   useEffect(() => setOnline(online), [online]);
+  useOpeningOnReturn(state.waiting);
   useClosingRead(rooms);
   return html`
     <div class="workspace ${route === "menu" ? "menu-open" : ""}">
@@ -85,8 +89,10 @@ function Workspace({ state }) {
       <${Sidebar} state=${state} route=${route} online=${online} />
       <main tabindex="-1" ref=${main}>
         <${RevokedDevicesProvider} state=${state}>
-          <${View} key=${route} state=${state} room=${rooms[index]} invitation=${invitation}
-            target=${id && { id, position }} />
+          <${Waiting.Provider} value=${state.waiting}>
+            <${View} key=${route} state=${state} room=${rooms[index]} invitation=${invitation}
+              target=${id && { id, position }} />
+          <//>
         <//>
       </main>
     </div>`;

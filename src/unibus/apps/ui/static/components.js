@@ -1,9 +1,9 @@
 // Building blocks that every screen uses.
 import htm from "htm";
-import { h, render } from "preact";
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { createContext, h, render } from "preact";
+import { useContext, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { request } from "./api.js";
-import { capitalize } from "./format.js";
+import { capitalize, formatUnread } from "./format.js";
 
 export const html = htm.bind(h);
 
@@ -39,9 +39,22 @@ export function Loaded({ resource: { data, error, reload }, children }) {
     <//>`;
 }
 
+export const Count = ({ count, kind = "", meaning }) =>
+  count > 0 &&
+  html`<span class="count ${kind}" title=${meaning}>${formatUnread(count)}<span class="sr-only"> ${meaning}</span></span>`;
+
+/** The number of things that need attention. */
+export const Waiting = createContext(0);
+
+const MenuButton = () => html`
+  <a class="icon-button narrow-only menu" href="#/menu">
+    <${Icon} icon="menu" /><span class="sr-only">Menu</span>
+    <${Count} count=${useContext(Waiting)} kind="important" meaning="waiting" />
+  </a>`;
+
 export const Header = ({ title, subtitle, children }) => html`
   <header class="bar">
-    <a class="icon-button narrow-only" href="#/menu" aria-label="Menu"><${Icon} icon="menu" /></a>
+    <${MenuButton} />
     <div class="grow"><h1>${title}</h1><small>${subtitle}</small></div>
     ${children}
   </header>`;

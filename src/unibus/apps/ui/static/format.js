@@ -8,6 +8,9 @@ export const formatTime = formatter({ timeStyle: "short" });
 export const formatDay = formatter({ dateStyle: "full" });
 export const formatDate = formatter({ dateStyle: "medium" });
 export const formatDateTime = formatter({ dateStyle: "medium", timeStyle: "short" });
+export const dayOf = (seconds) => new Date(seconds * 1000).toDateString();
+export const formatMoment = (seconds) =>
+  (dayOf(seconds) === dayOf(Date.now() / 1000) ? formatTime : formatDateTime)(seconds);
 export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 export const plural = (count, noun) => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 

@@ -142,14 +142,14 @@ export function RoomDetails({ state, room, topic }) {
         <dt>New members read</dt><dd>${HISTORY[history]}</dd>
         <dt>Maximum age</dt><dd>${retention.seconds ? formatDuration(retention.seconds) : "No limit"}</dd>
         <dt>Maximum size</dt><dd>${retention.bytes ? formatSize(retention.bytes) : "No limit"}</dd>
-        <dt>Key epoch</dt><dd>${epoch}</dd>
+        ${state.me.admin && html`<dt>Key epoch</dt><dd>${epoch}</dd>`}
       </dl>
       ${
         manage &&
         html`
         <${Action} icon="pencil" onClick=${() => setTopic(room, topic)}>Change the topic<//>
         <${Action} icon="clock" onClick=${() => setRetention(room, retention)}>Change retention<//>
-        <${Action} icon="key-round" onClick=${() => rotate(room)}>Rotate the key<//>`
+        ${state.me.admin && html`<${Action} icon="key-round" onClick=${() => rotate(room)}>Rotate the key<//>`}`
       }
       ${manageMembers && html`<${Action} icon="archive" onClick=${() => archive(room)}>Archive the room<//>`}
       ${!paired && html`<${Action} icon="log-out" onClick=${() => leave(room, members.filter(isOther))}>Leave the room<//>`}`}

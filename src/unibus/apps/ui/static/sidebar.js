@@ -1,9 +1,8 @@
 // Navigation: the rooms, the pages about the bus, and the room switcher.
 import { paired } from "./api.js";
-import { Avatar, Field, html, Icon, IconButton, openDialog } from "./components.js";
+import { Avatar, Count, Field, html, Icon, IconButton, openDialog } from "./components.js";
 import { Devices } from "./devices/devices.js";
 import { startDirectMessage } from "./direct.js";
-import { formatUnread } from "./format.js";
 import { Audit, Cluster, Storage } from "./operations.js";
 import { Invites, People } from "./people.js";
 import { createRoom } from "./room.js";
@@ -15,7 +14,7 @@ const LOCAL_PAGES = {
   invites: { title: "Invites", icon: "ticket", view: Invites, admin: true },
   audit: { title: "Audit log", icon: "scroll-text", view: Audit, admin: true },
   storage: { title: "Storage", icon: "database", view: Storage, admin: true },
-  cluster: { title: "Cluster", icon: "server", view: Cluster },
+  cluster: { title: "Cluster", icon: "server", view: Cluster, admin: true },
 };
 export const PAGES = paired ? {} : LOCAL_PAGES;
 
@@ -42,10 +41,6 @@ const Link = ({ to, route, icon, title, kind = "", children }) => html`
     <${Icon} icon=${icon} /><span class="grow">${title}</span>${children}
   </a>`;
 
-const Count = ({ count, kind = "", meaning }) =>
-  count > 0 &&
-  html`<span class="count ${kind}" title=${meaning}>${formatUnread(count)}<span class="sr-only"> ${meaning}</span></span>`;
-
 function roomIcon(room) {
   if (room.archived || !room.role) return "archive";
   if (room.level === "none") return "bell-off";
@@ -54,17 +49,18 @@ function roomIcon(room) {
 
 function RoomLink({ room, route }) {
   const muted = room.level === "none";
+  const personal = room.direct && !muted;
   return html`
     <${Link} to=${room.id} route=${route} title=${room.label} icon=${roomIcon(room)}
       kind=${room.unread > 0 && !muted ? "unread" : ""}>
-      <${Count} count=${room.important} kind="important" meaning="mentioning you or urgent" />
-      <${Count} count=${room.unread} kind=${room.level === "all" ? "" : "subdued"} meaning="unread" />
+      ${!personal && html`<${Count} count=${room.important} kind="important" meaning="mentioning you or urgent" />`}
+      <${Count} count=${room.unread} kind=${personal ? "important" : room.level === "all" ? "" : "subdued"} meaning="unread" />
     <//>`;
 }
 
 const InvitationLink = ({ invitation: { id, name, direct, inviter }, route }) => html`
   <${Link} to=${id} route=${route} title=${name} icon=${direct ? "user" : "ticket"} kind="unread">
-    <small>${direct ? "Request" : `from ${inviter}`}</small><${Count} count=${1} meaning="unread" />
+    <small>${direct ? "Request" : `from ${inviter}`}</small><${Count} count=${1} kind=${direct ? "important" : ""} meaning="unread" />
   <//>`;
 
 const Section = ({ title, children, links }) => html`
@@ -103,6 +99,9 @@ export function Sidebar({ state, route, online }) {
       <button class="quiet switcher" onClick=${() => openSwitcher(state.rooms)}>
         <${Icon} icon="search" /><span class="grow">Go to a room</span><kbd>Ctrl K</kbd>
       </button>
+      <${Link} to="attention" route=${route} title="Needs attention" icon="inbox" kind=${state.waiting ? "unread" : ""}>
+        <${Count} count=${state.waiting} kind="important" meaning="waiting" />
+      <//>
       <${RoomList} rooms=${state.rooms} invitations=${state.invitations} route=${route} />
       ${!paired && html`<div class="section"><h2>Bus</h2></div>`}
       ${Object.entries(PAGES)

@@ -2,12 +2,12 @@
 
 import html
 import time
-from datetime import UTC, datetime
 from pathlib import PurePath
 
-from unibus import Attachment, Client, Message, Question, QuestionState
+from unibus import Alert, Attachment, Client, Message, OpenItems, Question
+from unibus._util.alerts import check_link, read_actions, strip_links
 from unibus._util.characters import excerpt, reveal
-from unibus.apps.ui.rendering.body import EXPANDED, Body, render_body
+from unibus.apps.ui.rendering.body import EXPANDED, Body, is_output, render_body, unformat
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
 from unibus.apps.ui.views import View
 
@@ -17,6 +17,7 @@ MAX_SUMMARY_CHARS = 140
 MAX_TITLE_CHARS = 250
 MAX_TAG_CHARS = 40
 MAX_TAGS = 20
+MAX_ACTIONS = 5
 # Raster formats only: SVG can contain scripts.
 _PREVIEW_TYPES = {
     ".gif": "image/gif",
@@ -36,11 +37,12 @@ class QuoteView(View):
 
 
 class AlertView(View):
-    """The headers of a notification."""
+    """The headers of a notification. Each action has a `label`, and a `url` unless it is unavailable."""
 
     title: str
     priority: int
-    link: str | None
+    status: str | None
+    actions: list[dict[str, str]]
     tags: list[str]
 
 
@@ -62,14 +64,6 @@ class QuestionView(View):
     deadline: float
 
 
-class QuestionStateView(View):
-    """Where a question stands, and who gave which answer."""
-
-    status: str
-    handle: str | None
-    answer: str | None
-
-
 class BodyView(View):
     """A message's text. Only `html` is safe to insert as markup. Unless `complete`, it is only the start."""
 
@@ -87,9 +81,15 @@ class SourceView(View):
 
 
 class MessageView(BodyView):
-    """A message. `draft` is the id of its entry in the page's outbox. For `incoming`, see `is_incoming`."""
+    """A message. `draft` is the id of its entry in the page's outbox. For `incoming`, see `is_incoming`.
+
+    `item` is the key of its state, which the messages of a series share. `output` means that it looks like a command's.
+    """
 
     id: str
+    room: str
+    item: str
+    output: bool
     position: str
     draft: str | None
     sender: str
@@ -129,31 +129,23 @@ def preview_type(name: str, size: int) -> str | None:
     return _PREVIEW_TYPES.get(PurePath(name).suffix.lower()) if size <= MAX_PREVIEW_BYTES else None
 
 
-def plain_text(message: Message) -> str:
-    """Return a message's title, body and file name, for searches and summaries."""
+def plain_text(message: Message, body: str | None = None) -> str:
+    """Return a message's title, its text or else `body`, and its file name, for searches and summaries."""
     if question := message.question:
         return question.text
-    parts = message.headers.get("title"), message.text, message.attachment.name if message.attachment else None
+    parts = message.headers.get("title"), body or message.text, message.attachment.name if message.attachment else None
     return " · ".join(filter(None, parts))
 
 
 def summarize(message: Message) -> str:
-    """Return the start of a message, for quotes and notifications."""
-    return excerpt(plain_text(message), MAX_SUMMARY_CHARS)
+    """Return the start of a message without its formatting, for quotes and notifications."""
+    body = unformat(strip_links(message.text, message.headers), message.content_type)
+    return excerpt(plain_text(message, body), MAX_SUMMARY_CHARS)
 
 
 def source_label(message: Message) -> str | None:
     """Return what to show beside the verified sender of a relayed message."""
     return None if message.source is None else reveal(message.source).strip() or "unknown source"
-
-
-def question_state_view(state: QuestionState) -> QuestionStateView:
-    """Describe a question's state now."""
-    status = state.status(datetime.now(UTC))
-    if (reply := state.answer) is None:
-        return QuestionStateView(status=status, handle=None, answer=None)
-    answer = excerpt(state.question.match(reply.text) or "", MAX_SUMMARY_CHARS)
-    return QuestionStateView(status=status, handle=reply.handle, answer=answer)
 
 
 def expanded_view(data: bytes, content_type: str | None, *, literal: bool = False) -> BodyView:
@@ -196,13 +188,19 @@ def message_views(messages: list[Message], client: Client) -> list[MessageView]:
 
 def _message_view(message: Message, client: Client, handles: set[str], *, literal: bool) -> MessageView:
     mine, incoming = message.sender_id == client.user_id, is_incoming(message, client.user_id)
+    alert = _alert_view(message)
     if question := message.question:  # all of the text, and nothing that could pass as a part of it
         body = Body(f'<p class="plain">{html.escape(reveal(question.text))}</p>', complete=True)
     else:
-        body = render_body(message.data, message.content_type, literal=literal)
+        text = message.data.decode(errors="surrogateescape")
+        data = (strip_links(text, message.headers) if alert else text).encode(errors="surrogateescape")
+        body = render_body(data, message.content_type, literal=literal)
     directory = client.admin.directory
     return MessageView(
         id=message.id,
+        room=message.room_id,
+        item=message.id if question else OpenItems.series_of(message),
+        output=not question and is_output(message.text, message.content_type),
         position=str(message.position),
         draft=message.idempotency_key if mine else None,
         sender=message.sender_id,
@@ -219,7 +217,7 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
         complete=body.complete,
         summary=summarize(message),
         reply_to=_quote_view(message),
-        alert=None if question else _alert_view(message),
+        alert=None if question else alert,
         attachment=_attachment_view(message.attachment) if message.attachment and not question else None,
         question=_question_view(question, client) if question else None,
     )
@@ -248,12 +246,19 @@ def _attachment_view(file: Attachment) -> AttachmentView:
 
 
 def _alert_view(message: Message) -> AlertView | None:
-    if (alert := message.alert) is None:
+    headers = message.headers
+    if (alert := message.alert or (Alert("") if headers.get("sequence-id") else None)) is None:
         return None
+    links = [("Open", headers.get("click")), (alert.filename or "File", headers.get("attach"))]
+    actions = [(label, url) for label, url in links if url]
+    actions += [(item.label, item.url or "" if item.action == "view" else "") for item in read_actions(headers)]
     tags = alert.tags
     return AlertView(
-        title=excerpt(alert.title if "title" in message.headers else "Notification", MAX_TITLE_CHARS),
+        title=excerpt(alert.title, MAX_TITLE_CHARS),
         priority=alert.priority,
-        link=alert.link or None,
+        status=alert.status,
+        actions=[
+            {"label": excerpt(label, MAX_TAG_CHARS), "url": check_link(url)} for label, url in actions[:MAX_ACTIONS]
+        ],
         tags=[excerpt(tag, MAX_TAG_CHARS) for tag in tags[:MAX_TAGS]] + (["…"] if len(tags) > MAX_TAGS else []),
     )

@@ -17,6 +17,13 @@ class WarningView(View):
     detail: str
 
 
+class ProblemView(View):
+    """A problem of the system itself."""
+
+    title: str
+    body: str
+
+
 class DeletionView(View):
     """A deleted message. An id without an offset stands for a whole frame."""
 
@@ -37,7 +44,7 @@ class RoomView(View):
         read: The position up to which the user has read.
         unread: Counted among the latest `RECENT_MESSAGES` only.
         important: The number of unread mentions and urgent alerts.
-        questions: Changes with the state of any question.
+        items: Changes with the state of any question or alert.
     """
 
     id: str
@@ -57,7 +64,7 @@ class RoomView(View):
     unread: int
     important: int
     level: NotificationLevel
-    questions: str
+    items: str
 
 
 class InvitationView(View):
@@ -116,6 +123,7 @@ class ReadyView(StateView):
         verified: The number of compared fingerprints.
         transfers: Progress from 0 to 1, by blob id or outbox entry.
         new_devices: The user's devices and recovery codes that are not confirmed on this machine.
+        waiting: The number of problems, and of questions and alerts that nobody has taken on.
     """
 
     bus: str
@@ -127,6 +135,8 @@ class ReadyView(StateView):
     rooms: list[RoomView]
     invitations: list[InvitationView]
     new_devices: list[DeviceView]
+    problems: list[ProblemView]
+    waiting: int
 
 
 def for_paired_browser(state: StateView) -> StateView:

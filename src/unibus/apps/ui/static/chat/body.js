@@ -1,17 +1,10 @@
 // A message's text, its start if it is long, and its source.
 import { useLayoutEffect, useState } from "preact/hooks";
 import { get, request, useResource } from "../api.js";
-import { Badge, ErrorText, html, Icon, IconButton, Loaded, openDialog, saveFile } from "../components.js";
+import { ErrorText, html, IconButton, Loaded, openDialog, saveFile } from "../components.js";
 import { formatSize } from "../format.js";
 
 const COPIED_MS = 1500;
-const PRIORITIES = {
-  1: ["Minimal", ""],
-  2: ["Low", ""],
-  3: ["Normal", "info"],
-  4: ["High", "warn"],
-  5: ["Urgent", "bad"],
-};
 
 const pathOf = (room, message, part) => `rooms/${room}/messages/${message.id}/${part}?near=${message.position}`;
 
@@ -30,7 +23,7 @@ function Download({ room, message }) {
 }
 
 /** A message arrives with only its start, so that no number of long ones can keep the page busy. */
-function Text({ room, message, onExpand }) {
+export function Body({ room, message, onExpand }) {
   const [expanded, setExpanded] = useState(null);
   const [error, setError] = useState();
   useLayoutEffect(() => {
@@ -49,20 +42,6 @@ function Text({ room, message, onExpand }) {
       html`<button class="quiet more" onClick=${toggle}>${expanded ? "Show less" : "Show more"}</button>`
     }
     <${ErrorText} error=${error} />`;
-}
-
-export function Body({ room, message, onExpand }) {
-  const text = html`<${Text} room=${room} message=${message} onExpand=${onExpand} />`;
-  if (!message.alert) return text;
-  const { title, priority, tags, link } = message.alert;
-  const [label, tone] = PRIORITIES[priority];
-  return html`
-    <div class="card alert ${tone}">
-      <div class="row"><${Icon} icon="bell" /><strong dir="auto">${title}</strong><${Badge} tone=${tone}>${label}<//></div>
-      ${text}
-      ${tags.map((tag) => html`<span class="tag" dir="auto">${tag}</span> `)}
-      ${link && html`<a class="alert-link" href=${link} target="_blank" rel="noopener noreferrer">Open ${new URL(link).host}</a>`}
-    </div>`;
 }
 
 async function fetchText(room, message) {

@@ -7,9 +7,9 @@ import { LevelButton } from "../notifications/settings.js";
 import { RoomDetails } from "../room.js";
 import { Composer } from "./composer.js";
 import { send } from "./outbox.js";
-import { useQuestionStates } from "./question.js";
 import { Search } from "./search.js";
-import { useMessageStore } from "./store.js";
+import { useStagedFiles } from "./staging.js";
+import { useItemStates, useMessageStore } from "./store.js";
 import { Timeline } from "./timeline.js";
 
 const PANEL_COVERS_TIMELINE = matchMedia("(width < 1100px)"); // as in styles/narrow.css
@@ -26,12 +26,12 @@ const Subtitle = ({ room, topic }) =>
 /** `target` is the message that a notification leads to. */
 export function Chat({ state, room, target }) {
   const store = useMessageStore(room, target);
-  const questions = useQuestionStates(state, room, store);
+  const states = useItemStates(state, room, store);
   const focused = useFocused();
   const [panel, setPanel] = useState();
   const [replyTarget, setReply] = useState();
   const reply = replyTarget && !store.isDeleted(replyTarget) ? replyTarget : null;
-  const [files, setFiles] = useState([]);
+  const [files, setFiles] = useStagedFiles(room.id);
   const [dragging, setDragging] = useState(false);
   const changes = useResource(`rooms/${room.id}/changes`, `${room.head} ${state.directory} ${!state.error}`);
   const topic = useResource(`rooms/${room.id}/topic`, `${room.head} ${!state.error}`).data;
@@ -58,8 +58,11 @@ export function Chat({ state, room, target }) {
   );
   useEffect(() => {
     if (!target || store.target?.id !== target.id) return;
-    const position = store.get(target.id)?.position;
-    if (position) post(`rooms/${room.id}/read`, { position, only: true }).catch(console.warn);
+    // A link to a folded message opens the card of its series too.
+    const linked = store.get(target.id);
+    const card = store.cards.find((message) => message.item === linked?.item);
+    for (const { position } of new Set([linked, card].filter(Boolean)))
+      post(`rooms/${room.id}/read`, { position, only: true }).catch(console.warn);
     // Otherwise a reload or a restart would return to this message, instead of showing what is unread.
     location.replace(`#/${room.id}`);
   });
@@ -83,12 +86,12 @@ export function Chat({ state, room, target }) {
           }
         <//>
         <${Timeline} key=${room.timeline} state=${state} room=${room} changes=${changes.data ?? []}
-          store=${store} questions=${questions} onReply=${!readOnly && setReply} onReveal=${onReveal} />
+          store=${store} states=${states} onReply=${!readOnly && setReply} onReveal=${onReveal} />
         ${
           readOnly
             ? html`<p class="row notice ${room.role ? "" : "warn"}" role="status"><${Icon} icon="lock" />${readOnly}</p>`
             : html`<${Composer} room=${room} store=${store} reply=${reply} setReply=${setReply} onSend=${onSend}
-                questions=${questions} files=${files} setFiles=${setFiles} />`
+                questions=${states} files=${files} setFiles=${setFiles} />`
         }
         ${dragging && html`<div class="drop"><${Empty} icon="paperclip" title="Drop to attach" /></div>`}
       </div>

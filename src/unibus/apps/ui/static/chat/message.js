@@ -3,7 +3,8 @@ import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { get, post } from "../api.js";
 import { Avatar, Badge, html, Icon, IconButton, openDialog, useSeen } from "../components.js";
 import { useRevokedDevice } from "../devices/notices.js";
-import { formatDateTime, formatTime, plural } from "../format.js";
+import { formatMoment, formatTime, plural } from "../format.js";
+import { AlertCard, AlertStatus, judge } from "./alert.js";
 import { Attachment } from "./attachment.js";
 import { Body, CopyButton, openSource } from "./body.js";
 import { discard, isBlocked, retry } from "./outbox.js";
@@ -76,43 +77,58 @@ const RevokedDevice = ({ name }) => html`
     from ${name}, since revoked
   </small>`;
 
-export function Message({
-  room,
-  store,
-  message,
-  continued,
-  onReply,
-  onReveal,
-  canDelete,
-  transfers,
-  dated,
-  questions,
-}) {
-  const quoted = store.get(message.reply_to?.id);
-  const revealed = !dated && store.target?.id === message.id;
+/**
+ * `status` is the state of its question or series, and `earlier` are the messages that are folded under it. Outside its
+ * room, it has no `store`, but the room's `label` and `onOpen`.
+ */
+export function Message(props) {
+  const { room, store, message, continued, onReply, onReveal, canDelete, transfers, dated, status } = props;
+  const { earlier = [], output = message.output, label, onOpen } = props;
+  const quoted = store?.get(message.reply_to?.id);
+  const revealed = !dated && [message, ...earlier].some(({ id }) => id === store.target?.id);
+  const [toggled, setToggled] = useState();
+  const unfolded = toggled ?? (revealed || (Boolean(dated) && !onOpen));
   const progress = transfers[message.attachment?.id];
   const revokedDevice = useRevokedDevice(message.device);
   const onExpand = dated ? null : () => store.setFollowing(false); // following would scroll past the new text
+  const verdict = message.alert && judge(message, status);
+  const classes = { continued, revealed, output, mentioned: message.mentions_me, compact: verdict || onOpen };
+  function onToggle() {
+    setToggled(!unfolded);
+    onExpand?.();
+  }
   return useMemo(
     () => html`
-    <div class="message ${continued ? "continued" : ""} ${revealed ? "revealed" : ""} ${message.mentions_me ? "mentioned" : ""}"
+    <div class="message ${Object.keys(classes)
+      .filter((name) => classes[name])
+      .join(" ")} ${verdict?.tone ?? ""}"
       data-id=${message.id} role="article" aria-label=${message.handle} tabindex="-1">
-      ${!continued && html`<${Avatar} handle=${message.handle} />`}
+      ${!continued && !classes.compact && html`<${Avatar} handle=${message.handle} />`}
       <div class=${continued ? "sr-only" : "byline"}>
         <strong>${message.handle}</strong>
         <${Source} message=${message} />
         ${message.bot && html`<${Badge} tone="info">Bot<//>`}
         ${message.revoked && html`<${Badge} tone="bad">Revoked<//>`}
-        <small>${(dated ? formatDateTime : formatTime)(message.at)}</small>
+        ${onOpen ? html`<button class="origin" onClick=${() => onOpen(message)}>in <bdi>${label}</bdi></button>` : html`<small>${(dated ? formatMoment : formatTime)(message.at)}</small>`}
         ${revokedDevice && html`<${RevokedDevice} name=${revokedDevice} />`}
+        ${verdict && html`<${AlertStatus} ...${verdict} />`}
       </div>
-      ${message.reply_to && html`<${Quote} store=${store} quoted=${quoted} onReveal=${onReveal} ...${message.reply_to} />`}
-      <${message.question ? QuestionCard : Body} room=${room} message=${message} onExpand=${onExpand}
-        questions=${questions} onReply=${onReply} />
+      ${store && message.reply_to && html`<${Quote} store=${store} quoted=${quoted} onReveal=${onReveal} ...${message.reply_to} />`}
+      <${message.question ? QuestionCard : verdict ? AlertCard : Body} ...${props} state=${status} verdict=${verdict}
+        earlier=${earlier} unfolded=${unfolded} onToggle=${onToggle} onExpand=${onExpand} />
       ${message.attachment && html`<${Attachment} room=${room} file=${message.attachment} progress=${progress} />`}
-      ${message.mine && html`<span class="sent" role="img" aria-label="Sent" title="Sent"><${Icon} icon="check" /></span>`}
-      <${Actions} room=${room} message=${message} onReply=${onReply} canDelete=${canDelete} />
-    </div>`,
+      ${message.mine && !classes.compact && html`<span class="sent" role="img" aria-label="Sent" title="Sent"><${Icon} icon="check" /></span>`}
+      ${store && html`<${Actions} room=${room} message=${message} onReply=${onReply} canDelete=${canDelete} />`}
+    </div>
+    ${
+      unfolded &&
+      earlier.length > 0 &&
+      html`
+      <div class="earlier">${earlier.toReversed().map(
+        (item) => html`<${Message} key=${item.id} room=${room} store=${store} message=${item} onReveal=${onReveal}
+          canDelete=${canDelete} transfers=${transfers} dated />`,
+      )}</div>`
+    }`,
     [
       message,
       quoted,
@@ -122,8 +138,11 @@ export function Message({
       canDelete,
       progress,
       revokedDevice,
-      questions?.data,
-      questions?.error,
+      output,
+      label,
+      unfolded,
+      earlier.length,
+      JSON.stringify(status),
     ],
   );
 }

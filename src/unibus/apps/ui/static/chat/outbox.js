@@ -105,8 +105,9 @@ export function setOnline(value) {
   update();
 }
 
+/** Return a room's entries, or without one, all. */
 export function useOutbox(room) {
   const [, refresh] = useState();
   useWindowEvent("outbox", refresh);
-  return entries.filter((entry) => entry.room === room);
+  return entries.filter((entry) => !room || entry.room === room);
 }

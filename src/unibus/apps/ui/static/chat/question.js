@@ -1,38 +1,30 @@
 // Questions: their cards, and choices that are typed instead of tapped.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { useResource } from "../api.js";
 import { ErrorText, html, Icon } from "../components.js";
-import { formatDateTime } from "../format.js";
+import { formatMoment } from "../format.js";
 import { Prose } from "./body.js";
 import { isBlocked, send, useOutbox } from "./outbox.js";
 
 const STILL_MS = 700; // longer than a double tap, and than the time to stop a finger
 const MEASURE_MS = 100;
-const RETRY_MS = 10_000;
 const RECENT_MESSAGES = 10;
 const RECENT_SECONDS = 3600;
 
-/** Return a resource with the timeline's `QuestionStateView`s, by id. Unknown ones are absent. */
-export function useQuestionStates(state, room, store) {
-  const positions = store.messages.filter((message) => message.question).map((message) => message.position);
-  const path = positions.length ? `rooms/${room.id}/questions?positions=${positions}` : null;
-  return useResource(path, `${room.questions} ${room.timeline} ${room.head} ${!state.error}`, RETRY_MS);
-}
-
 function describe({ approvers, deadline }, state) {
-  const until = formatDateTime(deadline);
+  const until = formatMoment(deadline);
   const descriptions = {
     open: `Waiting for ${approvers.join(" or ")} until ${until}`,
     answered: html`${state?.handle} answered <bdi>${state?.answer}</bdi>, waiting for the asker`,
     decided: html`${state?.handle} decided: <bdi>${state?.answer}</bdi>`,
     expired: "Expired without a decision",
     withdrawn: "Withdrawn",
+    unconfirmed: "The asker reports an answer, which was deleted or is not in this room",
   };
   return descriptions[state?.status] ?? `Deadline: ${until}. The outcome is not loaded.`;
 }
 
 /** The buttons work only once they have stood still, so that a tap that was meant for something else does nothing. */
-function Choices({ room, message }) {
+export function Choices({ room, message, choices }) {
   const element = useRef();
   const last = useRef({});
   const [still, setStill] = useState(false);
@@ -55,33 +47,32 @@ function Choices({ room, message }) {
   }
   return html`
     <div class="choices" ref=${element}>
-      ${message.question.choices.map(
+      ${choices.map(
         ({ text, label }) => html`
         <button class="quiet" dir="auto" aria-disabled=${!still || Boolean(sending)} onClick=${() => answer(text)}>${label}</button>`,
       )}
+      ${sending && !isBlocked(sending) && html`<small role="status">Sending…</small>`}
     </div>
     <${ErrorText} error=${sending && isBlocked(sending) && { message: "Not sent. See the end of the room." }} />`;
 }
 
-/** Without `questions`, as in search results, the card has only the text. */
-export function QuestionCard({ room, message, questions, onReply }) {
+/** `state` is null if it is unknown. Without it, as in search results, the card has only the text. */
+export function QuestionCard({ room, message, state, onReply }) {
   const { question } = message;
-  const state = questions?.data?.[message.id];
   const controls = question.choices.length
-    ? html`<${Choices} room=${room} message=${message} />`
+    ? html`<${Choices} room=${room} message=${message} choices=${question.choices} />`
     : html`<div class="choices"><button class="quiet" onClick=${() => onReply(message)}>Write an answer</button></div>`;
   return html`
     <div class="card question ${state?.status ?? ""}">
       <${Prose} markup=${message.html} />
       ${onReply && question.for_me && state?.status === "open" && controls}
       ${
-        questions &&
+        state !== undefined &&
         html`
         <p class="row outcome" role="status">
           <${Icon} icon=${{ decided: "user", withdrawn: "x" }[state?.status] ?? "clock"} />
           <span>${describe(question, state)}</span>
-        </p>
-        <${ErrorText} error=${!state && questions.error} />`
+        </p>`
       }
     </div>`;
 }

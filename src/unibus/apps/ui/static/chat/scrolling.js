@@ -13,7 +13,7 @@ const distanceToBottom = (scroller) => scroller.scrollHeight - scroller.scrollTo
 /** Return the elements of the messages of which at least a line is in view. */
 function visibleMessages(scroller) {
   const view = scroller.getBoundingClientRect();
-  return [...scroller.querySelectorAll("[data-id]")].filter((element) => {
+  return [...scroller.querySelectorAll(":scope > div > [data-id]")].filter((element) => {
     const { top, bottom } = element.getBoundingClientRect();
     return bottom > view.top && top + SEEN_HEIGHT <= view.bottom;
   });
@@ -47,7 +47,7 @@ function useScrollToTarget(scroller, target) {
   useLayoutEffect(() => {
     if (!target) return;
     if (target.id) {
-      const message = scroller.current.querySelector(`[data-id="${CSS.escape(target.id)}"]`);
+      const message = scroller.current.querySelector(".revealed");
       const fits = message?.offsetHeight < scroller.current.clientHeight;
       message?.scrollIntoView({ block: fits ? "center" : "start" });
       message?.focus({ preventScroll: true });
@@ -75,7 +75,7 @@ export function useScrolling(scroller, store) {
     if (!store.following) {
       if (distanceToBottom(element) < BOTTOM_TOLERANCE && !store.hasNewer) store.setFollowing(true);
       if (distanceToBottom(element) < PRELOAD_DISTANCE) store.loadNewer();
-      if (element.scrollTop < PRELOAD_DISTANCE) store.loadOlder();
+      if (element.scrollTop < PRELOAD_DISTANCE && !store.olderFolded) store.loadOlder();
     }
     const visible = visibleMessages(element).flatMap(({ dataset }) => store.get(dataset.id) ?? []);
     if (!visible.length) return;

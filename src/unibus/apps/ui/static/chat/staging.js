@@ -1,9 +1,17 @@
 // Files that wait in the composer until the user sends or removes them.
-import { useEffect, useMemo } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import { html, Icon, IconButton } from "../components.js";
 import { formatSize } from "../format.js";
 
 const THUMBNAIL_TYPES = ["image/gif", "image/jpeg", "image/png", "image/webp"]; // SVG can contain scripts
+const staged = new Map();
+
+/** Like `useState`, for a room's files. They wait while another room is open. */
+export function useStagedFiles(room) {
+  const [files, setFiles] = useState(staged.get(room) ?? []);
+  staged.set(room, files);
+  return [files, setFiles];
+}
 
 /**
  * Return the files of a paste, unless it is formatted text: office programs add a picture of whatever is copied.

@@ -1,6 +1,6 @@
 // The open room's messages, keyed by id. The timeline, quotes and search results all read them from here.
 import { useEffect, useLayoutEffect, useMemo, useReducer } from "preact/hooks";
-import { get, post, sleep } from "../api.js";
+import { get, post, sleep, useLiveResource } from "../api.js";
 import { comparePositions } from "../format.js";
 import { isAttended } from "./attention.js";
 
@@ -11,6 +11,8 @@ const SAVE_READ_MS = 200;
 
 const isAfter = (position, other) => comparePositions(position, other) > 0;
 const isImportant = (message) => message.mentions_me || message.question?.for_me || message.alert?.priority === 5;
+/** As `opens_series` does. */
+export const opensSeries = ({ alert }) => (alert?.status ? alert.status === "firing" : alert?.priority === 5);
 const latestOf = (position, other) => (isAfter(position, other) ? position : other);
 
 /**
@@ -23,6 +25,8 @@ export class MessageStore {
   loaded = false;
   /** Whether there may be messages before the window. */
   hasOlder = false;
+  /** Whether the last older page was folded away entirely. Scrolling would then read all history without moving. */
+  olderFolded = false;
   /** Whether the window and the view move along with new messages. */
   following = false;
   /** The position of the window's last message. */
@@ -76,6 +80,13 @@ export class MessageStore {
   /** The window's messages, oldest first. */
   get messages() {
     return this.#window.map((id) => this.get(id));
+  }
+
+  /** The window's messages without those that are folded under a later one of their series. */
+  get cards() {
+    const { messages } = this;
+    const latest = new Map(messages.map((message) => [message.item, message]));
+    return messages.filter((message) => latest.get(message.item) === message);
   }
 
   get hasNewer() {
@@ -144,7 +155,9 @@ export class MessageStore {
       const { messages, older } = await this.#fetch("older", { before: this.#start }, signal);
       this.hasOlder = older;
       this.#start = messages[0]?.position ?? this.#start;
+      const count = this.cards.length;
       this.#window.unshift(...this.#add(messages));
+      this.olderFolded = this.cards.length === count;
       if (this.#window.length > MAX_WINDOW) {
         this.#window = this.#window.slice(0, MAX_WINDOW);
         this.end = this.get(this.#window.at(-1)).position;
@@ -187,9 +200,9 @@ export class MessageStore {
 
   // Reading
 
-  /** Return the window's first message after `position` that can be unread. */
+  /** Return the window's first card after `position` that can be unread. */
   firstIncomingAfter(position) {
-    return this.messages.find((message) => message.incoming && isAfter(message.position, position));
+    return this.cards.find((message) => message.incoming && isAfter(message.position, position));
   }
 
   hasUnreadBefore({ position }) {
@@ -273,6 +286,7 @@ export class MessageStore {
     this.#start = messages[0]?.position ?? "0.0";
     this.end = messages.at(-1)?.position ?? "0.0";
     this.hasOlder = older;
+    this.olderFolded = false;
     this.loaded = true;
     this.target = null;
     this.#prune();
@@ -309,4 +323,12 @@ export function useMessageStore(room, link) {
   useLayoutEffect(() => store.refresh(link));
   useEffect(() => () => store.close(), [store]);
   return store;
+}
+
+/** Return a resource with the states of the timeline's questions and alerts, by `item`. Unknown ones are absent. */
+export function useItemStates(state, room, store) {
+  const hasState = (message) => message.question || opensSeries(message) || message.item !== message.id;
+  const positions = store.cards.filter(hasState).map((message) => message.position);
+  const path = `rooms/${room.id}/items?start=${store.messages.find(hasState)?.position}&positions=${positions}`;
+  return useLiveResource(positions.length ? path : null, `${room.items} ${room.timeline} ${room.head} ${!state.error}`);
 }

@@ -2,7 +2,7 @@
 import { useEffect, useRef } from "preact/hooks";
 import { paired } from "../api.js";
 import { ErrorText, html, Icon, Loading } from "../components.js";
-import { comparePositions, formatDay, formatTime, formatUnread } from "../format.js";
+import { comparePositions, dayOf, formatDay, formatTime, formatUnread } from "../format.js";
 import { useWatching } from "./attention.js";
 import { Message, PendingMessage } from "./message.js";
 import { useArrowKeys } from "./navigation.js";
@@ -10,10 +10,11 @@ import { discard, useOutbox } from "./outbox.js";
 import { useScrolling } from "./scrolling.js";
 
 const GROUP_SECONDS = 300;
+const BURST_SECONDS = 1;
 const BYLINE_FIELDS = ["device", "bot", "source"];
 
 /** Merge room changes into the messages by time, from the end so that a postdated message cannot bury later ones. */
-function interleave({ messages, hasOlder, hasNewer, following }, changes) {
+function interleave({ cards: messages, hasOlder, hasNewer, following }, changes) {
   const until = hasNewer && !following ? messages.at(-1)?.at : Number.POSITIVE_INFINITY;
   const remaining = changes.filter((change) => change.at <= until);
   const items = [];
@@ -23,8 +24,6 @@ function interleave({ messages, hasOlder, hasNewer, following }, changes) {
   }
   return hasOlder ? items : [...remaining, ...items];
 }
-
-const dayOf = (item) => new Date(item.at * 1000).toDateString();
 
 /** Return the messages that are shown under an earlier one's sender and time. Alerts and questions have their own. */
 function findContinued(items) {
@@ -38,8 +37,18 @@ function findContinued(items) {
   });
 }
 
+/** Return the messages of command output. A pipe sends one for each line, and not every line looks like output. */
+function findOutput(items, continued) {
+  const bursts = [];
+  items.forEach((item, index) => {
+    if (continued.has(item) && item.at - items[index - 1].at < BURST_SECONDS) bursts.at(-1).push(item);
+    else bursts.push([item]);
+  });
+  return new Set(bursts.filter((burst) => burst.some((item) => item.output)).flat());
+}
+
 function Item({ item, previous, firstUnread, grouped, ...props }) {
-  const newDay = !previous || dayOf(previous) !== dayOf(item);
+  const newDay = !previous || dayOf(previous.at) !== dayOf(item.at);
   const continued = grouped && !newDay && !firstUnread;
   return html`
     ${newDay && html`<div class="divider">${formatDay(item.at)}</div>`}
@@ -75,7 +84,7 @@ function usePending(room, store) {
   return outbox.filter((entry) => !arrived(entry));
 }
 
-export function Timeline({ state, room, store, changes, questions, onReply, onReveal }) {
+export function Timeline({ state, room, store, changes, states, onReply, onReveal }) {
   const scroller = useRef();
   const { onScroll, unreadAbove } = useScrolling(scroller, store);
   useWatching(room.id, store.following && !unreadAbove);
@@ -83,8 +92,10 @@ export function Timeline({ state, room, store, changes, questions, onReply, onRe
   const pending = usePending(room, store);
   const items = store.loaded ? interleave(store, changes) : [];
   const continued = new Set(findContinued(items));
+  const output = findOutput(items, continued);
+  const series = Map.groupBy(store.messages, (message) => message.item);
   const firstUnread = store.newAfter && store.firstIncomingAfter(store.newAfter);
-  const error = store.error ?? (room.error && { message: room.error });
+  const error = store.error ?? (room.error ? { message: room.error } : states.error);
 
   function jumpToLatest() {
     if (!room.important) store.markRead(); // a mention or an urgent alert stays flagged until it is seen
@@ -101,7 +112,8 @@ export function Timeline({ state, room, store, changes, questions, onReply, onRe
           (item, index) => html`
           <${Item} key=${item.id ?? `change-${item.sequence}`} item=${item} previous=${items[index - 1]} room=${room.id}
             store=${store} firstUnread=${item === firstUnread} grouped=${continued.has(item)}
-            questions=${item.question && questions} onReply=${onReply} onReveal=${onReveal}
+            output=${output.has(item)} earlier=${series.get(item.item)?.slice(0, -1)}
+            status=${states.data?.[item.item] ?? null} onReply=${onReply} onReveal=${onReveal}
             canDelete=${(room.role === "owner" && !paired) || (room.role && item.mine)} transfers=${state.transfers} />`,
         )}
         ${pending.map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}

@@ -1,0 +1,103 @@
+// An alert's card. The latest message of a series stands for all of it.
+import { useEffect, useState } from "preact/hooks";
+import { Badge, html, Icon } from "../components.js";
+import { comparePositions, formatDuration } from "../format.js";
+import { Body } from "./body.js";
+import { Choices } from "./question.js";
+import { opensSeries } from "./store.js";
+
+const TICK_MS = 30_000;
+const PRIORITIES = { 4: ["High", "warn"], 5: ["Urgent", "bad"] };
+const ACKNOWLEDGE = { text: "ack", label: "Acknowledge" };
+const RESOLVE = { text: "resolved", label: "Resolve" };
+let emojiNames = new Map();
+
+/** The table is large, so it is loaded for the first tag. Until then, tags are shown by name. */
+function useEmojiNames(needed) {
+  const [, refresh] = useState();
+  useEffect(() => {
+    if (!needed || emojiNames.size) return;
+    import("../vendor/gemoji/index.js").then(({ nameToEmoji }) => {
+      if (!emojiNames.size) emojiNames = new Map(Object.entries(nameToEmoji));
+      refresh({});
+    }, console.warn);
+  }, []);
+  return emojiNames;
+}
+
+function Duration({ since, until }) {
+  const [, refresh] = useState();
+  useEffect(() => {
+    const timer = !until && setInterval(() => refresh({}), TICK_MS);
+    return () => clearInterval(timer);
+  }, [until]);
+  const seconds = (until ?? Date.now() / 1000) - since;
+  return seconds < 60 ? "<1 min" : formatDuration(seconds).replace(/minutes?/, "min");
+}
+
+/** Return a message's `label`, `tone` and `state`. The series' state does not cover a message that came after it. */
+export function judge(message, series) {
+  const resolved = message.alert.status === "resolved";
+  const covered = series && (resolved ? !series.open : comparePositions(message.position, series.position) <= 0);
+  const state = covered ? series : null;
+  const [label, tone] = PRIORITIES[message.alert.priority] ?? [];
+  if (state?.open && state.handle) return { state, label: `${state.handle} has it`, tone: "info" };
+  if (state?.open) return { state, label: label ?? "Firing", tone: tone ?? "warn", prominent: true };
+  if (state?.handle) return { state, label: `Closed by ${state.handle}`, tone: "good" };
+  if (state || resolved) return { state, label: "Resolved", tone: "good" };
+  // Whether it is still open is unknown.
+  if (opensSeries(message)) return { label: label ? `Sent as ${label.toLowerCase()}` : "Fired" };
+  return { label, tone, prominent: Boolean(label) };
+}
+
+export const AlertStatus = ({ label, tone, state }) =>
+  label && html`<${Badge} tone=${tone}>${label}${state && html` · <${Duration} ...${state} />`}<//>`;
+
+const Action = ({ label, url }) =>
+  url
+    ? html`<a href=${url} target="_blank" rel="noopener noreferrer"><bdi>${label}</bdi> ${new URL(url).host}</a>`
+    : html`<span class="unavailable"><bdi>${label}</bdi> (unavailable)</span>`;
+
+/** Folded, a routine or closed alert is one line. With `onOpen`, the headline leads to its room instead of unfolding. */
+export function AlertCard({
+  room,
+  message,
+  verdict,
+  earlier,
+  unfolded,
+  onToggle,
+  onOpen,
+  onReveal,
+  onReply,
+  onExpand,
+}) {
+  const { title, status, tags, actions } = message.alert;
+  const { state, prominent } = verdict;
+  const emoji = useEmojiNames(tags.length > 0);
+  const detailed = unfolded || prominent;
+  // Without a status, an acknowledgement closes it.
+  const choices = state?.handle ? [RESOLVE] : status ? [ACKNOWLEDGE, RESOLVE] : [ACKNOWLEDGE];
+  return html`
+    <div class="alert ${unfolded ? "" : "folded"}">
+      <button class="headline" aria-expanded=${onOpen ? null : unfolded} onClick=${() => (onOpen ?? onToggle)(message)}>
+        <span class="grow" dir="auto">
+          ${tags.map((tag) => emoji.has(tag) && `${emoji.get(tag)} `)}
+          ${title && html`<strong>${title}</strong>`}
+          ${detailed ? !title && html`<strong>Alert</strong>` : message.summary.slice(title.length)}
+        </span>
+        ${earlier.length > 0 && html`<small>${earlier.length} earlier</small>`}
+        <${Icon} icon="chevron-down" />
+      </button>
+      ${
+        detailed &&
+        html`
+        <${Body} room=${room} message=${message} onExpand=${onExpand} />
+        <div class="extras">
+          ${actions.map(Action)}
+          ${unfolded && tags.map((tag) => !emoji.has(tag) && html`<span class="tag" dir="auto">${tag}</span>`)}
+        </div>`
+      }
+      ${state?.open && state.id === message.id && onReply && html`<${Choices} room=${room} message=${message} choices=${choices} />`}
+      ${state?.open && state.id !== message.id && html`<button class="quiet more" onClick=${() => onReveal(state)}>Show the latest update</button>`}
+    </div>`;
+}

@@ -1,0 +1,76 @@
+// The page "Needs attention": the questions, open alerts and problems of all rooms.
+import { useEffect, useRef, useState } from "preact/hooks";
+import { useLiveResource } from "./api.js";
+import { Message, PendingMessage } from "./chat/message.js";
+import { discard, useOutbox } from "./chat/outbox.js";
+import { Empty, ErrorText, Header, html, isTouch, Loading, useWindowEvent } from "./components.js";
+import { comparePositions } from "./format.js";
+
+const RETURN_MS = 10_000; // in which a phone that comes back has reconnected
+
+const open = ({ room, position, id }) => location.assign(`#/${room}/${position}/${id}`);
+
+export function NeedsAttention({ state }) {
+  const rooms = Object.fromEntries(state.rooms.map((room) => [room.id, room]));
+  const versions = state.rooms.map((room) => `${room.items} ${room.head} ${room.error}`);
+  const items = useLiveResource("attention", `${versions} ${state.waiting} ${state.error}`);
+  const { messages = [], states, gaps = [] } = items.data ?? {};
+  const outbox = useOutbox();
+  const arrived = ({ room, position }) => position && comparePositions(position, rooms[room]?.last) <= 0;
+  useEffect(() => {
+    if (items.current) outbox.filter(arrived).forEach(discard);
+  });
+
+  const listed = messages.filter((message) => rooms[message.room]);
+  const isTaken = (message) => Boolean(states[message.item]?.handle);
+  const toCard = (message) => html`
+    <${Message} key=${message.id} room=${message.room} message=${message} status=${states[message.item]} dated
+      label=${rooms[message.room].label} onOpen=${open} onReply=${rooms[message.room].role !== "reader" && open}
+      transfers=${state.transfers} />`;
+  return html`
+    <${Header} title="Needs attention" subtitle="Questions and open alerts in all your rooms" />
+    <div class="page waiting" tabindex="0">
+      ${state.problems.map(({ title, body }) => html`<p class="notice bad"><strong>${title}</strong><br />${body}</p>`)}
+      <${ErrorText} error=${items.error} />
+      ${outbox.filter((entry) => entry.error).map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}
+      ${gaps.length > 0 && html`<p class="notice warn" role="status">This list may be incomplete.${gaps.map((gap) => html`<br />${gap}`)}</p>`}
+      ${!items.data && !items.error && html`<${Loading} />`}
+      ${listed.filter((message) => !isTaken(message)).map(toCard)}
+      ${listed.some(isTaken) && html`<h3>Acknowledged</h3>`}
+      ${listed.filter(isTaken).map(toCard)}
+      ${
+        items.data &&
+        !(items.error || state.error || listed.length || gaps.length || state.problems.length) &&
+        html`<${Empty} icon="check" title="Nothing needs you" />`
+      }
+    </div>`;
+}
+
+const isWriting = () =>
+  document.querySelector("dialog, .staged, .replying, :is(input, textarea):focus") ||
+  document.querySelector(".composer textarea")?.value;
+
+/** A phone may bring the app forward without navigating. Open the page then, unless the user is after something else. */
+export function useOpeningOnReturn(waiting) {
+  const [returnedAt, setReturnedAt] = useState(0);
+  const occupied = useRef(true);
+  const picking = useRef(false); // the file picker hides the page too
+  const occupy = () => {
+    occupied.current = true;
+  };
+  useWindowEvent("hashchange", occupy);
+  useWindowEvent("pointerdown", occupy);
+  useWindowEvent("click", ({ target }) => {
+    picking.current = target.type === "file";
+  });
+  useWindowEvent("visibilitychange", () => {
+    if (document.hidden) occupied.current = picking.current;
+    setReturnedAt(document.hidden ? 0 : Date.now());
+  });
+  useEffect(() => {
+    if (!waiting || occupied.current || Date.now() - returnedAt > RETURN_MS) return;
+    const isLink = location.hash.split("/").length > 2;
+    if (isTouch() && !isLink && !isWriting()) location.assign("#/attention");
+    occupy();
+  }, [returnedAt, waiting]);
+}

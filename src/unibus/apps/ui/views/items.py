@@ -1,0 +1,83 @@
+"""Where questions and alerts stand, and the list of those that need attention."""
+
+from datetime import UTC, datetime
+
+from unibus import AlertState, OpenItems, QuestionState
+from unibus._util.alerts import read_priority
+from unibus._util.characters import excerpt
+from unibus.apps.ui.views import View
+from unibus.apps.ui.views.messages import MAX_SUMMARY_CHARS, MessageView
+
+
+class QuestionStateView(View):
+    """Where a question stands, and who gave which answer."""
+
+    status: str
+    handle: str | None = None
+    answer: str | None = None
+
+
+class AlertStateView(View):
+    """Where a series stands. `handle` is the person who has it or closed it. Replies go to `id`, at `position`."""
+
+    open: bool
+    handle: str | None
+    since: float
+    until: float | None
+    id: str
+    position: str
+
+
+StateViews = dict[str, QuestionStateView | AlertStateView]  # by `MessageView.item`
+
+
+class AttentionView(View):
+    """What needs the user, most pressing first, and the reasons why that list may be incomplete."""
+
+    messages: list[MessageView]
+    states: StateViews
+    gaps: list[str]
+
+
+def is_taken(item: QuestionState | AlertState) -> bool:
+    """Return whether an item is an alert that someone has acknowledged."""
+    return isinstance(item, AlertState) and item.acknowledgement is not None
+
+
+def rank(item: QuestionState | AlertState) -> tuple[bool, bool, int, float]:
+    """Sort questions first and acknowledged alerts last, and otherwise by priority. A repeat moves nothing."""
+    if isinstance(item, QuestionState):
+        return False, False, 0, item.question.deadline.timestamp()
+    return True, is_taken(item), -read_priority(item.message.headers), -item.changed.sent_at.timestamp()
+
+
+def state_views(items: list[QuestionState | AlertState]) -> StateViews:
+    """Describe the items' states now. Of two for one series, the later one counts."""
+    views: StateViews = {}
+    for item in items:
+        if isinstance(item, QuestionState):
+            views[item.message.id] = _question_view(item)
+        elif not item.message.deleted:
+            views[OpenItems.series_of(item.message)] = _alert_view(item)
+    return views
+
+
+def _question_view(state: QuestionState) -> QuestionStateView:
+    status = "unconfirmed" if state.answer_missing else state.status(datetime.now(UTC))
+    if (reply := state.answer) is None:
+        return QuestionStateView(status=status)
+    answer = excerpt(state.question.match(reply.text) or "", MAX_SUMMARY_CHARS)
+    return QuestionStateView(status=status, handle=reply.handle, answer=answer)
+
+
+def _alert_view(state: AlertState) -> AlertStateView:
+    end = state.resolution
+    reply = end or state.acknowledgement
+    return AlertStateView(
+        open=state.is_open,
+        handle=reply.handle if reply and OpenItems.series_of(reply) != OpenItems.series_of(state.message) else None,
+        since=state.first.sent_at.timestamp(),
+        until=end.sent_at.timestamp() if end else None,
+        id=state.message.id,
+        position=str(state.message.position),
+    )

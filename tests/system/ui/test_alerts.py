@@ -36,7 +36,7 @@ MOVE_AND_CLICK = """(button) => {
 
 
 def card(page: Page, text: str) -> Locator:
-    return page.locator(":is(.timeline > div, .waiting) > .compact", has_text=text)
+    return page.locator(":is(.timeline > div, .attention) > .compact", has_text=text)
 
 
 def firing(name: str, text: str, priority: int = 5) -> Alert:
@@ -141,13 +141,13 @@ async def test_needs_attention(
             phone = await touch.new_page()
             await phone.set_viewport_size({"width": 390, "height": 800})
             await phone.goto(link)
-            await expect(phone.locator(".waiting .prose")).to_have_text(
+            await expect(phone.locator(".attention .prose")).to_have_text(
                 ["Restart db-1?", "in the cellar", "too warm", "overdue"]
             )
             await expect(phone.get_by_role("link", name="Menu")).to_contain_text("4")
             await card(phone, "Leak").get_by_role("button", name="Resolve").evaluate(MOVE_AND_CLICK)
             await answer(phone, "Leak", "Acknowledge")
-            await expect(phone.locator(".waiting h3 + .compact")).to_contain_text("bob has it")
+            await expect(phone.locator(".attention h3 + .compact")).to_contain_text("bob has it")
             await expect(phone.get_by_role("link", name="Menu")).to_contain_text("3")
             await check_variants(phone, "needs-attention", "Acknowledged")
 

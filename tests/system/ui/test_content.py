@@ -40,6 +40,7 @@ async def test_content_is_neither_changed_nor_hidden(chat: Chat) -> None:
     await room.send('{"version":1.10}', content_type="application/json", reply_to=alert)
     await room.send(definition, content_type=MARKDOWN)
     await room.send(source, content_type=MARKDOWN, headers={"for-bots": "approve"})
+    await page.locator(".headline").click()
     await expect(bodies(page)).to_have_text(
         [f"{ALERT}, **twice**", '{ "version": 1.10 }', definition, "Done⟨U+202E⟩ in 3 s"]
     )
@@ -86,8 +87,8 @@ async def test_text_cannot_imitate_the_interface(chat: Chat) -> None:
     await page.get_by_label("Search for").press_sequentially("pay\n")
     results = page.get_by_role("region", name="Search").get_by_role("article", name="bob")
     await expect(results).to_have_count(2)
-    for result in await results.all():
-        await expect(result.locator(".avatar")).to_be_visible()
+    await expect(results.first.locator(".avatar")).to_be_visible()
+    await expect(results.last).to_have_css("border-left-width", "4px")  # an alert has this instead
     await expect(page.locator(".result").first).to_have_css("border-left-style", "solid")
     await expect(page.locator(".replying")).to_contain_text("pay ⟨U+202E⟩1009")
     assert "\u202e" not in await page.content()
@@ -114,7 +115,7 @@ async def test_right_to_left_text(chat: Chat) -> None:
 
 async def test_no_message_freezes_the_page(chat: Chat, tmp_path: Path) -> None:
     page, room = chat
-    headers = {"title": MARKS[:3000], "tags": MARKS[:3000]}
+    headers = {"title": MARKS[:3000], "tags": MARKS[:3000], "priority": "4"}
     receipts = [await room.send(MARKS, headers=headers) for _ in range(20)]
     lines = "".join(f"line {number}\n" for number in range(100))
     await room.send(lines, reply_to=receipts[-1])
@@ -126,6 +127,7 @@ async def test_no_message_freezes_the_page(chat: Chat, tmp_path: Path) -> None:
         await room.send(unit * 30_000, content_type=MARKDOWN)
     await expect(bodies(page)).to_have_count(28)
 
+    await page.locator(".headline").last.click()
     for index in range(19, 28):
         await press(page.get_by_role("article").nth(index), "Show more")
     await expect(bodies(page).nth(19)).to_contain_text("⟨+61,992 marks⟩")

@@ -21,7 +21,7 @@ from unibus.apps.ui.preferences import LOCAL_OUTLET, Preferences
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.devices import device_view, if_local
 from unibus.apps.ui.views.items import is_taken
-from unibus.apps.ui.views.state import AccountView, InvitationView, ProblemView, ReadyView, StateView
+from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, StateView
 from unibus.errors import NotFoundError, UnavailableError, UnibusError, UnknownUserError
 
 # In seconds.
@@ -281,7 +281,7 @@ class Session:
         state.phase = "ready"
         directory, user = self._client.admin.directory, self._client.user
         url = self.account.profile.url if self.account.profile else ""
-        problems = [ProblemView(title=notice.title, body=notice.body) for notice in self.problems()]
+        problems = [{"title": notice.title, "body": notice.body} for notice in self.problems()]
         waiting = sum(not is_taken(item) for feed in self.feeds.values() for item in feed.items.waiting())
         return ReadyView(
             **dict(state),

@@ -29,7 +29,7 @@ export function NeedsAttention({ state }) {
       transfers=${state.transfers} />`;
   return html`
     <${Header} title="Needs attention" subtitle="Questions and open alerts in all your rooms" />
-    <div class="page waiting" tabindex="0">
+    <div class="page attention" tabindex="0">
       ${state.problems.map(({ title, body }) => html`<p class="notice bad"><strong>${title}</strong><br />${body}</p>`)}
       <${ErrorText} error=${items.error} />
       ${outbox.filter((entry) => entry.error).map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}

@@ -17,13 +17,6 @@ class WarningView(View):
     detail: str
 
 
-class ProblemView(View):
-    """A problem of the system itself."""
-
-    title: str
-    body: str
-
-
 class DeletionView(View):
     """A deleted message. An id without an offset stands for a whole frame."""
 
@@ -123,6 +116,7 @@ class ReadyView(StateView):
         verified: The number of compared fingerprints.
         transfers: Progress from 0 to 1, by blob id or outbox entry.
         new_devices: The user's devices and recovery codes that are not confirmed on this machine.
+        problems: The `title` and `body` of each problem of the system itself.
         waiting: The number of problems, and of questions and alerts that nobody has taken on.
     """
 
@@ -135,7 +129,7 @@ class ReadyView(StateView):
     rooms: list[RoomView]
     invitations: list[InvitationView]
     new_devices: list[DeviceView]
-    problems: list[ProblemView]
+    problems: list[dict[str, str]]
     waiting: int
 
 

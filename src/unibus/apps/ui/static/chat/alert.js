@@ -75,7 +75,7 @@ export function AlertCard({
   const { state, prominent } = verdict;
   const emoji = useEmojiNames(tags.length > 0);
   const detailed = unfolded || prominent;
-  // Without a status, an acknowledgement closes it.
+  // Without a status, an acknowledgement closes it. Resolve can move to the place of Acknowledge, hence the key below.
   const choices = state?.handle ? [RESOLVE] : status ? [ACKNOWLEDGE, RESOLVE] : [ACKNOWLEDGE];
   return html`
     <div class="alert ${unfolded ? "" : "folded"}">
@@ -97,7 +97,7 @@ export function AlertCard({
           ${unfolded && tags.map((tag) => !emoji.has(tag) && html`<span class="tag" dir="auto">${tag}</span>`)}
         </div>`
       }
-      ${state?.open && state.id === message.id && onReply && html`<${Choices} room=${room} message=${message} choices=${choices} />`}
+      ${state?.open && state.id === message.id && onReply && html`<${Choices} key=${choices.length} room=${room} message=${message} choices=${choices} />`}
       ${state?.open && state.id !== message.id && html`<button class="quiet more" onClick=${() => onReveal(state)}>Show the latest update</button>`}
     </div>`;
 }

@@ -164,7 +164,8 @@ async def test_deleted_messages_leave_open_pages(node: RunningBus, open_page: Op
     await check_screen(ada, "delete-message", "Also delete 2 other messages")
     await submit(ada, "Delete")
     await expect(bodies(bob)).to_have_text(["second", "third", "oops"])
-    await expect(bob.get_by_text("hunter2")).to_have_count(0)
+    for page in (ada, bob):
+        await expect(page.get_by_text("hunter2")).to_have_count(0)
     await press(ada.locator(".message").first, "Delete")
     await ada.get_by_label("Also delete 1 other message").check()
     await submit(ada, "Delete")

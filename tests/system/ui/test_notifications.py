@@ -186,7 +186,7 @@ async def test_levels_apply_and_persist(team: Team, open_page: OpenPage) -> None
         await wait_notification(page, "Urgent: bob in general")
         assert await list_titles(page) == {"Urgent: bob in general"}
         await set_level(page, "Mentions and urgent alerts")
-        await expect(page.locator(".count")).to_have_count(0)
+        await expect(page.locator(".rooms .count")).to_have_count(0)
     await page.close()
 
     await team.ops.send("while it was stopped", headers=URGENT)

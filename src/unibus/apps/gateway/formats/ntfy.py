@@ -192,20 +192,7 @@ def to_message(alert: Alert) -> tuple[str, dict[str, str]]:
     if len(alert.title) > MAX_TITLE_LENGTH:
         headers["title"], long_title = shorten(alert.title, MAX_TITLE_LENGTH), alert.title
     notes = alerts.fit_headers(headers)
-    return join((long_title, join((alert.text, *notes)), _list_links(headers)), "\n\n"), headers
-
-
-def strip_links(body: str, headers: Mapping[str, str]) -> str:
-    """Remove the links that `to_message` appended, for readers that show the headers."""
-    links = _list_links(headers)
-    return body.removesuffix(f"\n\n{links}") if links else body
-
-
-def _list_links(headers: Mapping[str, str]) -> str:
-    if headers.keys().isdisjoint(("click", "attach", "actions")):
-        return ""
-    views = (f"{action.label}: {action.url}" for action in alerts.read_actions(headers) if action.action == "view")
-    return join((headers.get("click"), join((headers.get("filename"), headers.get("attach")), ": "), *views))
+    return join((long_title, join((alert.text, *notes)), alerts.list_links(headers)), "\n\n"), headers
 
 
 def _parse_actions(text: str, notes: list[str]) -> str:

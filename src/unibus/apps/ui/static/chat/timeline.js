@@ -93,7 +93,8 @@ export function Timeline({ state, room, store, changes, states, onReply, onRevea
   const items = store.loaded ? interleave(store, changes) : [];
   const continued = new Set(findContinued(items));
   const output = findOutput(items, continued);
-  const series = Map.groupBy(store.messages, (message) => message.item);
+  const series = new Map(store.cards.map((card) => [card.item, []])); // Map.groupBy needs iOS 17.4
+  for (const message of store.messages) series.get(message.item).push(message);
   const firstUnread = store.newAfter && store.firstIncomingAfter(store.newAfter);
   const error = store.error ?? (room.error ? { message: room.error } : states.error);
 

@@ -18,6 +18,7 @@ copy() {
 
 copy preact preact@10.29.8 LICENSE dist/preact.module.js hooks/dist/hooks.module.js
 copy gemoji gemoji@8.1.0 license index.js
+mv vendor/gemoji/license vendor/gemoji/LICENSE  # the name that the wheel includes
 copy htm htm@3.1.1 LICENSE dist/htm.module.js
 copy pico @picocss/pico@2.1.1 LICENSE.md css/pico.indigo.min.css
 copy inter @fontsource-variable/inter@5.3.2 LICENSE files/inter-latin-wght-normal.woff2

@@ -188,7 +188,8 @@ async def test_a_series_notifies_only_of_news(team: Team) -> None:
         changed = await alert("99%")
         await settle(session, team.bob)
         assert [(notice.body, notice.tag) for notice in phone.take()] == [("99%", first.tag)]
-        await team.ada.send("ack", reply_to=changed)
+        for text in ("Ack.", "acknowledged"):
+            await team.ada.send(text, reply_to=changed)
         await settle(session, team.bob)
         session.preferences.notification_levels[room] = "all"
         assert (take(phone), take(offline)) == ([], [("Urgent: bob · web in ops", "other")])

@@ -7,18 +7,14 @@ from unibus.client.messages import Message, status_of
 from unibus.model.questions import normalize_reply
 
 MAX_REPEATS = 100  # to which a reply still counts, besides the first
-_ACKNOWLEDGE, _RESOLVE = {"ack", "acknowledge", "acknowledged"}, {"resolve", "resolved"}
+_RESOLVE = {"resolve", "resolved"}
+COMMANDS = {"ack", "acknowledge", "acknowledged", *_RESOLVE}
 
 
 def opens_series(message: Message) -> bool:
     """Return whether a message is firing, or urgent without a status."""
     status = status_of(message)
     return status == "firing" or (status is None and read_priority(message.headers) == URGENT)
-
-
-def is_command(message: Message) -> bool:
-    """Return whether a message's text would acknowledge or resolve the alert that it replies to."""
-    return normalize_reply(message.text) in _ACKNOWLEDGE | _RESOLVE
 
 
 def _content(message: Message) -> tuple[object, ...]:

@@ -9,9 +9,10 @@ from typing import TypeVar
 
 from pydantic import AwareDatetime, BaseModel
 
-from unibus.client._attention.alerts import AlertState, is_command, opens_series
+from unibus.client._attention.alerts import COMMANDS, AlertState, opens_series
 from unibus.client._attention.questions import QuestionState, is_from_person
 from unibus.client.messages import START, Message, Position, frame_of
+from unibus.model.questions import normalize_reply
 
 MAX_PER_SOURCE, MAX_PER_SENDER = 100, 500  # questions, and alerts, of one room
 LOOK_BACK = timedelta(days=7)
@@ -75,6 +76,11 @@ class OpenItems:
         """Return a key that the messages of one sender, source and sequence id share, or else the message's id."""
         name = message.headers.get("sequence-id")
         return f"{message.sender_id} {message.source!r} {name}" if name else message.id
+
+    @staticmethod
+    def is_command(message: Message) -> bool:
+        """Return whether a message is a person's reply, such as "ack", that would acknowledge or resolve an alert."""
+        return bool(message.reply_to) and is_from_person(message) and normalize_reply(message.text) in COMMANDS
 
     def add(self, message: Message) -> None:
         """Apply the room's next message."""
@@ -144,7 +150,7 @@ class OpenItems:
     def _add_reply(self, message: Message, target: str) -> None:
         if question := self.questions.get(target):
             question._add_reply(message)
-        elif is_from_person(message) and is_command(message):
+        elif self.is_command(message):
             for state in self.alerts.values():
                 if state._is_current(target) and state.is_open:
                     state._add_reply(message)

@@ -40,8 +40,8 @@ def series_tag(message: Message) -> str | None:
 
 
 def _is_acknowledgement(message: Message) -> bool:
-    """Return whether a message is what the buttons of an alert send. One that comes too late is no news either."""
-    return bool(message.reply_to) and message.text.strip().casefold() in {"ack", "resolved"} and not message.alert
+    """Return whether a message only acknowledges or resolves an alert. One that comes too late is no news either."""
+    return OpenItems.is_command(message) and not message.alert
 
 
 @dataclass(slots=True, eq=False)

@@ -13,7 +13,7 @@ from unibus._util.text import MARKDOWN
 from unibus.apps.ui.feed import PAGE_SIZE
 from unibus.apps.ui.rendering.body import choose_content_type
 from unibus.apps.ui.routes.table import Call, Params, PositionText, RouteTable
-from unibus.apps.ui.views.items import AttentionView, StateViews, rank, state_views
+from unibus.apps.ui.views.items import AttentionView, StateViews, choose_listed, state_views
 from unibus.apps.ui.views.messages import (
     BodyView,
     MessageView,
@@ -92,12 +92,13 @@ async def _get_item_states(call: Call, params: _Items) -> StateViews:
 @routes.get("/api/attention")
 async def _list_waiting(call: Call) -> AttentionView:
     feeds = [feed for feed in call.session.feeds.values() if feed.room.role and not feed.room.archived]
-    items = sorted((item for feed in feeds for item in feed.items.waiting()), key=rank)
+    items = [item for feed in feeds for item in feed.items.waiting()]
     gaps = [f"{len(items) - MAX_LISTED:,} more are not listed"] if len(items) > MAX_LISTED else []
     for feed in feeds:
         reasons = feed.items.state.gaps(datetime.now(UTC)) if feed.items.complete else ["still being read"]
         gaps += (f"{feed.unread.label}: {reason}" for reason in filter(None, [feed.error, *reasons]))
-    states, messages = state_views(items[:MAX_LISTED]), [item.message for item in items[:MAX_LISTED]]
+    listed = choose_listed(items, MAX_LISTED)
+    states, messages = state_views(listed), [item.message for item in listed]
     return AttentionView(messages=await _render(call, messages), states=states, gaps=gaps)
 
 

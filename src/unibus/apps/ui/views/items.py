@@ -1,6 +1,9 @@
 """Where questions and alerts stand, and the list of those that need attention."""
 
+from collections import defaultdict
 from datetime import UTC, datetime
+from itertools import count
+from operator import attrgetter
 
 from unibus import AlertState, OpenItems, QuestionState
 from unibus._util.alerts import read_priority
@@ -49,6 +52,15 @@ def rank(item: QuestionState | AlertState) -> tuple[bool, bool, int, float]:
     if isinstance(item, QuestionState):
         return False, False, 0, item.question.deadline.timestamp()
     return True, is_taken(item), -read_priority(item.message.headers), -item.changed.sent_at.timestamp()
+
+
+def choose_listed(items: list[QuestionState | AlertState], limit: int) -> list[QuestionState | AlertState]:
+    """Return at most `limit` items, by `rank`. Senders and their sources take turns, so a flood hides only its own."""
+    items = sorted(items, key=rank)
+    for origin in (attrgetter("sender_id", "source"), attrgetter("sender_id")):
+        turns = defaultdict[object, "count[int]"](count)
+        items.sort(key=lambda item: next(turns[origin(item.message)]))  # noqa: B023 - called at once
+    return sorted(items[:limit], key=rank)
 
 
 def state_views(items: list[QuestionState | AlertState]) -> StateViews:

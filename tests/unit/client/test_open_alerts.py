@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.unit.client.test_open_items import Timeline
 from unibus import Message, OpenItems, Position
+from unibus.apps.ui.views.items import choose_listed
 from unibus.client._attention import loading
 from unibus.client._attention.items import MAX_PER_SENDER, MAX_PER_SOURCE, stored_at
 from unibus.client._checkpoint import Checkpoint
@@ -26,7 +27,8 @@ class Stored(Timeline):
         self.stored, self.read = list[Message](), 0
 
     def send(self, text: str = "Full", name: str = "disk", days: float = 0, **members: object) -> Message:
-        message = Timeline().add("ada", text, headers={"sequence-id": name}, **members)
+        headers = {"sequence-id": name, "priority": members.pop("priority", "3")}
+        message = Timeline().add("ada", text, headers=headers, **members)
         at = int((NOW - timedelta(days)).timestamp() * 1e6) + len(self.stored)
         message._frame, message._room = frame_of(message)._replace(checkpoint=Checkpoint(0, at)), self  # type: ignore[assignment]  # noqa: SLF001
         self.stored.append(message)
@@ -87,6 +89,28 @@ async def test_saved_alert_stays_open_until_its_messages_are_gone() -> None:
         room.stored = stored
         items = await loading.restore(room, saved)
         assert (summary(items), items.position) == (expected, stored[-1].position)
+
+
+@pytest.mark.parametrize(("text", "status"), [("resolved", "firing"), ("ack", None)])
+async def test_deleting_the_closing_reply_reopens_a_saved_alert(text: str, status: str | None) -> None:
+    room = Stored()
+    alert = room.send(status=status, priority="5")
+    reply = room.send(text, "", reply_to=alert.id)
+    saved = (await loading.restore(room, room.items.save(NOW))).save(NOW)
+    assert not summary(await loading.restore(room, saved))
+    assert alert.id not in room.items.save(NOW + timedelta(days=8))
+    room.stored.remove(reply)
+    assert summary(await loading.restore(room, saved)) == [(alert, alert, alert, None)]
+
+
+def test_the_page_lists_every_sender_and_source_despite_a_flood() -> None:
+    room = Stored()
+    kept = {room.add("bob", status="firing"), room.send(status="firing", source="quiet")}
+    for number in range(20):
+        room.send(name=str(number), status="firing", source="noisy", priority="5")
+        room.add("eve", headers={"priority": "5"}, source=f"s{number}")
+    listed = choose_listed(list(room.items.alerts.values()), 6)
+    assert (len(listed), {item.message for item in listed[-2:]}) == (6, kept)
 
 
 def test_retention_and_deletion_go_by_what_the_server_did() -> None:

@@ -26,8 +26,8 @@ class SavedItems(BaseModel):
     position: Position
     stored_at: AwareDatetime
     messages: dict[str, int]
-    # Each series' ids: of its first, changed and latest message and its acknowledgement, and of its repeats.
-    alerts: list[tuple[tuple[str, str, str, str | None], list[str]]]
+    # Each series' ids: of its first, changed and latest message, its acknowledgement and resolution, and its repeats.
+    alerts: list[tuple[tuple[str, str, str, str | None, str | None], list[str]]]
     gaps: dict[str, AwareDatetime]
 
 
@@ -125,10 +125,12 @@ class OpenItems:
         """
         questions = (state for state in self.questions.values() if _is_open(state, now))
         messages, alerts = [item for state in questions for item in (state.message, *state._replies)], []
-        for state in (state for state in self.alerts.values() if state.is_open):
-            parts = state.first, state.changed, state.message, state.acknowledgement
-            messages += filter(None, parts)
-            alerts.append(([part and part.id for part in parts], state._repeats))
+        for state in self.alerts.values():
+            # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
+            if state.is_open or ((end := state.resolution) and end.reply_to and now - stored_at(end) < LOOK_BACK):
+                parts = state.first, state.changed, state.message, state.acknowledgement, state.resolution
+                messages += filter(None, parts)
+                alerts.append(([part and part.id for part in parts], state._repeats))
         saved = {"messages": {item.id: item.position.sequence for item in messages}, "alerts": alerts}
         end = {"position": self.position, "stored_at": stored_at(self._last) if self._last else _EPOCH}
         return SavedItems.model_validate({**saved, **end, "gaps": self._gaps}).model_dump_json()

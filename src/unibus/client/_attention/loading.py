@@ -75,9 +75,9 @@ async def restore(room: _Room, saved: str) -> OpenItems:
         items.add(message)
     items.alerts = {}  # folding only some of a series' messages can take a change for a repeat
     for parts, repeats in state.alerts:
-        first, changed, latest, acknowledgement = map(found.get, parts)  # any of them may be gone
+        first, changed, latest, *replies = map(found.get, parts)  # any of them may be gone
         if last := latest or changed:
-            series = AlertState(first or changed or last, changed or last, last, repeats, acknowledgement)
+            series = AlertState(first or changed or last, changed or last, last, repeats, *replies)
             items.alerts[items.series_of(last)] = series
         elif first:
             items._add_alert(first)

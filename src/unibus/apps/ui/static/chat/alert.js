@@ -53,9 +53,10 @@ export function judge(message, series) {
 export const AlertStatus = ({ label, tone, state }) =>
   label && html`<${Badge} tone=${tone}>${label}${state && html` · <${Duration} ...${state} />`}<//>`;
 
+// The server has normalized the URL. Firefox's `new URL` would throw for some hosts, such as a*b.com.
 const Action = ({ label, url }) =>
   url
-    ? html`<a href=${url} target="_blank" rel="noopener noreferrer"><bdi>${label}</bdi> ${new URL(url).host}</a>`
+    ? html`<a href=${url} target="_blank" rel="noopener noreferrer"><bdi>${label}</bdi> ${url.split("/")[2]}</a>`
     : html`<span class="unavailable"><bdi>${label}</bdi> (unavailable)</span>`;
 
 /** Folded, a routine or closed alert is one line. With `onOpen`, the headline leads to its room instead of unfolding. */

@@ -127,7 +127,7 @@ class OpenItems:
         messages, alerts = [item for state in questions for item in (state.message, *state._replies)], []
         for state in self.alerts.values():
             # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
-            if state.is_open or ((end := state.resolution) and end.reply_to and now - stored_at(end) < LOOK_BACK):
+            if state.is_open or ((last := state.resolution) and last.reply_to and now - stored_at(last) < LOOK_BACK):
                 parts = state.first, state.changed, state.message, state.acknowledgement, state.resolution
                 messages += filter(None, parts)
                 alerts.append(([part and part.id for part in parts], state._repeats))

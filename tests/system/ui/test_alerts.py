@@ -100,6 +100,24 @@ async def test_series_in_the_timeline(chat: Chat) -> None:
     await expect(page.locator(".staged")).to_contain_text("a.txt")
 
 
+async def test_a_typed_command_without_effect_is_explained(chat: Chat) -> None:
+    page, room = chat
+    await room.send(firing("Disk", "95%"))
+    await composer(page).fill("Ack.")
+    await see(page, "This is not a reply to an alert")
+    await card(page, "95%").hover()
+    await card(page, "95%").get_by_role("button", name="Reply").click()
+    await room.send(firing("Disk", "95%"))
+    await see(page, "1 earlier")
+    await expect(page.locator(".composer .notice")).to_have_count(0)  # a repeat does not supersede it
+    await room.send(firing("Disk", "99%"))
+    await see(page, "This alert has changed")
+    await composer(page).press("Enter")
+    await expect(page.get_by_role("dialog")).to_contain_text("This will not change any alert")
+    await room.send(Alert("40%", sequence_id="Disk", status="resolved"))
+    await see(page, "This alert is not open")
+
+
 async def test_needs_attention(
     node: RunningBus, open_page: OpenPage, browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -21,7 +21,10 @@ class QuestionStateView(View):
 
 
 class AlertStateView(View):
-    """Where a series stands. `handle` is the person who has it or closed it. Replies go to `id`, at `position`."""
+    """Where a series stands. `handle` is the person who has it or closed it.
+
+    Replies go to `id`, at `position`. One to a message before the position `changed` does not count.
+    """
 
     open: bool
     handle: str | None
@@ -29,6 +32,7 @@ class AlertStateView(View):
     until: float | None
     id: str
     position: str
+    changed: str
 
 
 StateViews = dict[str, QuestionStateView | AlertStateView]  # by `MessageView.item`
@@ -59,7 +63,7 @@ def choose_listed(items: list[QuestionState | AlertState], limit: int) -> list[Q
     items = sorted(items, key=rank)
     for origin in (attrgetter("sender_id", "source"), attrgetter("sender_id")):
         turns = defaultdict[object, "count[int]"](count)
-        items.sort(key=lambda item: next(turns[origin(item.message)]))  # noqa: B023 - called at once
+        items.sort(key=lambda item: next(turns[origin(item.message)]))
     return sorted(items[:limit], key=rank)
 
 
@@ -92,4 +96,5 @@ def _alert_view(state: AlertState) -> AlertStateView:
         until=end.sent_at.timestamp() if end else None,
         id=state.message.id,
         position=str(state.message.position),
+        changed=str(state.changed.position),
     )

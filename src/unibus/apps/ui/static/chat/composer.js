@@ -3,6 +3,7 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html, Icon, IconButton, isTouch, openDialog } from "../components.js";
 import { getStashed, stash } from "../stash.js";
+import { findCommandProblem } from "./alert.js";
 import { endsInFence, MarkdownPreview, useMarkdown } from "./markdown.js";
 import { useMentionCompletion } from "./mentions.js";
 import { useTypedChoice } from "./question.js";
@@ -16,6 +17,7 @@ export function Composer({ room, store, questions, reply, setReply, onSend, file
   const picker = useRef();
   const mentions = useMentionCompletion(room, input);
   const typed = useTypedChoice(text, reply, store, questions);
+  const problem = typed.problem ?? (!typed.choice && findCommandProblem(text, reply, questions.data ?? {}));
   useLayoutEffect(() => {
     stash(key, text);
   }, [text]);
@@ -24,10 +26,11 @@ export function Composer({ room, store, questions, reply, setReply, onSend, file
   }, [reply, files, markdown]);
 
   function submit() {
-    if (!typed.problem) return sendDraft();
+    if (!problem) return sendDraft();
     // A fast typist has not seen the notice.
-    const body = html`<p>${typed.problem}</p>`;
-    openDialog({ title: "This will not count as an answer", body, submit: "Send anyway", action: sendDraft });
+    const body = html`<p>${problem}</p>`;
+    const title = typed.problem ? "This will not count as an answer" : "This will not change any alert";
+    openDialog({ title, body, submit: "Send anyway", action: sendDraft });
   }
   function sendDraft() {
     const contents = files.map((file) => ({ file, name: file.name }));
@@ -84,7 +87,7 @@ export function Composer({ room, store, questions, reply, setReply, onSend, file
           <${IconButton} icon="x" label="Do not answer" onClick=${typed.cancel} />
         </div>`
       }
-      ${typed.problem && html`<p class="notice warn" role="status">${typed.problem}</p>`}
+      ${problem && html`<p class="notice warn" role="status">${problem}</p>`}
       <${StagedFiles} files=${files} setFiles=${setFiles} />
       ${markdown && text.trim() && html`<${MarkdownPreview} text=${text} />`}
       <div class="row">

@@ -79,7 +79,7 @@ export function QuestionCard({ room, message, state, onReply }) {
 
 // As `normalize_reply` does. Enter cannot wait for the server. `trim` would strip more, and so confuse two choices.
 const strip = (text) => text.replace(/^[ \t\r\n]+|[ \t\r\n]+$/g, "");
-const normalize = (text) => strip(strip(text).replace(/[.!]$/, "")).toLowerCase();
+export const normalize = (text) => strip(strip(text).replace(/[.!]$/, "")).toLowerCase();
 
 /**
  * Interpret a draft that is a choice. Returns the `message` that it answers and the `choice`, or the `problem`.

@@ -21,10 +21,7 @@ class QuestionStateView(View):
 
 
 class AlertStateView(View):
-    """Where a series stands. `handle` is the person who has it or closed it.
-
-    Replies go to `id`, at `position`. One to a message before the position `changed` does not count.
-    """
+    """Where a series stands. `handle` is the person who has it or closed it. Replies go to `id`, at `position`."""
 
     open: bool
     handle: str | None
@@ -32,7 +29,7 @@ class AlertStateView(View):
     until: float | None
     id: str
     position: str
-    changed: str
+    changed: str  # a reply to a message before this position does not count
 
 
 StateViews = dict[str, QuestionStateView | AlertStateView]  # by `MessageView.item`

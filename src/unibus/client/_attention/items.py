@@ -9,9 +9,10 @@ from typing import TypeVar
 
 from pydantic import AwareDatetime, BaseModel
 
-from unibus.client._attention.alerts import AlertState, is_command, opens_series
+from unibus.client._attention.alerts import COMMANDS, AlertState, opens_series
 from unibus.client._attention.questions import QuestionState, is_from_person
 from unibus.client.messages import START, Message, Position, frame_of
+from unibus.model.questions import normalize_reply
 
 MAX_PER_SOURCE, MAX_PER_SENDER = 100, 500  # questions, and alerts, of one room
 LOOK_BACK = timedelta(days=7)
@@ -25,8 +26,8 @@ class SavedItems(BaseModel):
     position: Position
     stored_at: AwareDatetime
     messages: dict[str, int]
-    # Each series' ids: of its first, changed and latest message and its acknowledgement, and of its repeats.
-    alerts: list[tuple[tuple[str, str, str, str | None], list[str]]]
+    # Each series' ids: of its first, changed and latest message, its acknowledgement and resolution, and its repeats.
+    alerts: list[tuple[tuple[str, str, str, str | None, str | None], list[str]]]
     gaps: dict[str, AwareDatetime]
 
 
@@ -76,6 +77,11 @@ class OpenItems:
         name = message.headers.get("sequence-id")
         return f"{message.sender_id} {message.source!r} {name}" if name else message.id
 
+    @staticmethod
+    def is_command(message: Message) -> bool:
+        """Return whether a message is a person's reply, such as "ack", that would acknowledge or resolve an alert."""
+        return bool(message.reply_to) and is_from_person(message) and normalize_reply(message.text) in COMMANDS
+
     def add(self, message: Message) -> None:
         """Apply the room's next message."""
         self._last = message
@@ -119,10 +125,12 @@ class OpenItems:
         """
         questions = (state for state in self.questions.values() if _is_open(state, now))
         messages, alerts = [item for state in questions for item in (state.message, *state._replies)], []
-        for state in (state for state in self.alerts.values() if state.is_open):
-            parts = state.first, state.changed, state.message, state.acknowledgement
-            messages += filter(None, parts)
-            alerts.append(([part and part.id for part in parts], state._repeats))
+        for state in self.alerts.values():
+            # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
+            if state.is_open or ((last := state.resolution) and last.reply_to and now - stored_at(last) < LOOK_BACK):
+                parts = state.first, state.changed, state.message, state.acknowledgement, state.resolution
+                messages += filter(None, parts)
+                alerts.append(([part and part.id for part in parts], state._repeats))
         saved = {"messages": {item.id: item.position.sequence for item in messages}, "alerts": alerts}
         end = {"position": self.position, "stored_at": stored_at(self._last) if self._last else _EPOCH}
         return SavedItems.model_validate({**saved, **end, "gaps": self._gaps}).model_dump_json()
@@ -144,7 +152,7 @@ class OpenItems:
     def _add_reply(self, message: Message, target: str) -> None:
         if question := self.questions.get(target):
             question._add_reply(message)
-        elif is_from_person(message) and is_command(message):
+        elif self.is_command(message):
             for state in self.alerts.values():
                 if state._is_current(target) and state.is_open:
                     state._add_reply(message)

@@ -244,7 +244,7 @@ async def test_refusals_are_counted_and_logged(
 ) -> None:
     async with serve_gateway(app_bus, gateway.writer) as http:
         for _ in range(20):
-            await post(http, "/ops", headers=bearer("tk_wrong"))
+            await post(http, "/ops", headers=bearer("tk_wrong") | {"X-Forwarded-For": "192.0.2.7"})
         await post(http, f"/{gateway.reader}/b/c%0Dforged")
         await post(http, "/ops", headers=bearer("admin"))
         assert "POST /v1/ask/ROOM" in await (await http.get("/v1/ask/ops")).text()
@@ -253,6 +253,7 @@ async def test_refusals_are_counted_and_logged(
     counts = re.findall(r'refused_requests_total{token="(\w+)"} (\d+)', metrics)
     assert counts == [("valid", "1"), ("unknown", "20"), ("none", "1")]
     assert caplog.text.count("from 127.0.0.1 (token: unknown) with 401: missing or unknown token") == 5
+    assert caplog.text.count("; room 'ops'; forwarded for '192.0.2.7'") == 5
     assert "(token: 'writer') with 404: POST /TOKEN/b/c\\rforged" in caplog.text
     assert "tk_" not in caplog.text
 

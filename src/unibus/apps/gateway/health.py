@@ -46,7 +46,10 @@ class HealthMonitor:
         self._refused[kind] += 1
         name = repr(token.name) if token else kind
         if not self._log_limits.acquire_or_delay(f"{name} {status}", time.monotonic()):
-            reason = sanitize(re.sub(rf"{TOKEN_PREFIX}\w*", "TOKEN", reason)[:300])  # it can quote the URL
+            # Behind a proxy, only these tell which sender it was. They are its own word.
+            claims = {"room": request.match_info.get("topic"), "forwarded for": request.headers.get("X-Forwarded-For")}
+            reason = reason[:300] + "".join(f"; {key} {value[:64]!r}" for key, value in claims.items() if value)
+            reason = sanitize(re.sub(rf"{TOKEN_PREFIX}\w*", "TOKEN", reason))  # it can quote the URL
             _log.warning("refused a request from %s (token: %s) with %d: %s", request.remote, name, status, reason)
 
     async def run(self) -> None:

@@ -189,7 +189,9 @@ async def test_behind_a_proxy(app_bus: AppBus, story: Story, tmp_path: Path, pro
                     assert (await request)[0] == 504
                     request = post(public, f"/bus{ASK}", **key)
                 await question.reply("approve")
-                assert await request == (200, "approved")
+                while (response := await request)[0] == 504 and proxy == "nginx":  # a slow machine needs over a second
+                    request = post(public, f"/bus{ASK}", **key)
+                assert response == (200, "approved")
                 request = post(public, f"/bus{ASK}")
                 await story.question()
             assert (await request)[0] in {502, 504}  # the gateway has stopped

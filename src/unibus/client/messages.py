@@ -147,6 +147,7 @@ class SendOptions(TypedDict, total=False):
     headers: Mapping[str, str] | None
     source: str | None
     status: AlertStatus | None
+    bot_depth: int | None
 
 
 class BotMark(NamedTuple):
@@ -173,6 +174,7 @@ def encode_message(
     headers: Mapping[str, str] | None = None,
     source: str | None = None,
     status: AlertStatus | None = None,
+    bot_depth: int | None = None,
 ) -> bytes:
     """Serialize the arguments of `Room.send`."""
     if source is not None and not is_valid_source(source):
@@ -200,6 +202,7 @@ def encode_message(
         "status": status,
         **(data.members if isinstance(data, TextWithMembers) else {}),
         **({} if bot_mark is None else {"bot_depth": bot_mark.depth, "bot_chain": bot_mark.chain}),
+        **({"bot_depth": bot_depth} if bot_depth else {}),
     }
     return add_headers(fields, to_bytes(data)) if any(fields.values()) else to_bytes(data)
 

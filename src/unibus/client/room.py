@@ -179,7 +179,8 @@ class Room:
                 that run at the same time do not see each other's later keys. At most 50,000 keys are remembered.
             **options: Headers, which are encrypted with the payload: `content_type`, `reply_to` (a message, its
                 receipt or its id), `attachment` (a `Blob` of this room), `headers` (your own, a mapping of strings),
-                `source` (if you relay what someone else wrote, a name for them) and `status` (as in an `Alert`).
+                `source` (if you relay what someone else wrote, a name for them), `status` (as in an `Alert`) and
+                `bot_depth` (if you relay what a bot wrote; see `Message.bot_depth`).
 
         Returns:
             The message's position, with its id as `id`.

@@ -14,11 +14,12 @@ from typing import Any
 import pytest
 
 from tests.support.builders import user
-from tests.support.cli import UNIBUS
+from tests.support.cli import UNIBUS, CliUser
 from tests.support.gateway import AppBus
-from unibus import Attachment, Room, connect
+from tests.support.paths import ROOT
+from unibus import Alert, Attachment, BotChains, Room, connect
 from unibus._util.tasks import cancel_tasks
-from unibus.client._config.identity_file import load_identity, new_identity
+from unibus.client._config.identity_file import new_identity
 
 READ_TOOLS = {"list_rooms", "read_history", "wait_for_message", "read_message", "read_attachment"}
 MAX_BYTES = 20_000
@@ -115,17 +116,97 @@ def next_offset(page: dict[str, Any]) -> int:
 
 
 @asynccontextmanager
-async def open_agent(bus: AppBus, *, read_only: bool = False) -> AsyncIterator[Agent]:
+async def start_agent(bus: AppBus, *rooms: Room, **options: Any) -> AsyncIterator[Agent]:
     from mcp import Client
 
     from unibus.apps.mcp.server import open_server
 
+    open_client = partial(connect, bus.url, bus.app.identity, bot=True)
+    async with open_server(open_client, [room.name for room in rooms], **options) as server, Client(server) as session:
+        yield Agent(session, rooms[0])
+
+
+@asynccontextmanager
+async def open_agent(bus: AppBus, **options: Any) -> AsyncIterator[Agent]:
     async with connect(bus.url, bus.ada) as ada:
         room = await ada.create_room(secrets.token_hex(4))
         await room.add("app")
-        open_client = partial(connect, bus.url, load_identity(bus.app.identity), bot=True)
-        async with open_server(open_client, [room.name], read_only=read_only) as server, Client(server) as session:
-            yield Agent(session, room)
+        async with start_agent(bus, room, **options) as agent:
+            yield agent
+
+
+async def test_waits_continue_after_a_restart(app_bus: AppBus) -> None:
+    async def wait(agent: Agent, room: str | None = None) -> tuple[str, str]:
+        page = await agent.call("wait_for_message", room=room, timeout=10)
+        return page["room"], page["messages"][0]["text"]
+
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        busy, quiet = rooms = [await ada.create_room(secrets.token_hex(4)) for _ in range(2)]
+        for room in rooms:
+            await room.add("app")
+            await room.send("before the first start")
+        async with start_agent(app_bus, *rooms) as agent:
+            for room in rooms:
+                await room.send("first")
+                assert await wait(agent) == (room.name, "first")
+            cursor = next(app_bus.app.home.rglob(f"{quiet.id}.*.json"))
+            after_a_crash = cursor.read_bytes()
+        await asyncio.gather(*(busy.send(str(number)) for number in range(50)))
+        await quiet.send("while stopped")
+        async with start_agent(app_bus, *rooms) as agent:
+            assert await wait(agent, busy.name) == (busy.name, "0")
+            assert await wait(agent, quiet.name) == (quiet.name, "while stopped")
+            await quiet.send("my turn")
+            assert (quiet.name, "my turn") in [await wait(agent) for _ in range(40)]
+        cursor.write_bytes(after_a_crash)
+        async with start_agent(app_bus, quiet, busy) as agent:
+            assert await wait(agent, quiet.name) == (quiet.name, "first")
+            assert "pass room too" in await agent.call("wait_for_message", room=None, after="1.0")
+            await busy.remove("app")
+            await agent.call("list_rooms")
+            assert [(await wait(agent))[1] for _ in range(2)] == ["while stopped", "my turn"]
+
+
+async def test_two_servers_with_one_identity_get_every_message(app_bus: AppBus) -> None:
+    async with open_agent(app_bus) as first, start_agent(app_bus, first.room) as second:
+        await first.room.send("hello")
+        pages = [await agent.call("wait_for_message") for agent in (first, second)]
+        assert [page["messages"][0]["text"] for page in pages] == ["hello"] * 2
+        assert (pages[0]["warnings"], "not saved" in pages[1]["warnings"][0]) == ([], True)
+
+
+async def test_markdown_and_alerts(app_bus: AppBus) -> None:
+    async with open_agent(app_bus) as agent:
+        await agent.call("send_message", text="**done**", markdown=True)
+        await agent.call("send_message", text="full", title="Disk", priority=5, sequence_id="db", status="firing")
+        await agent.call("send_message", text="free", sequence_id="db", status="resolved")
+        assert "needs the sequence_id" in await agent.call("send_message", text="free", status="resolved")
+        text, *alerts = await agent.room.history()
+        assert (text.content_type, text.alert) == ("text/markdown", None)
+        assert [message.alert for message in alerts] == [
+            Alert("full", title="Disk", priority=5, sequence_id="db", status="firing"),
+            Alert("free", sequence_id="db", status="resolved"),
+        ]
+
+
+@pytest.mark.system
+async def test_recipe_wakes_an_agent(app_bus: AppBus, tmp_path: Path) -> None:
+    (line,) = re.findall(r"^unibus --profile agent (work .*)", (ROOT / "docs/how-to/mcp.md").read_text(), re.MULTILINE)
+    runner = CliUser(tmp_path, app_bus.url)
+    runner.write("claude", "#!/bin/sh\nexec tr a-z A-Z\n", 0o700)
+    runner.environment |= {"UNIBUS_IDENTITY": str(app_bus.app.identity), "PATH": f"{tmp_path}:/usr/bin:/bin"}
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        room = await ada.create_room(secrets.token_hex(4))
+        await room.add("app")
+        with runner.start(*line.replace("ops", room.name).replace("alice", "ada").split()) as worker:
+            try:
+                assert worker.stderr is not None
+                await asyncio.to_thread(next, (line for line in worker.stderr if b"working on" in line))
+                sent = await room.send("wake up")
+                (reply,) = [message async for message in room.messages(sent, limit=1)]
+                assert (reply.text, reply.reply_to, reply.bot) == ("WAKE UP", sent.id, True)
+            finally:
+                worker.terminate()
 
 
 async def test_agent_asks_its_approvers(app_bus: AppBus) -> None:
@@ -133,7 +214,7 @@ async def test_agent_asks_its_approvers(app_bus: AppBus) -> None:
 
     from unibus.apps.mcp.server import open_server
 
-    open_client = partial(connect, app_bus.url, load_identity(app_bus.app.identity), bot=True)
+    open_client = partial(connect, app_bus.url, app_bus.app.identity, bot=True)
 
     @asynccontextmanager
     async def start(*approvers: str, read_only: bool = False) -> AsyncIterator[Agent]:
@@ -308,15 +389,21 @@ async def test_waits_send_progress(app_bus: AppBus, monkeypatch: pytest.MonkeyPa
 
 
 async def test_chain_of_replies_with_a_bot_is_cut_off(app_bus: AppBus) -> None:
-    async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
+    async with open_agent(app_bus, max_bot_depth=7) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
         room = await bot.room(agent.room.id)
         await room.send("hello")
-        for _ in range(2):
+        for _ in range(3):
             (message,) = (await agent.call("wait_for_message"))["messages"]
             await agent.call("send_message", text="hello", reply_to=message["id"])
             await (await room.history(1))[0].reply("hello")
-        result = await agent.call("wait_for_message")
-        assert (result["messages"], "cut off" in result["warnings"][0]) == ([], True)
+        cause, _ = await room.history(2)
+        await cause.reply("hello again")
+        await room.send("another agent's notice", bot_depth=1000)
+        for _ in range(3):
+            result = await agent.call("wait_for_message")
+            assert (result["messages"], "cut off" in result["warnings"][0]) == ([], True)
+        (notice,) = (message for message in await room.history() if "--max-bot-depth" in message.text)
+        assert (notice.handle, bool(BotChains(1000).explain_cutoff(notice))) == ("app", True)
 
 
 async def test_chain_that_branches_is_cut_off(app_bus: AppBus) -> None:

@@ -11,11 +11,12 @@ from typing import Annotated, TypeVar
 
 from pydantic import BaseModel, Field, PlainSerializer
 
-from unibus import Decision, Message
+from unibus import Decision, Message, RejectedFrame
 from unibus._util.text import sanitize
 
 MAX_RESULT_BYTES = 20_000
 """Of a result's JSON. Clients refuse more than 25,000 tokens, and a token is at least one byte."""
+MAX_WARNINGS = 10
 MIN_PREVIEW_LENGTH = 300  # characters; a page drops its oldest messages rather than show less of each
 R = TypeVar("R", bound=BaseModel)
 E = TypeVar("E", bound="Excerpt")
@@ -69,6 +70,7 @@ class StoredMessage(Content):
 class MessageList(BaseModel):
     """Messages, oldest first."""
 
+    room: str | None = Field(description="The room in which a wait ended.")
     messages: list[StoredMessage]
     warnings: list[str] = Field(description="Messages that are missing, failed verification or were skipped.")
     more: str | None = Field(description="How to get what did not fit.")
@@ -140,9 +142,10 @@ def excerpt(model: type[E], content: Content, offset: int, call: str, **fields: 
     return _largest(build, 1, MAX_RESULT_BYTES)
 
 
-def message_page(messages: Sequence[Message], warnings: list[str]) -> MessageList:
-    """Return the newest messages that fit, with all long ones cut to the same length."""
+def message_page(messages: Sequence[Message], warnings: list[str], room: str | None = None) -> MessageList:
+    """Return the newest messages that fit, with all long ones cut to the same length. It consumes `warnings`."""
     texts = [message.text for message in messages]
+    shown, warnings[:] = warnings[:MAX_WARNINGS], warnings[MAX_WARNINGS:]
 
     def build(count: int, length: int) -> MessageList:
         first = len(messages) - count
@@ -152,10 +155,16 @@ def message_page(messages: Sequence[Message], warnings: list[str]) -> MessageLis
             hints.append("For the rest of a truncated message, call read_message with its position.")
         if first:
             hints.append(f'For the {first} older messages, call read_history with before="{page[0].position}".')
-        return MessageList(messages=page, warnings=warnings, more=" ".join(hints) or None)
+        return MessageList(room=room, messages=page, warnings=shown, more=" ".join(hints) or None)
 
     count = len(_largest(lambda count: build(count, MIN_PREVIEW_LENGTH), 1, len(messages)).messages)
     return _largest(lambda length: build(count, length), MIN_PREVIEW_LENGTH, MAX_RESULT_BYTES)
+
+
+def warn(warnings: list[str], rejection: RejectedFrame) -> None:
+    """Add a report to `warnings`, unless there are many."""
+    if len(warnings) < MAX_WARNINGS:
+        warnings.append(f"{rejection.summary} ({rejection.error.code})")
 
 
 def _preview(message: Message, text: str, length: int) -> StoredMessage:

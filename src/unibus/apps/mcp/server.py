@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from datetime import UTC, datetime
 from functools import wraps
 from itertools import count
@@ -15,9 +15,10 @@ from mcp.server.mcpserver.exceptions import ToolError
 from mcp.types import CallToolResult, InputRequiredResult, ToolAnnotations
 from pydantic import BaseModel
 
-from unibus import Client, Message, Room, __version__, retry_outages
+from unibus import BotChains, Client, Message, Room, __version__, retry_outages
 from unibus._errors import NodeOutdatedError, UnreachableError
 from unibus._util.tasks import cancel_tasks
+from unibus.apps.mcp.inbox import Inbox
 from unibus.apps.mcp.tools import Session, Tools
 from unibus.errors import UnibusError, UpgradeRequiredError
 
@@ -57,8 +58,9 @@ class _Connection:
                     cursors = {room.id: message for room in rooms.values() for message in await room.history(1)}
                 else:  # others may have reached the bus first
                     cursors = {room.id: self._started for room in rooms.values()}
-                self._session.set_result(Session(client, rooms, cursors))
-                await asyncio.Future()
+                async with aclosing(Inbox(cursors)) as inbox:
+                    self._session.set_result(Session(client, rooms, inbox))
+                    await asyncio.Future()
         except UnibusError as error:
             self._last_error = error
             raise
@@ -126,6 +128,7 @@ async def open_server(
     *,
     read_only: bool = False,
     approvers: Sequence[str] = (),
+    max_bot_depth: int = 5,
     on_failure: Callable[[UnibusError], object] = lambda _: None,
 ) -> AsyncIterator[MCPServer]:
     """Yield a server whose tools reach only the given rooms, which are resolved once.
@@ -137,7 +140,7 @@ async def open_server(
         UnibusError: Connecting failed for another reason than an outage.
     """
     connection = _Connection(connect, room_names)
-    tools = Tools(connection.session, approvers)
+    tools = Tools(connection.session, approvers, BotChains(max_bot_depth), read_only=read_only)
     server = _Server("unibus", instructions=INSTRUCTIONS, version=__version__, log_level=None)
 
     def add(*functions: Callable[..., Awaitable[BaseModel]], writes: bool = False) -> None:

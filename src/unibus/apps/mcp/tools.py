@@ -6,7 +6,6 @@ import secrets
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -15,14 +14,17 @@ from typing import Annotated, Literal
 from cachetools import FIFOCache
 from pydantic import Field
 
-from unibus import BotChains, Client, Message, Position, RejectedFrame, Room
+from unibus import Alert, BotChains, Client, Message, Position, Room
+from unibus._util.text import MARKDOWN
 from unibus.apps.mcp import results
+from unibus.apps.mcp.inbox import Inbox
 from unibus.apps.mcp.results import Content, Excerpt, MessageList, Outcome, Reply, RoomInfo, RoomList, SentMessage
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, RequestDeclinedError, TooLargeError
 
-MAX_WARNINGS = 10
 MAX_ATTACHMENT_BYTES = 16 * 2**20
 MAX_REMEMBERED = 200  # replies, and messages that the agent may reply to
+CUTOFF_NOTICE = "I stopped answering: this chain of bot replies has reached my --max-bot-depth. A person can continue."
+NOTICE_DEPTH = 1000  # the highest --max-bot-depth, so that no bot answers the notice
 SOURCE = "mcp"  # keeps the agent's questions apart from those of a guard that has the same identity
 Wait = Annotated[float, Field(ge=1, le=45, description="Seconds that this call waits.")]  # clients allow about 60
 Timeout = Annotated[float, Field(gt=0, le=600, description="Seconds to wait.")]
@@ -31,16 +33,11 @@ Offset = Annotated[int, Field(description="The character to start at. A negative
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """A connection and the allowed rooms.
-
-    Attributes:
-        rooms: By the name that the operator gave.
-        cursors: By room id: the message, or the time, after which `wait_for_message` continues.
-    """
+    """A connection and the allowed rooms, by the names that the operator gave."""
 
     client: Client
     rooms: dict[str, Room]
-    cursors: dict[str, Message | datetime]
+    inbox: Inbox
 
     def find(self, name: str) -> Room:
         """Return an allowed room by its name or id."""
@@ -49,20 +46,17 @@ class Session:
                 return room
         raise ForbiddenError(f"room {name!r} is not available: use one of {', '.join(self.rooms)}")
 
-    def advance(self, message: Message) -> None:
-        """Move the cursor forward to `message`."""
-        cursor = self.cursors.get(message.room_id)
-        if not isinstance(cursor, Message) or message.position > cursor.position:
-            self.cursors[message.room_id] = message
-
 
 class Tools:
     """The tools of one agent. `session` returns the session, or raises if there is none yet."""
 
-    def __init__(self, session: Callable[[], Awaitable[Session]], approvers: Sequence[str]) -> None:
+    def __init__(
+        self, session: Callable[[], Awaitable[Session]], approvers: Sequence[str], chains: BotChains, *, read_only: bool
+    ) -> None:
         self._session = session
         self._approvers = [handle.removeprefix("@") for handle in approvers]
-        self._chains = BotChains()
+        self._chains = chains
+        self._read_only = read_only
         # The messages that the agent has read, by id. A reply continues their chain.
         self._messages: FIFOCache[str, Message] = FIFOCache(MAX_REMEMBERED)
         self._replies: FIFOCache[str, Content] = FIFOCache(MAX_REMEMBERED)
@@ -85,36 +79,46 @@ class Tools:
     ) -> MessageList:
         """Read a room's latest messages. For older ones, pass the first message's position as `before`."""
         session, warnings = await self._session(), list[str]()
-        messages = await session.find(room).history(limit, before or None, on_rejected=partial(_warn, warnings))
+        messages = await session.find(room).history(limit, before or None, on_rejected=partial(results.warn, warnings))
         page = results.message_page(messages, warnings)
         for message in messages[len(messages) - len(page.messages) :]:
             self._messages[message.id] = message
         return page
 
-    async def wait_for_message(self, room: str, timeout: Timeout = 30, after: str | None = None) -> MessageList:
-        """Wait for the next message from another member. Returns no messages on timeout.
+    async def wait_for_message(
+        self, room: str | None = None, timeout: Timeout = 30, after: str | None = None
+    ) -> MessageList:
+        """Wait for the next message from another member, in one room or all. Returns no messages on timeout.
 
-        Returns the oldest one that you have not read, or the first after the position `after`, so nothing is missed.
+        Returns a room's oldest one that you have not read, even after a restart, or the first after position `after`.
         """
-        session, warnings = await self._session(), list[str]()
-        target = session.find(room)
-        start = Position.parse(after) if after else session.cursors.get(target.id, "start")
-        stream = target.messages(start, on_rejected=partial(_warn, warnings))
+        if after and not room:
+            raise InvalidInputError("after is a position in one room: pass room too")
+        session = await self._session()
+        names, warnings = {item: name for name, item in session.rooms.items()}, session.inbox.warnings
+        rooms = [session.find(room)] if room else [item for item in names if item.role] or list(names)
+        stream = (
+            rooms[0].messages(after, on_rejected=partial(results.warn, warnings))
+            if after
+            else session.inbox.read(rooms)
+        )
         with suppress(TimeoutError):
-            async with aclosing(stream) as messages, asyncio.timeout(timeout):
+            async with aclosing(stream) as messages, asyncio.timeout(timeout) as limit:
                 async for message in messages:
-                    if after:
-                        session.advance(message)
-                    else:
-                        session.cursors[target.id] = message  # its position is lower if the bus went back in time
-                    if message.sender_id == session.client.user_id or (not after and message.id in self._messages):
+                    is_read = not after and message.id in self._messages
+                    if is_read or message.deleted or message.sender_id == session.client.user_id:
                         continue
+                    limit.reschedule(None)
+                    target = session.find(message.room_id)
                     if reason := self._chains.explain_cutoff(message):
                         warnings.append(f"skipped {message.position}: {reason}; do not continue the chain")
-                        return results.message_page([], warnings)
+                        if not self._read_only and target.writable and message.bot_depth < NOTICE_DEPTH:
+                            key = f"cutoff-{message.bot_chain}"[:64]  # once per chain
+                            await message.reply(CUTOFF_NOTICE, idempotency_key=key, bot_depth=NOTICE_DEPTH)
+                        return results.message_page([], warnings, names[target])
                     self._messages[message.id] = message
-                    return results.message_page([message], warnings)
-        await session.client.room(target.id)  # raises during an outage, which must not look like a quiet room
+                    return results.message_page([message], warnings, names[target])
+        await session.client.room(rooms[0].id)  # raises during an outage, which must not look like a quiet room
         return results.message_page([], warnings)
 
     async def read_message(
@@ -144,15 +148,31 @@ class Tools:
         content = Content(handle=blob.handle, sender=blob.sender_id, text=self._attachment[1])
         return results.excerpt(Excerpt, content, offset, "read_attachment again")
 
-    async def send_message(self, room: str, text: str, reply_to: str | None = None) -> SentMessage:
+    async def send_message(
+        self,
+        room: str,
+        text: str,
+        reply_to: str | None = None,
+        *,
+        markdown: bool = False,
+        title: str = "",
+        priority: int | None = None,
+        sequence_id: str = "",
+        status: Literal["firing", "resolved"] | None = None,
+    ) -> SentMessage:
         """Send a message to all members of a room. `reply_to` is the id of the message it answers.
 
-        It is marked as a bot's, so most bots ignore it. To ask a bot, use `request`.
+        It is marked as a bot's, so most bots ignore it. To ask a bot, use `request`. A `title`, a `priority` (1 to 5,
+        which is urgent) or a `status` makes it an alert. Send "resolved" with the `sequence_id` of the one that fired.
         """
-        target = (await self._session()).find(room)
+        session = await self._session()
+        target, content_type = session.find(room), MARKDOWN if markdown else None
+        alert = Alert(text, title=title, priority=priority or 3, sequence_id=sequence_id, status=status)
+        data = alert if title or priority or sequence_id or status else text
         cause = self._messages.get(reply_to or "")
         with nullcontext() if cause is None else self._chains.handling(cause):
-            receipt = await target.send(text, reply_to=cause or reply_to or None)
+            receipt = await target.send(data, reply_to=cause or reply_to or None, content_type=content_type)
+        session.inbox.acknowledge()
         return SentMessage(id=receipt.id, position=str(receipt))
 
     async def request(self, room: str, handle: str, text: str, timeout: Timeout = 10) -> Reply:
@@ -206,11 +226,6 @@ class Tools:
         if any(users[user].handle not in self._approvers for user in decision.question.approvers):
             raise ForbiddenError("this question names someone who is not one of your approvers: ask again")
         return results.outcome(decision)
-
-
-def _warn(warnings: list[str], rejection: RejectedFrame) -> None:
-    if len(warnings) < MAX_WARNINGS:
-        warnings.append(f"{rejection.summary} ({rejection.error.code})")
 
 
 async def _fetch_message(room: Room, position: str) -> Message:

@@ -3,6 +3,7 @@
 import os
 import sys
 from importlib.util import find_spec
+from typing import Any
 
 import click
 
@@ -17,8 +18,9 @@ from unibus.errors import UnibusError
 @click.option("--room", "rooms", metavar="ROOM", multiple=True, required=True, help="A room to allow. Repeatable.")
 @click.option("--read-only", is_flag=True, help="Omit the tools that send messages and requests.")
 @click.option("--approver", "approvers", metavar="HANDLE", multiple=True, help="Someone the agent may ask. Repeatable.")
+@click.option("--max-bot-depth", type=click.IntRange(2, 1000), default=5, show_default=True, help="Longest bot chain.")
 @pass_cli
-def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool, approvers: tuple[str, ...]) -> None:
+def command(cli: CliContext, rooms: tuple[str, ...], **options: Any) -> None:
     """Run a Model Context Protocol server on standard input and output.
 
     The agent can read and write in the given rooms, and has no admin tools. Give it an identity of its own.
@@ -28,9 +30,7 @@ def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool, approvers:
     from unibus.apps.mcp.server import open_server
 
     async def serve() -> None:
-        async with open_server(
-            lambda: cli.connect(bot=True), rooms, read_only=read_only, approvers=approvers, on_failure=_exit
-        ) as server:
+        async with open_server(lambda: cli.connect(bot=True), rooms, on_failure=_exit, **options) as server:
             await server.run_stdio_async()
 
     run(serve())

@@ -3,13 +3,16 @@
 import asyncio
 import inspect
 import logging
+import re
 import signal
 import sys
 import time
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from datetime import UTC, datetime
+from difflib import get_close_matches
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 from typing import Any, TypeVar, Unpack
 
@@ -21,7 +24,7 @@ from unibus._util.sd_notify import extend_stop_timeout
 from unibus._util.tasks import BackgroundTasks, backoff_delays, running_loop, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
-from unibus.client._bots.handlers import call_with_timeout
+from unibus.client._bots.handlers import call_with_timeout, is_last_attempt
 from unibus.client._bots.policy import (
     DEFAULT_HANDLER_TIMEOUT,
     AllowList,
@@ -172,6 +175,7 @@ class Bot:
         """Register `async def handler(message, text)` for messages of the form `/name text`.
 
         `/help` lists the commands that its sender may run, each with the first paragraph of its handler's docstring.
+        Case is ignored, unless two commands differ only in case. A person is told if their command fails.
 
         Args:
             name: The command, with or without the prefix.
@@ -374,16 +378,22 @@ class Bot:
         def screen(message: Message) -> str | None:
             if message.sender_id == self.client.user_id and not self._include_own:
                 return ""
-            if command := self._find_command("".join(message.text.split(maxsplit=1)[:1])):
+            if command := self._find_command(word := "".join(message.text.split(maxsplit=1)[:1])):
                 return self._explain_refusal(room, message, self._allow, command[1])
+            if self._looks_like_command(word) and not (message.bot or self._message_handlers):
+                return None  # so that only one replica answers
             is_handled = self._message_handlers and (self._include_bots or not message.bot)
             return self._explain_refusal(room, message, self._allow) if is_handled else ""
+
+        async def call(_label: str, handler: _Handler, *arguments: object) -> bool:
+            await call_with_timeout(handler(*arguments), self._handler_timeout)
+            return True
 
         async def run_job(message: Message) -> None:
             # A new replica must not skip the backlog, so its own first run does not count here.
             reason = None if len(self._queue_workers) > 1 else _explain_earlier(message, joined, joined)
             with self._chains.handling(message):
-                await self._dispatch(room, message, lambda _label, handler, *arguments: handler(*arguments), reason)
+                await self._dispatch(room, message, call, reason)
 
         screen_jobs(group := room.queue(queue, workers=self._queue_workers), screen)
         with self._workers.busy():
@@ -391,7 +401,6 @@ class Bot:
                 run_job,
                 concurrency=self._concurrency,
                 attempts=self._attempts,
-                handler_timeout=self._handler_timeout,
                 since=max(joined, self._first_run),
                 include_replies=True,
                 include_removed=self._include_removed,
@@ -407,26 +416,68 @@ class Bot:
         reason = reason or self._chains.explain_cutoff(message)
         if command := self._find_command(word):
             handler, allow = command
-            reason = reason or self._explain_refusal(room, message, self._allow, allow)
-            too_old = explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age)
-            if too_old and not reason and self._queue is not None:  # skipping would count the job as done
-                raise JobError(too_old, retry=False)
-            if reason := reason or too_old:
+            if reason := reason or await self._refuse_command(room, message, word, allow):
                 log.warning("skipped %s, %s: %s", word, label, reason)
             else:
-                await call(label, handler, message, "".join(rest))
+                await self._run_command(message, word, call(label, handler, message, "".join(rest)))
         elif message.bot and not self._include_bots:  # too common for a warning
             log.debug("skipped %s: %s", label, reason)
-        elif self._message_handlers:
+        elif self._message_handlers or self._looks_like_command(word):
             if reason := reason or self._explain_refusal(room, message, self._allow):
                 log.warning("skipped %s: %s", label, reason)
-            else:
-                for handler in self._message_handlers:
-                    await call(label, handler, message)
+                return
+            if self._looks_like_command(word):
+                log.info("unknown command %s, %s", word, label)
+                await self._answer_unknown(room, message, word)
+            for handler in self._message_handlers:
+                await call(label, handler, message)
+
+    async def _refuse_command(self, room: Room, message: Message, word: str, allow: AllowList) -> str | None:
+        if reason := self._explain_refusal(room, message, self._allow, allow):
+            return reason  # no answer, because another bot may serve this sender
+        if too_old := explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age):
+            await self._tell(message, f"I did not run {word}: it is too old, or your clock is wrong. Send it again.")
+            if self._queue is not None:  # skipping would count the job as done
+                raise JobError(too_old, retry=False)
+        return too_old
+
+    async def _run_command(self, message: Message, word: str, call: Awaitable[bool]) -> None:
+        notice = f"The command {word} failed or timed out. The bot's log has the details."  # which may contain secrets
+        try:
+            if not await call:
+                await self._tell(message, notice)
+        except (Exception, SystemExit) as error:  # an outage, or a failure that the queue may retry
+            if not find_outage(error) and (is_last_attempt.get() or (isinstance(error, JobError) and not error.retry)):
+                await self._tell(message, notice)
+            raise
+
+    async def _answer_unknown(self, room: Room, message: Message, word: str) -> None:
+        if self._message_handlers:  # those may have commands of their own
+            return
+        names = [name for name, (_, allow) in self._commands.items() if not self._explain_refusal(room, message, allow)]
+        if matches := get_close_matches(word.casefold(), names, 1, cutoff=0.8):
+            subject = "" if room.is_direct else f"{message.sender_id} {word}"  # it may be another bot's command
+            await self._tell(message, f"Unknown command {word}. Did you mean {matches[0]}?", subject)
+        elif room.is_direct:
+            await self._tell(message, f"Unknown command {word}. Send {self._prefix}help for a list.")
+
+    async def _tell(self, message: Message, text: str, subject: str = "") -> None:
+        """Reply, unless the bot has told someone about `subject`, by default this message, in the last hour."""
+        key = sha256(f"notice {self._name} {subject or message.id}".encode()).hexdigest()
+        try:
+            if not message.bot:  # two bots could complain about each other's messages forever
+                await message.reply(text, idempotency_key=key)
+        except UnibusError as error:  # raising would run the command again
+            log.warning("cannot answer message %s from %s: %s", message.position, message.handle, error.message)
+
+    def _looks_like_command(self, word: str) -> bool:
+        return bool(self._commands and self._prefix and re.fullmatch(rf"{re.escape(self._prefix)}\w[\w-]{{,63}}", word))
 
     def _find_command(self, word: str) -> tuple[_Handler, AllowList] | None:
-        is_help = self._commands and word == f"{self._prefix}help"
-        return self._commands.get(word, (self._send_help, AllowList(None)) if is_help else None)
+        built_in = {f"{self._prefix}help": (self._send_help, AllowList(None))} if self._commands else {}
+        commands = built_in | self._commands
+        matches = [command for name, command in commands.items() if name.casefold() == word.casefold()]
+        return matches[0] if len(matches) == 1 else commands.get(word)
 
     async def _send_help(self, message: Message, _text: str) -> None:
         room, lines = await self.client.room(message.room_id), []

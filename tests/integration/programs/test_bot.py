@@ -19,6 +19,7 @@ from unibus.errors import CursorInUseError, InvalidInputError, RequestDeclinedEr
 from unibus.testing import TemporaryBus
 
 TIMEOUT = 60
+FAILED = "The command {} failed or timed out. The bot's log has the details."
 
 
 def echo_bot(**options: Any) -> Bot:
@@ -285,8 +286,48 @@ def test_failing_handlers(bus: TemporaryBus, room: sync.Room, handle: str, caplo
         assert room.request(handle, "07", timeout=TIMEOUT) == b"7"
         for text in ("/fail", "/fail", "/fail", "/fail is retried", "/failure"):
             room.send(text)
-        assert replies(room) == ["is retried", "/failure"]
+        assert replies(room) == [*[FAILED.format("/fail")] * 3, "is retried", "/failure"]
     assert sum(record.name == "unibus.bot" and bool(record.exc_info) for record in caplog.records) == 4
+
+
+@pytest.mark.parametrize("queue", [None, pytest.param("commands", marks=pytest.mark.system)])
+def test_commands_without_effect_are_answered(
+    bus: TemporaryBus, room: sync.Room, handle: str, queue: str | None, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "unibus.bot")
+    bot = Bot(queue=queue, attempts=2, handler_timeout=0.3, include_bots=True, accept_direct=True)
+    calls = list[str]()
+
+    @bot.command("echo")
+    @bot.command("up")
+    @bot.command("deploy", allow=["bob"])
+    async def echo(message: Message, text: str) -> None:
+        await message.reply(text)
+
+    @bot.command("UP")
+    async def fail(_: Message, text: str) -> None:
+        calls.append(text)
+        if text == "hang":
+            await asyncio.Future()
+        raise ValueError("secret")
+
+    def ask(room: sync.Room, text: str) -> str:
+        sent = room.send(text)
+        return next(message.text for message in room.messages(sent, timeout=TIMEOUT) if message.reply_to == sent.id)
+
+    with bus.run_bot(bot, handle):
+        assert (ask(room, "/Echo a"), ask(room, "/up b")) == ("a", "b")
+        room.send("/UP", bot_depth=1)
+        for text in ("crash", "hang"):
+            assert ask(room, f"/UP {text}") == FAILED.format("/UP")
+            assert calls.count(text) == (2 if queue else 1)
+        assert ask(room, "/ecoh") == "Unknown command /ecoh. Did you mean /echo?"
+        for text in ("/ecoh", "/weather", "/deplyo", "/etc/hosts"):
+            room.send(text)
+        ask(room, "/echo done")
+        assert sum(message.handle == handle for message in room.history()) == 6
+        assert ask(room.client.direct(handle), "/weather") == "Unknown command /weather. Send /help for a list."
+    assert caplog.text.count("unknown command /weather") == 2
 
 
 def test_hanging_handler_is_cancelled(

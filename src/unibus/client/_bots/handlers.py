@@ -10,6 +10,7 @@ from unibus.errors import JobError
 
 T = TypeVar("T")
 _limit = ContextVar[asyncio.Timeout | None]("limit", default=None)
+is_last_attempt = ContextVar("is_last_attempt", default=False)  # of the job that this task runs
 
 
 async def call_with_timeout(call: Awaitable[T], timeout: float | None) -> T:

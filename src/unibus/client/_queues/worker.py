@@ -18,6 +18,7 @@ from math import inf
 from typing import NamedTuple
 
 from unibus._util.tasks import cancel_tasks, wait_first
+from unibus.client._bots.handlers import is_last_attempt
 from unibus.client._queues.backlog import Backlog
 from unibus.client._queues.events import Cancel, ClaimedJob, Failure, JobRef, QueueEvent, Update, shorten_error
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
@@ -216,6 +217,7 @@ class Worker:
             return _refuse(job, label, message.sender_id, "its worker died or lost the lease")
         if (reason := self._check(message)) is not None:  # it may have changed since the claim
             return _refuse(job, label, message.sender_id, reason) if reason else None
+        is_last_attempt.set(attempts >= limit)
         try:
             await self._handler(message)
         except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command

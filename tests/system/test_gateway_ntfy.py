@@ -219,7 +219,7 @@ class Server:
         if "/file/" in attachment.get("url", ""):
             async with self.http.get(URL(attachment["url"]).path, raise_for_status=True) as response:
                 attachment["url"] = base64.b64encode(await response.read())
-        self.seen |= {name for name in ("expires", "handle", "sender") if event.pop(name, None)}
+        self.seen |= {name for name in ("expires", "handle", "sender", "message_id", "source") if event.pop(name, None)}
         self.seen |= {f"attachment.{name}" for name in ("expires", "id") if attachment.pop(name, None)}
         if event.get("sequence_id", "") == event.get("id") and event.pop("sequence_id"):
             self.seen.add("sequence_id")

@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import os
 import secrets
+from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, aclosing
 from pathlib import Path
@@ -14,8 +16,9 @@ from yarl import URL
 
 from tests.support.builders import user
 from tests.support.gateway import AppBus, serve_gateway
+from tests.support.paths import ROOT
 from tests.support.site import Site
-from unibus import Message, Profile, Room, connect
+from unibus import Alert, Message, Profile, Room, connect
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.gateway import access
 from unibus.apps.gateway.routes import ask
@@ -168,7 +171,84 @@ async def test_token_cannot_answer(app_bus: AppBus, story: Story) -> None:
         for path, text in requests.items():
             assert (await post(http, path, text, **fields))[0] == 200, path
     assert (await waiting).status == "expired"
-    assert [m.source for m in await story.room.history() if m.handle == "app"] == ["deploy"] * len(requests)
+    sent = [message for message in await story.room.history() if message.handle == "app"]
+    assert [message.source for message in sent] == ["deploy"] * len(requests)
+    assert (sent[0].text, sent[0].reply_to) == ("approve", question.id)
+
+
+async def test_token_cannot_acknowledge_or_resolve(app_bus: AppBus, story: Story) -> None:
+    alert = await story.room.send(Alert("full", sequence_id="disk", status="firing"))
+    async with serve_gateway(app_bus, story.token) as http:
+        for path, text in (("/ops", "ack"), ("/ops", "resolved"), ("/ops/disk?status=resolved", "resolved")):
+            assert (await post(http, path, text, reply_to=alert.id))[0] == 200
+    assert [message.reply_to for message in await story.room.history(3)] == [alert.id] * 3
+    (state,) = (await story.room.open_items()).alerts.values()
+    assert (state.message.id, state.acknowledgement, state.resolution) == (alert.id, None, None)
+
+
+async def test_replies(app_bus: AppBus, story: Story) -> None:
+    token, first = story.add_token("bot", read={"ops": story.room.id}), await story.room.send("hello")
+    async with serve_gateway(app_bus, token) as http:
+        body = json.dumps({"topic": "ops", "message": "hi", "reply_to": first.id})
+        receipts = [
+            json.loads((await post(http, "/ops", "hi", **{"Reply-To": first.id, "Idempotency-Key": "a"}))[1]),
+            *[json.loads((await post(http, path, body))[1]) for path in ("/", "/ops")],
+            json.loads((await post(http, f"/ops?reply_to={first.id}", "hi"))[1]),
+        ]
+        assert (await post(http, "/ops", "hi", **{"Idempotency-Key": "a"}))[0] == 422
+        async with http.get("/ops/json?poll=1") as response:
+            hello, *events = map(json.loads, (await response.text()).splitlines())
+        assert (hello["id"], hello["message_id"], hello.keys() & {"bot", "source"}) == (str(first), first.id, set())
+        for receipt, event, message in zip(receipts, events, await story.room.history(4), strict=True):
+            fields = {"message": "hi", "message_id": message.id, "reply_to": first.id, "bot": True, "source": "bot"}
+            assert fields.items() <= receipt.items()
+            assert fields.items() <= event.items()
+        receipt = json.loads((await post(http, "/ops?reply-to=17.0", "hi"))[1])
+        assert (receipt["message"], "reply_to" in receipt) == ("hi\nignored reply_to (not a message_id): 17.0", False)
+
+
+async def test_subscriber_that_answers_itself_is_cut_off(app_bus: AppBus, story: Story) -> None:
+    await story.room.send("hello")
+    token = story.add_token("bot", read={"ops": story.room.id})
+    async with serve_gateway(app_bus, token) as http, http.get("/ops/json?since=all") as stream:
+        await stream.content.readline()
+        for status in (200, 200, 200, 200, 200, 422):
+            event = json.loads(await stream.content.readline())
+            assert (await post(http, "/ops", "hi", reply_to=event["message_id"]))[0] == status
+
+
+@pytest.mark.system
+async def test_javascript_bot_resumes(app_bus: AppBus, story: Story) -> None:
+    token, connections = story.add_token("bot", read={"ops": story.room.id}), list[asyncio.StreamWriter]()
+    replies = (message async for message in story.messages if message.reply_to)
+
+    async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connections.append(writer)
+        while data := await reader.read(2**16):
+            writer.write(data)
+
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        upstream = await asyncio.open_connection(url.host, url.port)
+        await asyncio.gather(copy(reader, upstream[1]), copy(upstream[0], writer), return_exceptions=True)
+
+    await story.room.send("/echo too early")
+    async with serve_gateway(app_bus, token) as http, await asyncio.start_server(relay, "127.0.0.1") as proxy:
+        url = (await http.get("/v1/health")).url
+        arguments = ROOT / "examples/bot.mjs", f"http://127.0.0.1:{proxy.sockets[0].getsockname()[1]}/ops"
+        bot = await asyncio.create_subprocess_exec("node", *arguments, env=os.environ | {"TOKEN": token}, stdout=PIPE)
+        try:
+            assert bot.stdout is not None
+            assert await bot.stdout.readline()
+            for text in ("één", "while disconnected"):
+                await story.room.send("/echo a bot", bot_depth=1)
+                sent = await story.room.send(f"/Echo {text}")
+                reply = await anext(replies)
+                assert (reply.text, reply.reply_to) == (f"ada said: {text}", sent.id)
+                for connection in connections:
+                    connection.close()
+        finally:
+            bot.kill()
+            await bot.wait()
 
 
 @pytest.mark.system

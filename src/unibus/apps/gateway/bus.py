@@ -5,6 +5,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import TypeVar
 
+from cachetools import FIFOCache
+
 from unibus import Client, Room
 from unibus._errors import UnreachableError, http_status
 from unibus.errors import UnibusError
@@ -23,6 +25,7 @@ class Bus:
         self._connecting = asyncio.Lock()
         self._client: Client | None = None
         self._rooms: dict[str, Room] = {}
+        self.bot_depths: FIFOCache[str, int] = FIFOCache(50_000)  # of the bot messages that subscribers got, by id
 
     async def aclose(self) -> None:
         """Disconnect."""

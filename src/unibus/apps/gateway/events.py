@@ -104,6 +104,12 @@ def describe_content(body: str, headers: Mapping[str, str], content_type: str | 
     return event
 
 
+def describe_origin(message_id: str, reply_to: str | None, source: str | None, *, bot: bool) -> Event:
+    """Return the fields that a bot needs to converse."""
+    fields = {"message_id": message_id, "reply_to": reply_to, "source": source, "bot": bot or None}
+    return {name: value for name, value in fields.items() if value is not None}
+
+
 def describe_file(file: Attachment | Blob, files_url: URL) -> Event:
     """Describe an attachment that is served under `files_url`."""
     media_type = mimetypes.guess_type(file.name)[0] or "application/octet-stream"
@@ -115,6 +121,7 @@ def describe_message(topic: str, message: Message, files_url: URL) -> Event:
     event = describe_event("message", topic, message.position, message.sent_at.timestamp())
     event |= describe_content(message.text, message.headers, message.content_type)
     event |= {"handle": message.handle, "sender": message.sender_id}
+    event |= describe_origin(message.id, message.reply_to, message.source, bot=message.bot)
     if message.text.encode() != message.data:
         event |= {"message": base64.b64encode(message.data).decode(), "encoding": "base64"}
     if message.attachment is not None:

@@ -15,13 +15,14 @@ from weakref import WeakValueDictionary
 
 from cachetools import FIFOCache
 
-from unibus import Attachment, Blob, Position, Room
+from unibus import Attachment, Blob, Position, Receipt, Room
 from unibus._errors import UnreachableError
 from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.formats.payload import hash_values
 from unibus.errors import ConstraintError
 
 RETRY_WINDOW = 600  # seconds after a failed request in which an identical one counts as its retry
+MAX_BOT_DEPTH = 5
 MAX_ATTEMPTS = 50_000  # failed requests that are remembered; the oldest are forgotten first
 
 
@@ -47,13 +48,14 @@ class Draft:
     headers: Mapping[str, str]
     upload: Upload | None
     status: Literal["firing", "resolved"] | None
+    reply_to: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class PublishResult:
     """A stored message."""
 
-    position: Position
+    position: Receipt
     attachment: Attachment | Blob | None
 
 
@@ -99,6 +101,9 @@ class Publisher:
     async def _publish(self, room: Room, draft: Draft, key: str, check_access: Callable[[], object]) -> PublishResult:
         sender, upload = room.idempotent_sender(), draft.upload
         request = hash_values(replace(draft, upload=None), upload and (upload.name, upload.digest))
+        depth = self._bus.bot_depths.get(draft.reply_to, 0) + 1 if draft.reply_to else 0
+        if depth > MAX_BOT_DEPTH:  # a subscriber that answers everything would loop, even with itself
+            raise ConstraintError(f"cut off a chain of {MAX_BOT_DEPTH} bot messages: do not answer events with bot")
         attempt = self._failed.get(request)
         if attempt is None or time.time() - attempt.failed_at > RETRY_WINDOW:
             attempt = _Attempt(key)
@@ -115,6 +120,8 @@ class Publisher:
                     sender.send(
                         attempt.key,
                         draft.body,
+                        bot_depth=depth,
+                        reply_to=draft.reply_to,
                         content_type=draft.content_type,
                         attachment=attachment,
                         headers=draft.headers,
@@ -135,8 +142,9 @@ class Publisher:
         """Check that the message at `position` is the draft's, unless it was deleted, and return its attachment."""
         for message in await self._bus.call(room.frame_messages(position)):
             if message.position == position:
-                stored = message.text, message.content_type, message.headers, message.alert and message.alert.status
-                if stored != (draft.body, draft.content_type, draft.headers, draft.status):
+                status = message.alert and message.alert.status
+                stored = message.text, message.content_type, message.headers, status, message.reply_to
+                if stored != (draft.body, draft.content_type, draft.headers, draft.status, draft.reply_to):
                     raise ConstraintError("this Idempotency-Key was used for another message: send a new key")
                 return message.attachment
         return None

@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import asdict, dataclass, replace
 from email.errors import MessageError
 from email.header import decode_header, make_header
 from typing import Annotated, Any
@@ -37,6 +37,7 @@ _OPTIONS = {
         ("actions", "action"),
         ("sequence_id", "sequence-id", "sid"),
         ("status",),
+        ("reply_to", "reply-to"),
         ("template", "tpl"),
         ("cache",),
         ("delay", "at", "in"),
@@ -65,6 +66,13 @@ _ACTION_TERM = re.compile(
     re.DOTALL,
 )
 _PLACEHOLDER = re.compile(r"\{\{\s*+((?:\.\w++)++)\s*+\}\}")
+
+
+@dataclass(frozen=True, slots=True)
+class Reply(Alert):
+    """A notification that answers the message with the id `reply_to`."""
+
+    reply_to: str = ""
 
 
 class _JsonMessage(BaseModel, extra="allow", coerce_numbers_to_str=True):
@@ -170,6 +178,10 @@ def apply_options(options: Mapping[str, str], base: Alert) -> Alert:
         content_type=MARKDOWN if is_true(options.get("markdown", "")) else base.content_type,
     )
     alert = _apply_series(options, alert, notes)
+    if (reply_to := options.get("reply_to")) and re.fullmatch(r"[0-9a-f]{40}-(0|[1-9][0-9]{0,5})", reply_to):
+        alert = Reply(**asdict(alert), reply_to=reply_to)
+    elif reply_to:
+        notes.append(alerts.describe_ignored("reply_to (not a message_id)", reply_to))
     text = join((title and base.title, base.text, options.get("message"), click and base.link, *notes))
     return replace(alert, text=text or (f"Resolved: {alert.sequence_id}" if alert.status == "resolved" else ""))
 

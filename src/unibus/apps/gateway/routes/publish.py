@@ -191,6 +191,7 @@ class PublishRoutes:
         draft, result = await self._send(request, token, topic, alert, upload, kind)
         event = events.describe_event("message", topic, result.position, time.time())
         event |= events.describe_content(draft.body, draft.headers, draft.content_type)
+        event |= events.describe_origin(result.position.id, draft.reply_to, draft.source, bot=bool(draft.reply_to))
         files = partial(files_url, request, draft.room_id)
         if result.attachment is not None:
             event["attachment"] = events.describe_file(result.attachment, files())
@@ -214,6 +215,8 @@ class PublishRoutes:
             body = "triggered"  # as in ntfy, for webhooks that send nothing
         key = request.headers.get("Idempotency-Key", "")
         draft = Draft(token.name, token.source, key, room_id, body, content_type, headers, upload, alert.status)
+        if isinstance(alert, ntfy.Reply):
+            draft = replace(draft, reply_to=alert.reply_to)
         # A caller can hold back the body until after a revocation.
         check_access = await self._access.authorize(request, token, "write", [room_id])
         return draft, await self._publisher.publish(draft, check_access)

@@ -50,6 +50,7 @@ class _Subscription:
     follow: bool
     starts_now: bool
     check_access: Callable[[], None]
+    bus: Bus
 
     def status(self, kind: str) -> Event:
         return events.describe_event(kind, self.request.match_info["topics"], self.feed.end, time.time())
@@ -69,6 +70,8 @@ class _Subscription:
                     rejection = rejections.popleft()
                     await send(self.status("warning") | {"error": rejection.error.code, "message": rejection.summary})
                 event = events.describe_message(self.topics[message.room_id], message, files[message.room_id])
+                if message.bot:
+                    self.bus.bot_depths[message.id] = message.bot_depth
                 if message.device_revoked:
                     event["revoked"] = True
                 if self.matches(event) and self.token.may_see(rooms[message.room_id], message):
@@ -113,7 +116,9 @@ class SubscribeRoutes:
             check_access = await self._access.authorize(request, token, "read", topics)
             rooms = [await self._bus.room(room_id) for room_id in topics]
             feed = await self._bus.call(open_feed(rooms, since))
-            subscription = _Subscription(request, token, topics, feed, matches, follow, since == "none", check_access)
+            subscription = _Subscription(
+                request, token, topics, feed, matches, follow, since == "none", check_access, self._bus
+            )
             cancel_on_shutdown(request)
             if request.match_info["format"] == "ws":
                 return await self._stream_websocket(subscription)

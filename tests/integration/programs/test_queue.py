@@ -942,7 +942,7 @@ def test_replica_keeps_a_command_that_is_too_old(
         await message.reply(message.text)
 
     with bus.run_bot(bot, handle):
-        room.send("/deploy late")
+        assert "did not run /deploy" in next(room.messages(room.send("/deploy late"), timeout=TIMEOUT)).text
         next(room.messages(room.send("ping"), timeout=TIMEOUT))
     (job,) = room.queue("deploys", workers=[handle]).jobs()
     assert (calls, job.state, "max_command_age is 0" in str(job.error)) == ([], "failed", True)

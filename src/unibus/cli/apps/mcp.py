@@ -20,7 +20,7 @@ from unibus.errors import UnibusError
 @click.option("--approver", "approvers", metavar="HANDLE", multiple=True, help="Someone the agent may ask. Repeatable.")
 @click.option("--max-bot-depth", type=click.IntRange(2, 1000), default=5, show_default=True, help="Longest bot chain.")
 @pass_cli
-def command(cli: CliContext, rooms: tuple[str, ...], **options: Any) -> None:
+def command(cli: CliContext, /, rooms: tuple[str, ...], **options: Any) -> None:
     """Run a Model Context Protocol server on standard input and output.
 
     The agent can read and write in the given rooms, and has no admin tools. Give it an identity of its own.

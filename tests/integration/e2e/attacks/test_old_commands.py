@@ -106,3 +106,6 @@ async def test_command_age(
             await wait_until(lambda: "note" in handled)
     assert handled == (["/deploy", "note"] if queued else ["note"])
     assert (reason in caplog.text) != queued
+    async with endpoint.connect_as("ada") as ada:
+        notices = [message.text for message in await (await ada.room("ops")).history() if message.bot]
+    assert ["I did not run /deploy" in text for text in notices] == ([] if queued else [True])

@@ -84,7 +84,7 @@ class Client:
     @property
     def user(self) -> User:
         """The user that this client acts as, from the local copy of the directory."""
-        return to_user(self._context.directory.users[self.user_id])
+        return to_user(self._context.directory, self._context.directory.users[self.user_id])
 
     @property
     def connection_error(self) -> str | None:
@@ -103,7 +103,7 @@ class Client:
         Raises:
             NotFoundError: There is no such active user.
         """
-        return to_user(find_user(self._context.directory, handle))
+        return to_user(self._context.directory, find_user(self._context.directory, handle))
 
     async def users(self) -> list[User]:
         """Fetch the directory.
@@ -112,9 +112,8 @@ class Client:
             All active users, sorted by handle.
         """
         directory = await self._context.recent_directory()
-        return sorted(
-            (to_user(user) for user in directory.users.values() if user.revoked is None), key=lambda user: user.handle
-        )
+        users = (to_user(directory, user) for user in directory.users.values() if user.revoked is None)
+        return sorted(users, key=lambda user: user.handle)
 
     async def create_room(self, name: str, history: History = "shared") -> Room:
         """Create a room that this identity owns.

@@ -31,12 +31,14 @@ class User:
         handle: Their short name, which nobody else can ever have.
         role: "admin", "member", or "backup" for a user who can only back up and verify the bus.
         fingerprint: Twelve groups of five digits. Compare them over another channel to verify the user's keys.
+        host: The origin of the web host that holds their keys, and so can read and write as them. Otherwise None.
     """
 
     id: str
     handle: str
     role: Role
     fingerprint: str
+    host: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,7 @@ class Invite:
         handle: The handle of the user who used it. Until then, the handle that it reserves, if any.
         inviter: The handle of the admin who created it.
         expires_at: When it expires.
+        host: The origin of the web host that it was made for, or None.
     """
 
     id: str
@@ -86,6 +89,7 @@ class Invite:
     handle: str | None
     inviter: str
     expires_at: datetime
+    host: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,9 +105,9 @@ class Retention:
     max_bytes: int | None
 
 
-def to_user(entry: UserEntry) -> User:
+def to_user(directory: DirectoryState, entry: UserEntry) -> User:
     """Copy the public fields of a directory entry."""
-    return User(entry.user, entry.handle, entry.role, entry.fingerprint)
+    return User(entry.user, entry.handle, entry.role, entry.fingerprint, directory.host_of(entry.user))
 
 
 def to_device(directory: DirectoryState, entry: DeviceEntry) -> Device:
@@ -129,6 +133,7 @@ def list_invites(directory: DirectoryState) -> list[Invite]:
             directory.handle_of(entry.used_by) if entry.used_by else entry.handle,
             directory.handle_of(entry.inviter),
             _EPOCH + timedelta(seconds=min(entry.expires, _MAX_EXPIRY)),
+            entry.host,
         )
         for entry in directory.invites.values()
         if entry.role != "device"

@@ -33,6 +33,7 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
+from unibus.model.directory.hosting import ORIGIN, hosted_note
 from unibus.model.directory.state import DirectoryState
 from unibus.model.names import check_handle, check_room_id
 
@@ -69,7 +70,7 @@ def _take_snapshot(directory: DirectoryState) -> DirectorySnapshot:
     device_invites = [entry for entry in directory.invites.values() if entry.role == "device"]
     return DirectorySnapshot(
         sequence=directory.head.sequence,
-        users=MappingProxyType({user: to_user(entry) for user, entry in directory.users.items()}),
+        users=MappingProxyType({user: to_user(directory, entry) for user, entry in directory.users.items()}),
         admins=frozenset(filter(directory.is_admin, directory.users)),
         revoked_users=frozenset(directory.revoked),
         devices=MappingProxyType({key.nkey: to_device(directory, entry) for key, entry in directory.devices.items()}),
@@ -177,6 +178,7 @@ class Admin:
         handle: str | None = None,
         url: str | None = None,
         include_ca: bool = True,
+        host: str | None = None,
         recovery_code: str | None = None,
     ) -> InviteToken:
         """Create a single-use invite. Requires the admin role.
@@ -188,6 +190,8 @@ class Admin:
             url: Node URLs that the new user can reach. Defaults to those passed to `connect`, with their
                 cluster's other nodes as a fallback.
             include_ca: If the bus uses TLS, put the certificates from this connection's `ca` file in the token.
+            host: The origin of the web host that will hold the new user's keys, such as "https://chat.example.org".
+                All members see it. It needs a `handle` and the role "member".
             recovery_code: This user's recovery code, if they have one and the role is not "member".
 
         Returns:
@@ -200,12 +204,18 @@ class Admin:
         """
         if role not in get_args(Role):
             raise InvalidInputError(f"role: expected one of {', '.join(get_args(Role))}, not {role!r}")
+        if host is not None and not ORIGIN.fullmatch(host):
+            raise InvalidInputError(f"invalid host {host!r}: expected https://NAME or https://NAME:PORT, in lower case")
+        if host is not None and (handle is None or role != "member"):
+            raise InvalidInputError(f"an invite for the host {host} needs a handle and the role member")
         token = await new_token(self._context, url, self._ca if include_ca else None)
         key, expires = token.key.public, int(time.time()) + ttl
         fixed_handle = None if handle is None else check_handle(handle)
         await self._append(
             lambda: InviteCreate(invite=key, role=role, expires=expires, handle=fixed_handle), recovery_code
         )
+        if host is not None:  # nobody has the token yet, so nobody can join before the note, or after it has failed
+            await self._append(lambda: hosted_note(key, host))
         return token
 
     async def invites(self) -> list[Invite]:
@@ -225,7 +235,7 @@ class Admin:
             AccessError: It expired first, was withdrawn, or does not exist.
         """
         entry = await wait_until_used(self._context, invite)
-        return to_user(self._context.directory.users[str(entry.used_by)])
+        return to_user(self._context.directory, self._context.directory.users[str(entry.used_by)])
 
     async def withdraw_invite(self, invite: InviteToken | str) -> None:
         """Withdraw an unused invite. Requires the admin role, except for one's own device invite.

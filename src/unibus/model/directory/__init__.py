@@ -20,6 +20,7 @@ from unibus.model.bodies import (
     DeviceRevoke,
     InviteCreate,
     InviteWithdraw,
+    LogNote,
     LogUpgrade,
     RecoveryReplace,
     Role,
@@ -30,6 +31,7 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
+from unibus.model.directory.hosting import apply_note
 from unibus.model.directory.rules import check_directory_record
 from unibus.model.directory.state import (
     FIRST_DEVICE_NAME,
@@ -78,7 +80,7 @@ class Directory(DirectoryState):
                 self._add_user(record, body.handle, body.role, record.device)
             case UserJoin() as body:
                 invite = self.invites[body.invite]
-                self._add_user(record, body.handle, cast("Role", invite.role), invite.device)
+                self._add_user(record, body.handle, cast("Role", invite.role), invite.device, invite.host)
                 self.invites[body.invite] = replace(invite, used_by=record.new_user.user)
             case UserRevoke(user=user):
                 self.users[user] = replace(self.users[user], revoked=record.sequence)
@@ -95,6 +97,8 @@ class Directory(DirectoryState):
                 self._add_invite(record, body)
             case InviteWithdraw(invite=key):
                 self.invites[key] = replace(self.invites[key], withdrawn=True)
+            case LogNote() as body:
+                apply_note(self, self.user_of(record.device), body)
             case LogUpgrade(level=level):
                 self.level, self._level_raised_by = level, self.handle_of(self.user_of(record.device))
             case _:
@@ -146,10 +150,10 @@ class Directory(DirectoryState):
         if invite := self.reservation(handle):
             self.invites[invite.invite] = replace(invite, withdrawn=True)
 
-    def _add_user(self, record: Record, handle: str, role: Role, added_by: DeviceId) -> None:
+    def _add_user(self, record: Record, handle: str, role: Role, added_by: DeviceId, host: str | None = None) -> None:
         card, sequence = record.new_user, record.sequence
         user, device = card.user, DeviceId(card.user)
-        self.users[user] = UserEntry(user, handle, role, card.sealing, sequence)
+        self.users[user] = UserEntry(user, handle, role, card.sealing, sequence, first_host=host)
         self.user_keys[user] = [UserKey(1, card.sealing, sequence)]
         self.devices[device] = DeviceEntry(device, user, FIRST_DEVICE_NAME, sequence, record.at, added_by)
         self._user_devices[user] = [device]

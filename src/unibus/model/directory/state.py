@@ -27,6 +27,7 @@ class UserEntry:
         card_key: The public sealing key in the user's card. It may have been replaced; see `DirectoryState.user_key`.
         admitted: Sequence number of the directory record that added the user.
         revoked: Sequence number of the record that revoked the user, or None if active.
+        first_host: The origin of the web host that their invite named, even if they have left it; see `host_of`.
     """
 
     user: str
@@ -35,6 +36,7 @@ class UserEntry:
     card_key: bytes = field(repr=False)
     admitted: int
     revoked: int | None = None
+    first_host: str | None = None
 
     @property
     def fingerprint(self) -> str:
@@ -105,7 +107,8 @@ class InviteEntry:
 
     It is withdrawn automatically when its inviter's role changes, when `device`, which signed it, is revoked (for a
     recovery key: any device of its user), or when its handle is assigned again. `request` is the card of the device
-    that redeemed a device invite. `sequence` is the number of the record that created it.
+    that redeemed a device invite. `sequence` is the number of the record that created it. `host` is the origin in
+    its note `hosted`.
     """
 
     invite: str
@@ -119,6 +122,7 @@ class InviteEntry:
     used_by: str | None = None
     withdrawn: bool = False
     request: DeviceCard | None = field(default=None, repr=False)
+    host: str | None = None
 
 
 class DirectoryState:
@@ -207,6 +211,10 @@ class DirectoryState:
     def rekeyed_between(self, user: str, after: int, through: int) -> bool:
         """Return whether a record in the range (`after`, `through`] replaced the user's key."""
         return self.user_key(user, after).generation < self.user_key(user, through).generation
+
+    def host_of(self, user: str) -> str | None:
+        """Return the origin of the web host that holds the user's first device, until that device is revoked."""
+        return self.users[user].first_host if self.active_user_of(DeviceId(user)) else None
 
     def is_admin(self, user: str) -> bool:
         """Return whether `user` is an active admin."""

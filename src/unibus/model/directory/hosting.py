@@ -1,0 +1,27 @@
+"""The note `hosted`, with which an invite's creator says which web host will hold the new user's keys."""
+
+import re
+from dataclasses import replace
+
+from unibus.crypto.encoding import b64u, unb64u
+from unibus.model.bodies import LogNote
+from unibus.model.directory.state import DirectoryState
+
+_NAME = "hosted"
+# Members read this, so it has no characters that could hide or imitate a name.
+ORIGIN = re.compile(r"https://(?:[a-z0-9._-]{1,253}|\[[0-9a-f:]{2,39}\])(?::[0-9]{1,5})?")
+
+
+def hosted_note(invite: str, origin: str) -> LogNote:
+    """Build the note for an invite's public key."""
+    return LogNote(name=_NAME, data=b64u(f"{invite} {origin}".encode()))
+
+
+def apply_note(state: DirectoryState, signer: str, note: LogNote) -> None:
+    """Keep the first well-formed note by the creator of an unused invite for a member. Ignore every other."""
+    key, _, origin = unb64u(note.data).decode("latin-1").partition(" ")
+    invite = state.invites.get(key)
+    if note.name != _NAME or invite is None or not ORIGIN.fullmatch(origin):
+        return
+    if (invite.inviter, invite.role, invite.used_by, invite.host) == (signer, "member", None, None):
+        state.invites[key] = replace(invite, host=origin)

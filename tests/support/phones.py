@@ -53,8 +53,10 @@ class Interface:
 
 
 @asynccontextmanager
-async def serve_phones(account: Account, *push_services: str, phase: str = "ready") -> AsyncIterator[Interface]:
-    options = PublicOptions(ORIGIN, free_ports(1)[0], [URL(url) for url in push_services])
+async def serve_phones(
+    account: Account, *push_services: str, phase: str = "ready", host_users: int = 0
+) -> AsyncIterator[Interface]:
+    options = PublicOptions(ORIGIN, free_ports(1)[0], [URL(url) for url in push_services], host_users)
     async with serve_ui(account, public=options) as link, session_for(link) as local, AsyncExitStack() as stack:
         await wait_phase(local, phase)
         yield Interface(local, f"http://127.0.0.1:{options.port}", stack)

@@ -18,7 +18,7 @@ from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_line, print_note
-from unibus.cli.ui import add_menu_entry, check_public_url
+from unibus.cli.ui import add_menu_entry, check_public_url, host_users_option
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.deploy.services import host, units
 from unibus.deploy.services.units import KINDS, Service
@@ -104,14 +104,24 @@ def install_gateway(cli: CliContext, domain: str) -> None:
 @install.command("ui", epilog=examples("unibus service install ui --domain chat.example.org"))
 @_domain_option
 @click.option("--on-bus-host", is_flag=True, help="Allow --domain on the machine that runs the bus.")
+@host_users_option
 @pass_cli
-def install_ui(cli: CliContext, domain: str, on_bus_host: bool) -> None:
-    """Run the web interface for the current profile. With --domain, it also serves paired phones."""
+def install_ui(cli: CliContext, domain: str, on_bus_host: bool, host_users: int | None) -> None:
+    """Run the web interface for the current profile. With --domain, it also serves paired phones.
+
+    Later runs remember --host-users, and 0 turns hosting off.
+    """
     with _open_manager(cli) as manager:
         service = _new_service(cli, manager, "ui", "ui", domain, "run unibus join TOKEN")
+        if host_users and not service.domain:
+            raise click.UsageError("--host-users needs --domain")
         if service.domain:
             origin = check_public_url(cli, f"https://{service.domain}", on_bus_host=on_bus_host)
             service.arguments = ("--public-url", origin, "--public-port", str(KINDS["ui"].port), "--on-bus-host")
+            if host_users is None and (old := manager.services.get("ui")):
+                service.arguments += tuple(item for item in old.arguments if item.startswith("--host-users="))
+            elif host_users:
+                service.arguments += (f"--host-users={host_users}",)
         _install(cli, manager, service)
         add_menu_entry(cli, str(manager.root / "current/bin/python"))
 

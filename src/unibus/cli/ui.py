@@ -14,6 +14,7 @@ import click
 from unibus import _facade
 from unibus._errors import StartupError
 from unibus.cli.context import CliContext, pass_cli, run
+from unibus.cli.hosted import command as hosted_command
 from unibus.cli.output import examples, format_time, print_note, print_qr, sanitize, with_global_options
 from unibus.errors import ConstraintError, InvalidInputError, UnavailableError
 
@@ -25,9 +26,16 @@ if TYPE_CHECKING:
     from unibus.apps.ui.public import PublicOptions
 
 DEFAULT_PUBLIC_PORT = 8472
+MAX_HOSTED_USERS = 50
 _PROGRAM = "from unibus.cli.start import command; command()"
 _IN_FOREGROUND = "unibus is running at this private link (Ctrl-C stops it):"
 _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops it):"
+host_users_option = click.option(
+    "--host-users",
+    metavar="N",
+    type=click.IntRange(0, MAX_HOSTED_USERS),
+    help="Hold the keys of up to N invited people who have only a browser. This machine can read their rooms.",
+)
 
 
 @click.group(
@@ -59,6 +67,7 @@ _IN_BACKGROUND = "unibus is running at this private link (unibus ui --stop stops
 )
 @click.option("--on-bus-host", is_flag=True, help="Allow --public-url on the machine that runs the bus.")
 @click.option("--push-service", metavar="URL", multiple=True, help="Allow a push service on a private network.")
+@host_users_option
 @pass_cli
 def command(
     cli: CliContext,
@@ -71,6 +80,7 @@ def command(
     public_port: int,
     on_bus_host: bool,
     push_service: tuple[str, ...],
+    host_users: int | None,
 ) -> None:
     """Chat and manage the bus in your browser.
 
@@ -84,18 +94,24 @@ def command(
 
     if background + stop + demo > 1:
         raise click.UsageError("use only one of --background, --stop and --demo")
+    if host_users and not public_url:
+        raise click.UsageError("--host-users needs --public-url")
     public = None
     if public_url:
         if stop or demo:
             raise click.UsageError("--public-url cannot be used with --stop or --demo")
         services = [_parse_origin(url) for url in push_service]
-        public = PublicOptions(check_public_url(cli, public_url, on_bus_host=on_bus_host), public_port, services)
+        origin = check_public_url(cli, public_url, on_bus_host=on_bus_host)
+        public = PublicOptions(origin, public_port, services, host_users or 0)
     if stop:
         run(_stop(cli))
     elif demo:
         run(_serve_demo(cli, port, browser=not no_browser))
     else:
         run(_open(cli, port, public, browser=not no_browser, background=background))
+
+
+command.add_command(hosted_command)
 
 
 @command.command("pair", epilog=examples("unibus ui pair iphone"))
@@ -256,6 +272,7 @@ def _server_command(cli: CliContext, port: int | None, public: "PublicOptions | 
     if public:
         flags += [f"--public-url={public.origin}", f"--public-port={public.port}", "--on-bus-host"]  # already checked
         flags += [f"--push-service={url}" for url in public.push_services]
+        flags += [f"--host-users={public.host_users}"]
     return [sys.executable, "-P", "-c", _PROGRAM, "ui", "--no-browser", *flags]
 
 

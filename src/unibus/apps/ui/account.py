@@ -91,6 +91,11 @@ class Account:
         self._use(enrollment.profile)
         return enrollment.revocation
 
+    def retry(self) -> None:
+        """Connect again after a rejection."""
+        self.rejected = False
+        self._enrolled.set()
+
     def _use(self, profile: Profile) -> None:
         self.profile, self.rejected, self.linking = profile, False, None
         self._enrolled.set()

@@ -24,17 +24,28 @@ from unibus.errors import BusRestoredError, InvalidInputError, LimitReachedError
 PAGE_SIZE = 50
 RETRY_INTERVAL = 2.0  # seconds
 RECENT_MESSAGES = 100
+RECENT_BYTES, HOSTED_RECENT_BYTES = 16 * 2**20, 128 * 1024  # every hosted user has a copy of each room
 SEARCH_PAGE_SIZE = 250
 MAX_SEARCHED = 5_000  # messages per request
 MAX_REMEMBERED_DELETIONS = 100
 SCAN_SLICE, SCAN_PAUSE = 0.01, 0.02  # seconds for which the scan of unread history works and rests in turn
 
 
+def _size(message: Message) -> int:
+    return len(message.data) + sum(len(name) + len(value) for name, value in message.headers.items())
+
+
 class RoomFeed:
     """A room's recent messages and this user's sends. It runs from creation until `close`."""
 
     def __init__(
-        self, client: Client, room: Room, preferences: Preferences, warnings: Warnings, on_change: Callable[[], None]
+        self,
+        client: Client,
+        room: Room,
+        preferences: Preferences,
+        warnings: Warnings,
+        on_change: Callable[[], None],
+        max_bytes: int = RECENT_BYTES,
     ) -> None:
         self.room = room
         self.items = RoomItems(room, client.user_id, partial(self.newer, limit=SEARCH_PAGE_SIZE))
@@ -45,7 +56,9 @@ class RoomFeed:
         self._preferences = preferences
         self._warnings = warnings
         self._on_change = on_change
-        self._recent: deque[Message] = deque(maxlen=RECENT_MESSAGES)
+        self._recent: deque[Message] = deque()
+        self._max_bytes = max_bytes
+        self._recent_bytes = 0
         self._recent_after = START  # `_recent` has every message after this position
         self._changes: list[RoomChange] = []
         self._deleted: list[DeletionView] = []  # since `_timeline` changed; pages remove these messages
@@ -74,7 +87,7 @@ class RoomFeed:
                 return  # a revocation is permanent
             except UnibusError as error:
                 self._warnings.report(error, self.room.name)
-                self.error = error.message if self.room.role else None
+                self.error = self._warnings.explain(error) if self.room.role else None
                 self._on_change()
             await asyncio.sleep(RETRY_INTERVAL)
 
@@ -148,9 +161,11 @@ class RoomFeed:
             self.unread.add(message, stored=stored)
 
     def _remember(self, message: Message) -> None:
-        if len(self._recent) == RECENT_MESSAGES:
-            self._recent_after = self._recent[0].position
         self._recent.append(message)
+        self._recent_bytes += _size(message)
+        while len(self._recent) > (1 if self._recent_bytes > self._max_bytes else RECENT_MESSAGES):
+            self._recent_after = self._recent[0].position
+            self._recent_bytes -= _size(self._recent.popleft())
 
     def _on_rejected(self, rejection: RejectedFrame) -> None:
         self._warnings.report(rejection.error, self.room.name)
@@ -158,7 +173,7 @@ class RoomFeed:
             self._warnings.add(f"{self.room.name} loads slowly", "Tell the room's owner.", rejection.error)
         if isinstance(rejection.error, BusRestoredError):  # new messages may get the positions of the lost ones
             while self._recent and self.last.sequence >= rejection.sequence:
-                self._recent.pop()
+                self._recent_bytes -= _size(self._recent.pop())
                 self._timeline = secrets.token_hex(8)
             self._recent_after = min(self._recent_after, Position(rejection.sequence, 0))
             self.unread.rewind(Position(rejection.sequence - 1, sys.maxsize))
@@ -172,6 +187,7 @@ class RoomFeed:
         """Remove a deleted message here and from open pages."""
         for message in [message for message in self._recent if message.deleted]:
             self._recent.remove(message)
+        self._recent_bytes = sum(map(_size, self._recent))
         self._deleted.append(DeletionView(sender=event.user_id or "", id=event.message_id or ""))
         if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
             self._deleted, self._timeline = [], secrets.token_hex(8)

@@ -23,7 +23,7 @@ from unibus.apps.ui.phones.delivery import PushDelivery
 from unibus.apps.ui.phones.pairing import Browser, Pairings
 from unibus.apps.ui.phones.webpush import PushSender, Subscription
 from unibus.apps.ui.routes import routes
-from unibus.apps.ui.routes.table import BROWSER
+from unibus.apps.ui.routes.table import BROWSER, SESSION
 from unibus.apps.ui.session import Session
 from unibus.errors import KeyStoreError, UnibusError
 
@@ -48,6 +48,9 @@ _ALLOWED = {
         rooms/{room}/read rooms/{room}/visit rooms/{room}/notifications/set_level
     """,
 }
+# Hosted users have no computer on which to do this.
+_ONLY_HOSTED = {"rooms/{room}/leave", "warnings/dismiss", "browsers", "browsers/add"}
+_ENTRANCES = {"pair", "host", "invite", "join"}  # the routes that need no cookie
 _log = logging.getLogger(__name__)
 
 
@@ -59,58 +62,49 @@ class PublicOptions:
         origin: The proxy's, such as `https://chat.example.org`.
         port: On loopback.
         push_services: The origins of push services that may have a private address or another port than 443.
+        host_users: For how many people this process may hold the keys.
     """
 
     origin: str
     port: int
     push_services: Collection[URL] = ()
+    host_users: int = 0
 
 
 class PublicAccess:
-    """Pairs and authenticates browsers, and ends their requests and pushes when they are unpaired."""
+    """One user's browsers. It ends their requests and pushes when they are unpaired."""
 
     def __init__(self, session: Session, pairings: Pairings, sender: PushSender) -> None:
-        self._session = session
-        self._pairings = pairings
+        self.session = session
+        self.pairings = pairings
         self._sender = sender
-        self._origin = sender.origin
         self._delivery = PushDelivery(session, pairings, sender)
         self._attempts = TokenBuckets(ATTEMPT_RATE, ATTEMPT_BURST, max_keys=10_000)
         self._in_flight: dict[asyncio.Transport | None, str] = {}  # browser ids
 
-    def routes(self) -> list[web.RouteDef]:
-        """Return the whole API of this listener."""
-        return [
-            web.post("/api/pair", self._pair, name="pair"),
-            web.get("/api/session", self._resume),
-            web.post("/api/subscribe", self._subscribe),
-            *(route for route in routes if route.path.removeprefix("/api/") in _ALLOWED[route.method].split()),
-        ]
-
-    @web.middleware
-    async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Admit anyone to the page's files, and only that page to the API. A stranger's body is never read."""
-        if not request.path.startswith("/api/"):
-            return await handler(request)
-        origin = request.headers.get(hdrs.ORIGIN, self._origin if request.method == "GET" else None)
-        if origin != self._origin or PAGE_HEADER not in request.headers:
-            raise web.HTTPForbidden(text=f"this server answers only its own page at {self._origin}")
+    def find(self, token: str) -> Browser | None:
+        """Look up a browser by its session token."""
         self._follow_device()
-        if request.match_info.route.name == "pair":
-            return await handler(request)
-        if (browser := self._pairings.find(request.cookies.get(COOKIE, ""))) is None:
-            raise web.HTTPUnauthorized(text="this browser is not paired")
+        return self.pairings.find(token)
+
+    async def handle(self, request: web.Request, handler: Handler, browser: Browser) -> web.StreamResponse:
+        """Run a request of one of these browsers."""
         mark_authenticated(request)
-        self._require_recovery_code()
         if abs(time.time() - (browser.used_at or 0)) > LAST_USE_PRECISION:
             with suppress(KeyStoreError):  # a full disk must not lock the user out
-                self._pairings.update(browser.id, used_at=time.time())
-        request[BROWSER], transport = browser, request.transport
-        self._in_flight[transport] = browser.id
+                self.pairings.update(browser.id, used_at=time.time())
+        request[ACCESS], request[SESSION], request[BROWSER] = self, self.session, browser
+        self._in_flight[transport := request.transport] = browser.id
         try:
-            return await handler(request)
+            return await self._dispatch(request, handler)
         finally:
             self._in_flight.pop(transport, None)
+
+    async def _dispatch(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        self._require_recovery_code()
+        if route_of(request) in _ONLY_HOSTED:
+            raise web.HTTPNotFound
+        return await handler(request)
 
     async def run(self) -> None:
         """Until cancelled, push to the paired browsers and disconnect all others."""
@@ -120,48 +114,41 @@ class PublicAccess:
                 paired: Mapping[str, Browser] = {}
                 try:
                     self._follow_device()
-                    self._delivery.update(paired := self._pairings.browsers())
+                    self._delivery.update(paired := self.pairings.browsers())
                 except UnibusError as error:
                     if error.message != reported:
                         _log.warning("no phone is served: %s", reported := error.message)
-                for transport, browser in self._in_flight.items():
-                    if transport and browser not in paired:
-                        transport.abort()  # which cancels the handler
+                self.disconnect(keep=paired)
                 await asyncio.sleep(POLL_INTERVAL)
 
+    def disconnect(self, keep: Collection[str] = ()) -> None:
+        """End the requests of all browsers but those with these ids."""
+        for transport, browser in self._in_flight.items():
+            if transport and browser not in keep:
+                transport.abort()  # which cancels the handler
+
     def _follow_device(self) -> None:
-        if self._session.account.rejected:
+        if self.session.account.rejected:
             self._delivery.send_last(
-                self._pairings.bind(None), describe_outage("The device that serves this phone was revoked")
+                self.pairings.bind(None), describe_outage("The device that serves this phone was revoked")
             )
         with suppress(UnreachableError):  # before the first connection, there is nothing to read
-            self._pairings.bind(self._session.client.devices.current.id)
+            self.pairings.bind(self.session.client.devices.current.id)
 
     def _require_recovery_code(self) -> None:
         try:
-            client = self._session.client
+            client = self.session.client
         except UnreachableError:
             return
         if client.devices.recovery_key is None:
             raise UnreachableError("phones are served only for a user with a recovery code: run unibus recovery new")
 
-    def _charge(self, key: str) -> None:
-        if delay := self._attempts.acquire_or_delay(key, time.monotonic()):
-            raise web.HTTPTooManyRequests(text=f"too many attempts: try again in {delay + 1:.0f} s")
-
-    async def _pair(self, request: web.Request) -> web.Response:
-        # The proxy appends the last address. With one limit for all, a stranger could keep the user from pairing.
-        forwarded = ",".join(request.headers.getall(hdrs.X_FORWARDED_FOR, ()))
-        self._charge(address_key(forwarded.rpartition(",")[2].strip()) or "")
-        self._pairings.bind(self._session.client.devices.current.id)  # raises before the first connection
-        if (token := self._pairings.redeem(request.headers.get("X-Pairing-Code", ""))) is None:
-            raise web.HTTPUnauthorized(text="this code is wrong, used or expired: create a new one")
-        return _with_cookie(token, {})
-
-    async def _resume(self, request: web.Request) -> web.Response:
+    async def resume(self, request: web.Request) -> web.Response:
+        """Describe the browser's session to its page."""
         browser, token = request[BROWSER], request.cookies[COOKIE]
         session = {
             "name": browser.name,
+            "hosted": self.session.hosted,
             "stash_key": hash_secret(f"stash {token}"),
             "push_key": self._sender.public_key,
             "endpoint": browser.subscription and browser.subscription.endpoint,
@@ -169,21 +156,100 @@ class PublicAccess:
         }
         if time.time() - (browser.renewed_at or browser.code_expires_at) > COOKIE_RENEWAL:
             with suppress(KeyStoreError):  # a later visit renews it
-                self._pairings.update(browser.id, renewed_at=time.time())
-                return _with_cookie(token, session)
+                self.pairings.update(browser.id, renewed_at=time.time())
+                return with_cookie(token, session)
         return web.json_response(session)
 
-    async def _subscribe(self, request: web.Request) -> web.Response:
+    async def subscribe(self, request: web.Request) -> web.Response:
+        """Save the browser's push subscription, if it works."""
         browser: Browser = request[BROWSER]
-        self._charge(browser.id)  # each attempt posts to a URL of the caller's choice
+        _charge(self._attempts, browser.id)  # each attempt posts to a URL of the caller's choice
         subscription = Subscription.model_validate_json(await request.read()).without_unknown()
         await self._delivery.confirm(subscription)
-        self._pairings.update(browser.id, subscription=subscription, problem=None)
-        self._delivery.update(self._pairings.browsers())
+        self.pairings.update(browser.id, subscription=subscription, problem=None)
+        self._delivery.update(self.pairings.browsers())
         return web.json_response({})
 
 
-def _with_cookie(token: str, body: object) -> web.Response:
+ACCESS = web.RequestKey("access", PublicAccess)
+
+
+class PublicGuard:
+    """Finds the user of each request: the `owner`, who runs this process, or one of the `hosted` users."""
+
+    def __init__(self, owner: PublicAccess, hosted: Mapping[str, PublicAccess], origin: str) -> None:
+        self._owner = owner
+        self._hosted = hosted
+        self._origin = origin
+        self._attempts = TokenBuckets(ATTEMPT_RATE, ATTEMPT_BURST, max_keys=10_000)
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the API of this listener, except for the routes of `Host`."""
+
+        async def resume(request: web.Request) -> web.Response:
+            return await request[ACCESS].resume(request)
+
+        async def subscribe(request: web.Request) -> web.Response:
+            return await request[ACCESS].subscribe(request)
+
+        allowed = {method: {*paths.split(), *_ONLY_HOSTED} for method, paths in _ALLOWED.items()}
+        return [
+            web.post("/api/pair", self._pair),
+            web.get("/api/session", resume),
+            web.post("/api/subscribe", subscribe),
+            *(route for route in routes if route.path.removeprefix("/api/") in allowed[route.method]),
+        ]
+
+    @web.middleware
+    async def check(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Admit anyone to the page's files, and only that page to the API. A stranger's body is never read."""
+        if not request.path.startswith("/api/"):
+            return await handler(request)
+        origin = request.headers.get(hdrs.ORIGIN, self._origin if request.method == "GET" else None)
+        if origin != self._origin or PAGE_HEADER not in request.headers:
+            raise web.HTTPForbidden(text=f"this server answers only its own page at {self._origin}")
+        route = route_of(request)
+        for user in (*self._hosted.values(), self._owner):
+            if browser := user.find(request.cookies.get(COOKIE, "")):
+                if route in _ENTRANCES:  # another member's link must not switch this browser to their account
+                    raise web.HTTPConflict(text="this browser is already signed in: reload the page")
+                return await user.handle(request, handler, browser)
+        if route not in _ENTRANCES:
+            raise web.HTTPUnauthorized(text="this browser is not paired")
+        # The proxy appends the last address. With one limit for all, a stranger could keep the user from pairing.
+        forwarded = ",".join(request.headers.getall(hdrs.X_FORWARDED_FOR, ()))
+        _charge(self._attempts, address := address_key(forwarded.rpartition(",")[2].strip()) or "")
+        response = await handler(request)
+        self._attempts.refund(address, time.monotonic())  # it was no guess, and a household shares its address
+        return response
+
+    async def _pair(self, request: web.Request) -> web.Response:
+        code = request.headers.get("X-Pairing-Code", "")
+        for user in self._hosted.values():
+            with suppress(UnibusError):  # a damaged file stops only its own user
+                if "confirm" not in request.query and user.pairings.find_code(code):
+                    return web.json_response({"handle": user.pairings.handle})  # another member may have sent it
+                if token := user.pairings.redeem(code):
+                    return with_cookie(token, {})
+        self._owner.pairings.bind(self._owner.session.client.devices.current.id)  # raises before the first connection
+        if (token := self._owner.pairings.redeem(code)) is None:
+            raise web.HTTPUnauthorized(text="this code is wrong, used or expired: get a new one")
+        return with_cookie(token, {})
+
+
+def route_of(request: web.Request) -> str:
+    """Return the pattern of the request's route without `/api/`, such as `rooms/{room}`, or "" if it has none."""
+    resource = request.match_info.route.resource
+    return resource.canonical.removeprefix("/api/") if resource else ""
+
+
+def _charge(attempts: TokenBuckets, key: str) -> None:
+    if delay := attempts.acquire_or_delay(key, time.monotonic()):
+        raise web.HTTPTooManyRequests(text=f"too many attempts: try again in {delay + 1:.0f} s")
+
+
+def with_cookie(token: str, body: object) -> web.Response:
+    """Return a JSON response that signs the browser in."""
     response = web.json_response(body)
     response.set_cookie(COOKIE, token, max_age=COOKIE_LIFETIME, secure=True, httponly=True, samesite="Strict")
     return response

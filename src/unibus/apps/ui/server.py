@@ -24,10 +24,11 @@ from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import error_middleware, mark_authenticated, serve
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.desktop import notify_desktop
+from unibus.apps.ui.hosting import Host
 from unibus.apps.ui.launch import Launch, new_secret
 from unibus.apps.ui.phones.pairing import Pairings
 from unibus.apps.ui.phones.webpush import PushSender
-from unibus.apps.ui.public import PublicAccess, PublicOptions
+from unibus.apps.ui.public import PublicAccess, PublicGuard, PublicOptions
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, PUBLIC_ORIGIN, SESSION
 from unibus.apps.ui.session import Session
@@ -93,7 +94,7 @@ async def serve_ui(
     """
     launch = Launch(resume_key or new_secret())
     session = Session(account)
-    app = _create_app(session, _guard(launch.token), _INDEX, _HEADERS)
+    app = _create_app(_guard(launch.token, session), _INDEX, _HEADERS)
     app[LAUNCH], app[ON_STOP] = launch, on_stop
     app.router.add_get("/api/launch", _prove_launch, name="launch")
     app.add_routes(routes)
@@ -131,9 +132,15 @@ async def _serve_public(session: Session, options: PublicOptions) -> AsyncIterat
     pairings = Pairings(session.account.profile)
     sender = PushSender(pairings.publish(options.origin), options.origin, options.push_services)
     access = PublicAccess(session, pairings, sender)
-    app = _create_app(session, access.guard, _PUBLIC_INDEX, _PUBLIC_HEADERS)
-    app.add_routes(access.routes())
+    host = Host(session, session.account.profile, options)
+    guard = PublicGuard(access, host.users, options.origin)
+    index = _PUBLIC_INDEX.replace("<html ", "<html data-hosting ") if options.host_users else _PUBLIC_INDEX
+    app = _create_app(guard.check, index, _PUBLIC_HEADERS)
+    app.add_routes(guard.routes())
     async with sender.running(), AsyncExitStack() as stack:
+        if options.host_users:
+            app.add_routes(host.routes())
+            await stack.enter_async_context(host.running())  # before the listener, which would refuse their cookies
         try:
             # With one request on each connection, no proxy can mix up two clients, however it parses them.
             await stack.enter_async_context(serve(app, HOST, options.port, keep_alive=False))
@@ -143,7 +150,7 @@ async def _serve_public(session: Session, options: PublicOptions) -> AsyncIterat
         yield
 
 
-def _create_app(session: Session, guard: Middleware, index: str, headers: dict[str, str]) -> web.Application:
+def _create_app(guard: Middleware, index: str, headers: dict[str, str]) -> web.Application:
     """Create an application that has the page's files, and no API yet."""
 
     async def get_index(_request: web.Request) -> web.Response:
@@ -154,7 +161,6 @@ def _create_app(session: Session, guard: Middleware, index: str, headers: dict[s
         response.headers["Cache-Control"] = "no-cache" if _is_public(request) else "no-store"
 
     app = web.Application(middlewares=[error_middleware, guard, _report_verification_errors])
-    app[SESSION] = session
     app.router.add_get("/", get_index, name="index")
     app.router.add_get("/images.css", _get_images, name="images")
     app.router.add_get("/static/{name:.+}", _get_static_file, name="static")
@@ -173,7 +179,7 @@ def _is_public(request: web.Request) -> bool:
     return request.match_info.route.name in {"index", "images", "static", "launch"}
 
 
-def _guard(token: str) -> Middleware:
+def _guard(token: str, session: Session) -> Middleware:
     expected = f"Bearer {token}".encode()
 
     @web.middleware
@@ -185,6 +191,7 @@ def _guard(token: str) -> Middleware:
         credentials = request.headers.get("Authorization", "").encode(errors="replace")
         if secrets.compare_digest(credentials, expected):
             mark_authenticated(request)
+            request[SESSION] = session
         elif not _is_public(request):
             raise web.HTTPUnauthorized(text="open the link that unibus ui printed")
         return await handler(request)
@@ -197,7 +204,8 @@ async def _report_verification_errors(request: web.Request, handler: Handler) ->
     try:
         return await handler(request)
     except VerificationError as error:
-        request.app[SESSION].warnings.report(error)
+        if SESSION in request:
+            request[SESSION].warnings.report(error)
         raise
 
 

@@ -14,7 +14,7 @@ from unibus._errors import UnreachableError
 from unibus._util.tasks import cancel_tasks
 from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
-from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
+from unibus.apps.ui.feed import HOSTED_RECENT_BYTES, RECENT_BYTES, RETRY_INTERVAL, RoomFeed
 from unibus.apps.ui.notifications.notice import Notice, describe_device, describe_invitation, describe_outage
 from unibus.apps.ui.notifications.outlet import Outlet
 from unibus.apps.ui.preferences import LOCAL_OUTLET, Preferences
@@ -36,20 +36,23 @@ HEALTH_INTERVAL = 60.0
 
 
 class Session:
-    """One launch of the interface.
+    """One launch of the interface, for one user. A hosted user's has the session of the `host` that runs the process.
 
     Attributes:
         feeds: By room id. A room that the user has left stays, so that the page can say so.
+        error: Why the last attempt to connect, or the last probe, failed.
         node_names: The last name reported at each URL, to label nodes that are down.
         local_outlet: Shared by this machine's tabs and its desktop.
         phone_problems: One for each paired phone that does not get its pushes.
         tab_notified: Set whenever a tab takes notices.
     """
 
-    def __init__(self, account: Account) -> None:
+    def __init__(self, account: Account, host: "Session | None" = None) -> None:
         self.account = account
+        self.hosted = host is not None
+        self._host = host
         self.preferences = Preferences()
-        self.warnings = Warnings()
+        self.warnings = Warnings(plain=self.hosted)
         self.feeds: dict[str, RoomFeed] = {}
         self.invitations: list[RoomInvitation] = []
         self.node_names: dict[str, str] = {}
@@ -59,7 +62,7 @@ class Session:
         self._node_problems: dict[str, Notice] = {}
         self._failing_since: float | None = None
         self._client: Client | None = None
-        self._error: UnibusError | None = None
+        self.error: UnibusError | None = None
         self._version = full_version()
         self._was_enrolled = False
         self._transfers: dict[str, float] = {}
@@ -72,6 +75,11 @@ class Session:
             raise UnreachableError("not connected to a bus yet")
         return self._client
 
+    @property
+    def is_online(self) -> bool:
+        """Whether the last probe succeeded, and so the directory is current."""
+        return self._client is not None and self.error is None
+
     async def run(self) -> None:
         """Connect, and stay connected until cancelled. After a revocation, wait for a recovery."""
         while True:
@@ -79,7 +87,9 @@ class Session:
             with suppress(UnknownUserError):
                 await self._repeat(partial(self._run_client, profile))
             self._was_enrolled = await asyncio.to_thread(profile.pinned_bus) is not None
-            self._client, self._error, self.feeds, self.invitations = None, None, {}, []
+            self._client, self.error, self.feeds, self.invitations = None, None, {}, []
+            if self.hosted:  # the rejection is not signed, so `Host` decides what it means
+                self.error = UnknownUserError()
             self.account.rejected = True
             self.notify()
 
@@ -90,7 +100,7 @@ class Session:
             except UnknownUserError:
                 raise  # retries would only fill the audit log
             except UnibusError as error:
-                self._error = error
+                self.error = error
                 self.warnings.report(error)
             self.notify()
             await asyncio.sleep(RETRY_INTERVAL)
@@ -100,7 +110,7 @@ class Session:
         self.preferences = Preferences.load(path)
         async with connect(profile=profile, timeout=REQUEST_TIMEOUT) as client:
             rooms = await client.rooms(on_missing=self.warnings.report, on_invalid=self.warnings.skip_newer_room)
-            self._client, self._error = client, None
+            self._client, self.error = client, None
             self.follow(*rooms)
             operations = self._follow_events, self._probe, self._add_invited, self._watch_nodes
             tasks = [asyncio.create_task(self._repeat(operation)) for operation in operations]
@@ -150,24 +160,35 @@ class Session:
 
     async def _probe(self) -> None:
         """Detect an outage, which readers wait out silently. The request is not cut short, so that it can fail over."""
+        if self._host and self._share_probe(self._host):
+            return
         request = asyncio.create_task(self.client.users())
         try:
             await asyncio.wait([request], timeout=PROBE_TIMEOUT)
             if not request.done():
-                self._error = UnreachableError("the bus is not responding")
+                self.error = UnreachableError("the bus is not responding")
             await request
             problem = self.client.connection_error  # messages take another port than requests
-            self._error = UnreachableError(problem) if problem else None
+            self.error = UnreachableError(problem) if problem else None
             if self.warnings.rolled_back:
                 await self._check_rollback()
         finally:
             await cancel_tasks(request)
 
+    def _share_probe(self, host: "Session") -> bool:
+        """Return whether the host's probe does for this user too: in an outage, and while nothing has changed."""
+        if isinstance(host.error, UnavailableError):
+            self.error = host.error
+            return True
+        if not host.is_online or self.error or self.warnings.rolled_back or self.client.connection_error:
+            return False
+        return host.client.admin.directory.sequence == self.client.admin.directory.sequence
+
     async def _watch_nodes(self) -> None:
         """A problem begins, or ends, when three polls in a row agree. So a blip neither notifies nor repeats one."""
         polls: list[dict[str, Notice]] = [{}, {}, {}]
-        while self.client.user_id in self.client.admin.directory.admins:
-            if not self._error:  # an outage has its own notice
+        while not self.hosted and self.client.user_id in self.client.admin.directory.admins:
+            if not self.error:  # an outage has its own notice
                 polls = [*polls[1:], {notice.id: notice for notice in find_problems(await self.client.admin.health())}]
             lasting = self._node_problems.keys() | set(polls[0]).intersection(*polls)
             self._node_problems = {key: notice for poll in polls for key, notice in poll.items() if key in lasting}
@@ -204,9 +225,12 @@ class Session:
 
     def follow(self, *rooms: Room) -> None:
         """Start following the rooms that are new."""
+        max_bytes = HOSTED_RECENT_BYTES if self.hosted else RECENT_BYTES
         for room in rooms:
             if room.id not in self.feeds:
-                self.feeds[room.id] = RoomFeed(self.client, room, self.preferences, self.warnings, self.notify)
+                self.feeds[room.id] = RoomFeed(
+                    self.client, room, self.preferences, self.warnings, self.notify, max_bytes
+                )
         names = Counter(feed.room.name for feed in self.feeds.values())
         for feed in self.feeds.values():
             if names[feed.room.name] > 1:  # an admin can add this user to a second room with the same name
@@ -242,16 +266,16 @@ class Session:
         return [*self.problems(), *map(describe_device, devices), *map(describe_invitation, self.invitations)]
 
     def _outage(self) -> Notice | None:
-        if self.account.rejected:
+        if self.account.rejected and not self.hosted:
             return describe_outage("This device was revoked" if self._was_enrolled else "You do not have access")
         rooms = [feed.unread.label for feed in self.feeds.values() if feed.error and feed.unread.level != "none"]
-        if not self._error and not rooms:
+        if not self.error and not rooms:
             self._failing_since = None
             return None
         self._failing_since = self._failing_since or time.monotonic()
         if time.monotonic() - self._failing_since < MAX_SILENT_OUTAGE:
             return None
-        return describe_outage("Not connected to the bus" if self._error else f"Cannot read {rooms[0]}")
+        return describe_outage("Not connected to the bus" if self.error else f"Cannot read {rooms[0]}")
 
     async def states(self) -> AsyncGenerator[StateView, None]:
         """Yield the state whenever it changes. A slow page skips states, so nothing queues up."""
@@ -283,14 +307,14 @@ class Session:
             phase="connecting" if self.account.profile else "setup",
             version=self._version,
             theme=self.preferences.theme,
-            error=self._error.message if self._error else None,
+            error=self.warnings.explain(self.error) if self.error else None,
             warnings=list(self.warnings.active.values()),
             linking=self.account.linking,
             outage=outage.title if outage else None,
             next_notice=due.notice.id if due else None,
             withdrawn_notices=self.local_outlet.withdrawn(),
         )
-        if self.account.rejected:
+        if self.account.rejected and not self.hosted:
             state.phase = "revoked" if self._was_enrolled else "unknown"
         if self._client is None:
             return state

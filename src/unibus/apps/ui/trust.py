@@ -1,5 +1,7 @@
 """Explains verification failures and what to do about them."""
 
+import logging
+
 from unibus import _errors, errors
 from unibus.apps.ui.views.state import WarningView
 
@@ -37,12 +39,36 @@ _ADVICE: list[tuple[tuple[type[errors.UnibusError], ...], str, str]] = [
         "It was not shown. The server or a member may have tampered with it. If it repeats, tell the room's owner.",
     ),
 ]
+# Hosted users get these instead of the library's messages, which advise commands and speak of keys.
+_ASK = "ask whoever runs this site"
+_PLAIN_ADVICE = "Ask whoever runs this site about it, and send nothing sensitive until then."
+_PLAIN_MESSAGES: dict[type[errors.UnibusError], str] = {
+    errors.RollbackError: f"the server has gone back to an earlier state: {_ASK}",
+    errors.UnavailableError: "the server is busy or cannot be reached: try again later",
+    errors.TooLargeError: "this is too large",
+    errors.QuotaExceededError: f"there is no space left for this: {_ASK}",
+    errors.LimitReachedError: f"you have reached a limit: {_ASK}",
+    errors.NotFoundError: "this is not available, or no longer",
+    errors.ForbiddenError: "you are not allowed to do this",
+    errors.UnknownUserError: f"the server does not let you in: {_ASK}",
+}
+_log = logging.getLogger(__name__)
+
+
+def explain_plainly(error: errors.UnibusError) -> str:
+    """Describe an error to a hosted user."""
+    texts = (text for kind, text in _PLAIN_MESSAGES.items() if isinstance(error, kind))
+    return next(texts, f"this did not work: if it happens again, {_ASK} and mention “{error.code}”")
 
 
 class Warnings:
-    """The latest warning of each kind for each room. Each stays until the user dismisses it."""
+    """The latest warning of each kind for each room. Each stays until the user dismisses it.
 
-    def __init__(self) -> None:
+    With `plain`, the details go to the log instead of the page.
+    """
+
+    def __init__(self, *, plain: bool = False) -> None:
+        self._plain = plain
         self.active: dict[str, WarningView] = {}
         self.rolled_back = False
 
@@ -66,7 +92,14 @@ class Warnings:
 
     def add(self, title: str, advice: str, error: errors.UnibusError) -> None:
         """Add a warning, in place of one with the same title."""
-        self.active[title] = WarningView(id=title, title=title, advice=advice, detail=error.message)
+        if self._plain and title not in self.active:
+            _log.warning("a hosted user was warned: %r: %r", title, error.message)
+        advice, detail = (_PLAIN_ADVICE, "") if self._plain else (advice, error.message)
+        self.active[title] = WarningView(id=title, title=title, advice=advice, detail=detail)
+
+    def explain(self, error: errors.UnibusError) -> str:
+        """Describe an error to this user."""
+        return explain_plainly(error) if self._plain else error.message
 
     def end_rollback(self) -> None:
         """Remove the warning about a rollback, which was accepted."""

@@ -11,7 +11,7 @@ import unibus
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, format_table, print_line, print_note, sanitize, with_global_options
 from unibus.cli.start import exit_on_interrupt
-from unibus.errors import InvalidInputError
+from unibus.errors import InvalidInputError, UnibusError, UnknownUserError
 
 if TYPE_CHECKING:
     from unibus.profiles import RolledBackLog, UndoneChange
@@ -31,27 +31,55 @@ def accept(cli: CliContext, *, yes: bool) -> None:
     A malicious server can fake a restore to undo a removal, so first ask the operator over another channel. Run this
     once for each identity. Its running programs continue without a restart. The restored rooms that you can write to
     get new keys, unless someone who is listed as having regained access would get them.
+
+    It also covers the users that this profile hosts.
     """
-    found: list[RolledBackLog] = []
+    from unibus.apps.ui.phones.pairing import hosted_profiles
 
-    async def confirm(logs: "Sequence[RolledBackLog]") -> bool:
-        found.extend(logs)
-        if not cli.json:
-            _print_logs(logs)
-        if yes or cli.json or not sys.stdin.isatty():
-            return yes
-        with exit_on_interrupt():  # nothing else runs on the event loop, and nothing has changed yet
-            return click.confirm("Has the operator confirmed a restore, and do you accept it?", err=True)
-
+    confirm, failure = _Confirmation(cli, yes=yes), None
     accepted = run(unibus.profiles.accept_rollback(confirm, cli.profile, timeout=cli.timeout))
-    result = {"accepted": bool(accepted), "logs": [asdict(log) for log in accepted or found]}
-    if not found:
-        cli.print_result(result, "nothing was rolled back")
-    elif accepted:
-        cli.print_result(result, "accepted the rollback", *_format_rotations(accepted))
-    else:
+    for profile in hosted_profiles(cli.profile):
+        try:
+            accepted += run(unibus.profiles.accept_rollback(confirm, profile, timeout=cli.timeout))
+        except UnknownUserError:
+            print_note(f"skipped {profile.identity}: that user was revoked, has moved out, or joined after the backup")
+        except UnibusError as error:  # one damaged file must not keep the others waiting
+            print_note(f"skipped {profile.identity}: {error.message}")
+            failure = error
+    result = {"accepted": bool(accepted), "logs": [asdict(log) for log in accepted or confirm.shown]}
+    if confirm.declined:
         cli.print_result(result)
         raise InvalidInputError("the rollback was not accepted; confirm it on a terminal, or pass --yes")
+    if accepted:
+        cli.print_result(result, "accepted the rollback", *dict.fromkeys(_format_rotations(accepted)))
+    elif not failure:
+        cli.print_result(result, "nothing was rolled back")
+    if failure:
+        raise failure
+
+
+class _Confirmation:
+    """Asks about each loss once, although hosted users share most of their rooms."""
+
+    def __init__(self, cli: CliContext, *, yes: bool) -> None:
+        self.shown: list[RolledBackLog] = []
+        self.declined = False
+        self._json, self._yes = cli.json, yes
+
+    async def __call__(self, logs: "Sequence[RolledBackLog]") -> bool:
+        known = {(log.room_id, log.undone, log.could_return) for log in self.shown}
+        if new := [log for log in logs if (log.room_id, log.undone, log.could_return) not in known]:
+            self.shown += new
+            self.declined = self.declined or not self._ask(new)
+        return not self.declined
+
+    def _ask(self, logs: "Sequence[RolledBackLog]") -> bool:
+        if not self._json:
+            _print_logs(logs)
+        if self._yes or self._json or not sys.stdin.isatty():
+            return self._yes
+        with exit_on_interrupt():  # nothing else runs on the event loop, and this identity has not changed yet
+            return click.confirm("Has the operator confirmed a restore, and do you accept it?", err=True)
 
 
 def _format_rotations(logs: "Sequence[RolledBackLog]") -> Iterator[str]:

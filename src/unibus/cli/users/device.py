@@ -80,7 +80,12 @@ def add(cli: CliContext, name: str, path: Path | None, url: str | None, no_ca: b
     recovery.offer_code(cli)
     if path is not None:
         _add_file(cli, name, path)
-        return
+    else:
+        link_machine(cli, name, url, no_ca=no_ca, qr=qr)
+
+
+def link_machine(cli: CliContext, name: str, url: str | None, *, no_ca: bool, qr: bool | None) -> None:
+    """Print a link token, and approve the machine that uses it."""
     token = cli.run_with_client(lambda client: client.devices.invite(name, url=url, include_ca=not no_ca))
     try:
         if cli.json:

@@ -3,6 +3,7 @@
 import secrets
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -13,9 +14,10 @@ from unibus._util.versions import FileFormat
 from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.apps.ui.launch import new_secret
 from unibus.apps.ui.phones.webpush import Subscription
-from unibus.errors import InvalidInputError, NotFoundError
+from unibus.errors import ForbiddenError, InvalidInputError, LimitReachedError, NotFoundError
 
-CODE_LIFETIME = 600  # seconds
+CODE_LIFETIME, RESET_LIFETIME = 600, 86400  # seconds
+MAX_HOSTED_BROWSERS = 5
 MAX_NAME_LENGTH = 64
 _CODE_ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"  # Crockford's base 32; twelve characters have 60 bits
 _CODE_SPELLINGS = str.maketrans("OIL", "011", "- ")
@@ -54,6 +56,8 @@ class _Content(BaseModel):
     device: str | None = None  # that the browsers act as
     vapid_key: str = ""  # the private scalar, in hexadecimal
     browsers: dict[str, Browser] = {}  # by id
+    handle: str = ""  # of a hosted user, for as long as they are hosted
+    invited: bool = False  # a hosted user's invite link still works
 
 
 class Pairings:
@@ -66,6 +70,11 @@ class Pairings:
         """Return the browsers that are paired or have a valid code, by id and oldest first."""
         browsers = self._file.load().browsers
         return {key: item for key, item in browsers.items() if item.token or time.time() < item.code_expires_at}
+
+    @property
+    def handle(self) -> str:
+        """The handle of a hosted user, and otherwise ""."""
+        return self._file.load().handle
 
     def publish(self, origin: str) -> ec.EllipticCurvePrivateKey:
         """Save the address for pairing links, and return the key that identifies this interface to push services."""
@@ -90,26 +99,23 @@ class Pairings:
         """Return a pairing code, and a link that contains it. An unused code for this name stops working."""
         if not (0 < len(name) <= MAX_NAME_LENGTH and name.isprintable()):
             raise InvalidInputError(f"invalid name {name!r:.80}: use 1 to {MAX_NAME_LENGTH} printable characters")
-        code, key = "".join(secrets.choice(_CODE_ALPHABET) for _ in range(12)), secrets.token_hex(8)
         with self._file.edit() as content:
-            if not content.origin:
-                raise NotFoundError("this profile serves no phones yet: start unibus ui --public-url https://NAME")
             if any(item.name == name and item.token for item in content.browsers.values()):
                 raise InvalidInputError(f"{name!r} is already paired: choose another name, or unpair it")
             content.browsers = {key: item for key, item in self.browsers().items() if item.name != name}
-            expiry = time.time() + CODE_LIFETIME
-            content.browsers[key] = Browser(id=key, name=name, code=hash_secret(code), code_expires_at=expiry)
-        code = f"{code[:4]}-{code[4:8]}-{code[8:]}"
-        return code, f"{content.origin}/#code={code}"
+            return _add_code(content, name, CODE_LIFETIME)
+
+    def find_code(self, code: str) -> Browser | None:
+        """Look up a browser by its pairing code, without using that up."""
+        digest = hash_secret(code.upper().translate(_CODE_SPELLINGS))
+        return next((browser for browser in self.browsers().values() if browser.code == digest), None)
 
     def redeem(self, code: str) -> str | None:
         """Use up a code and return a session token, or None if the code is not valid."""
-        digest, token = hash_secret(code.upper().translate(_CODE_SPELLINGS)), new_secret()
-        for browser in self.browsers().values():
-            if browser.code == digest:
-                self.update(browser.id, code=None, token=hash_secret(token), used_at=time.time())
-                return token
-        return None
+        if (browser := self.find_code(code)) is None:
+            return None
+        self.update(browser.id, code=None, token=hash_secret(token := new_secret()), used_at=time.time())
+        return token
 
     def find(self, token: str) -> Browser | None:
         """Look up a browser by its session token."""
@@ -128,3 +134,76 @@ class Pairings:
             if all(item.name != name for item in content.browsers.values()):
                 raise NotFoundError(f"no browser called {name!r} is paired: see unibus ui phones")
             content.browsers = {key: item for key, item in content.browsers.items() if item.name != name}
+
+
+class HostedPairings(Pairings):
+    """The pairing file of a hosted user, whose first browser is admitted by the invite link."""
+
+    @property
+    def is_invited(self) -> bool:
+        """Whether the invite link works, unless it has expired."""
+        return self._file.load().invited
+
+    def set_invited(self, *, invited: bool) -> None:
+        """Let the invite link work, or end that."""
+        if self.is_invited != invited:
+            with self._file.edit() as content:
+                content.invited = invited
+
+    def set_handle(self, handle: str) -> None:
+        """Record who the user is. "" means that they are no longer hosted, and unpairs all browsers."""
+        if self.handle != handle:
+            with self._file.edit() as content:
+                content.handle = handle
+                if not handle:
+                    content.browsers, content.invited = {}, False
+
+    def redeem_invite(self) -> str | None:
+        """Return a session token in place of any earlier one, whose response may be lost, or None if it is too late."""
+        key, token = secrets.token_hex(8), new_secret()
+        browser = Browser(id=key, name="Browser 1", code=None, code_expires_at=time.time(), token=hash_secret(token))
+        with self._file.edit() as content:
+            if not content.invited:
+                return None
+            content.browsers = {key: browser}
+        return token
+
+    def add_for(self, key: str) -> str:
+        """Return a code for another browser to the one with this id. Any unused code stops working."""
+        with self._file.edit() as content:
+            content.browsers = {item.id: item for item in content.browsers.values() if item.token}
+            if key not in content.browsers:  # checked under the lock, or a thief's code could outlast a reset
+                raise ForbiddenError("this browser is not paired")
+            if len(content.browsers) >= MAX_HOSTED_BROWSERS:
+                raise LimitReachedError(f"a hosted user can have {MAX_HOSTED_BROWSERS} browsers")
+            return _add_code(content, f"Browser {len(content.browsers) + 1}", CODE_LIFETIME)[0]
+
+    def reset(self) -> tuple[str, str]:
+        """Unpair all browsers, cancel all codes and the invite link, and return a new code and its link."""
+        with self._file.edit() as content:
+            content.browsers, content.invited = {}, False
+            return _add_code(content, "Browser 1", RESET_LIFETIME)
+
+
+def hosted_directory(owner: Profile) -> Path:
+    """Return the directory for the files of the users that a profile hosts."""
+    return Path(f"{owner.state_path}.hosted")
+
+
+def hosted_profile(owner: Profile, invite: str) -> Profile:
+    """Return a hosted user's profile. It has the owner's address and CAs, never a token's, which anyone can edit."""
+    return replace(owner, identity=hosted_directory(owner) / f"{invite}.nk", state=None)
+
+
+def hosted_profiles(owner: Profile) -> list[Profile]:
+    """Return a profile for each hosted identity, including those that have not joined yet or have moved out."""
+    return [hosted_profile(owner, path.stem) for path in sorted(hosted_directory(owner).glob("*.nk"))]
+
+
+def _add_code(content: _Content, name: str, lifetime: float) -> tuple[str, str]:
+    if not content.origin:
+        raise NotFoundError("this profile serves no phones yet: start unibus ui --public-url https://NAME")
+    code, key = "".join(secrets.choice(_CODE_ALPHABET) for _ in range(12)), secrets.token_hex(8)
+    content.browsers[key] = Browser(id=key, name=name, code=hash_secret(code), code_expires_at=time.time() + lifetime)
+    code = f"{code[:4]}-{code[4:8]}-{code[8:]}"
+    return code, f"{content.origin}/#code={code}"

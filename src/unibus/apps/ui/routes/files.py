@@ -3,34 +3,48 @@
 import asyncio
 import mimetypes
 import tempfile
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
 from typing import BinaryIO, cast
 
 from aiohttp import web
 
 from unibus._errors import StorageUnavailableError, describe_os_error
-from unibus.apps.ui.routes.table import Call, RouteTable
+from unibus.apps.ui.routes.table import SPOOL, Call, RouteTable
 from unibus.apps.ui.views.messages import preview_type
 from unibus.errors import InvalidInputError
 
-CHUNK_BYTES = 2**20
+CHUNK_BYTES = 2**18
+IDLE_TIMEOUT = 60.0  # seconds for which a browser may send or take nothing
 MAX_MEMORY_BYTES = 64 * 2**20  # above the size of any preview, so that reading a room writes nothing to disk
 routes = RouteTable()
 
 
-def _open_buffer() -> BinaryIO:
+def _open_buffer(call: Call, size: int) -> AbstractContextManager[BinaryIO]:
+    if call.session.hosted:
+        return call.request[SPOOL].open(size)
     return cast("BinaryIO", tempfile.SpooledTemporaryFile(MAX_MEMORY_BYTES))
+
+
+def _take_turn(call: Call) -> AbstractAsyncContextManager[None]:
+    return call.request[SPOOL].turns if call.session.hosted else nullcontext()
 
 
 @routes.post("/api/rooms/{room}/files")
 async def _upload(call: Call) -> str:
     room, name = call.room, call.request.query.get("name", "")
     transfer = call.session.track_transfer(call.request.query.get("transfer", ""))
+    size = call.request.content_length or 0
     try:
-        with _open_buffer() as file, transfer as progress:
-            async for chunk in call.request.content.iter_chunked(CHUNK_BYTES):
+        with _open_buffer(call, size) as file, transfer as progress:
+            while chunk := await asyncio.wait_for(call.request.content.read(CHUNK_BYTES), IDLE_TIMEOUT):
+                if call.session.hosted and file.tell() + len(chunk) > size:  # more than was reserved
+                    raise web.HTTPLengthRequired(text="an upload must declare its length, and not be compressed")
                 await asyncio.to_thread(file.write, chunk)
             file.seek(0)
-            blob = await room.put_blob(file, name, media_type=mimetypes.guess_type(name)[0], progress=progress)
+            async with _take_turn(call):
+                blob = await room.put_blob(file, name, media_type=mimetypes.guess_type(name)[0], progress=progress)
+    except TimeoutError as error:
+        raise web.HTTPRequestTimeout(text="the upload has stalled: check the connection") from error
     except OSError as error:
         raise StorageUnavailableError(f"cannot write a temporary file: {describe_os_error(error)}") from error
     call.feed.last_upload = blob  # the page sends its message next
@@ -46,10 +60,11 @@ async def _download(call: Call) -> web.StreamResponse:
     if media_type is None:
         raise InvalidInputError("this file is not the image that its message describes")
     response = web.StreamResponse(headers={"Content-Type": media_type, "Content-Disposition": "attachment"})
-    with _open_buffer() as file, call.session.track_transfer(blob.id) as progress:
-        await room.get_blob(blob, file, progress=progress)
+    with _open_buffer(call, blob.size) as file, call.session.track_transfer(blob.id) as progress:
+        async with _take_turn(call):
+            await room.get_blob(blob, file, progress=progress)
         file.seek(0)
         await response.prepare(call.request)
         while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES):
-            await response.write(chunk)
+            await asyncio.wait_for(response.write(chunk), IDLE_TIMEOUT)
     return response

@@ -6,7 +6,7 @@ from unibus import History, RoomInvitation, RoomRole
 from unibus._util.characters import reveal
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.people import user_views
-from unibus.apps.ui.views.rooms import ChangeView, RoomDetailsView, change_views, room_details_view
+from unibus.apps.ui.views.rooms import ChangeView, RoomDetailsView, change_views, room_details_view, without_keys
 from unibus.errors import NotFoundError
 
 WATCH_SECONDS = 35.0  # a tab renews this while someone uses it: see attention.js
@@ -38,8 +38,9 @@ async def _decline(call: Call) -> None:
 
 
 def _invitation(call: Call) -> RoomInvitation:
+    may_join = call.session.hosted or not call.paired
     for invitation in call.session.invitations:
-        if invitation.room_id == call.path("room") and (invitation.name.startswith("@") or not call.paired):
+        if invitation.room_id == call.path("room") and (invitation.name.startswith("@") or may_join):
             return invitation
     raise NotFoundError("this invitation is no longer open")
 
@@ -63,7 +64,8 @@ async def _visit(call: Call, params: _Visit) -> None:
 
 @routes.get("/api/rooms/{room}/changes")
 async def _list_changes(call: Call) -> list[ChangeView]:
-    return change_views(call.room, await call.feed.changes())
+    views = change_views(call.room, await call.feed.changes())
+    return without_keys(views) if call.session.hosted else views
 
 
 class _Member(Params):

@@ -31,7 +31,8 @@ async def _stream_state(call: Call) -> web.StreamResponse:
     async def events() -> AsyncGenerator[ServerSentEvent, None]:
         async with aclosing(call.session.states()) as states:
             async for state in states:
-                yield ServerSentEvent((for_paired_browser(state) if call.paired else state).model_dump(mode="json"))
+                shown = for_paired_browser(state, hosted=call.session.hosted) if call.paired else state
+                yield ServerSentEvent(shown.model_dump(mode="json"))
 
     return await stream_events(call.request, events())
 

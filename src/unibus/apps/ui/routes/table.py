@@ -13,13 +13,15 @@ from unibus.apps.ui.feed import RoomFeed
 from unibus.apps.ui.launch import Launch
 from unibus.apps.ui.phones.pairing import Browser
 from unibus.apps.ui.session import Session
+from unibus.apps.ui.spool import Spool
 from unibus.errors import NotFoundError
 
 BROWSER = web.RequestKey("browser", Browser)
 LAUNCH = web.AppKey("launch", Launch)
 ON_STOP: web.AppKey[Callable[[], None]] = web.AppKey("on_stop")
 PUBLIC_ORIGIN = web.AppKey("public_origin", str)
-SESSION = web.AppKey("session", Session)
+SESSION = web.RequestKey("session", Session)  # set by a listener's guard, so that no route has one to fall back to
+SPOOL = web.RequestKey("spool", Spool)  # only for hosted users
 PositionText = Annotated[Position, PlainValidator(Position.parse)]
 _Function = TypeVar("_Function", bound=Callable[..., Awaitable[object]])
 
@@ -36,8 +38,8 @@ class Call:
 
     @property
     def session(self) -> Session:
-        """The running session."""
-        return self.request.app[SESSION]
+        """The session of the user who made the request."""
+        return self.request[SESSION]
 
     @property
     def paired(self) -> bool:
@@ -88,7 +90,7 @@ class RouteTable(list[web.RouteDef]):
             arguments = [await _parse(request, model)] if model else []
             result = await function(Call(request), *arguments)
             if method == "POST":
-                request.app[SESSION].notify()
+                request[SESSION].notify()
             return result if isinstance(result, web.StreamResponse) else web.json_response(body=to_json(result))
 
         self.append(web.route(method, path, handle))

@@ -9,6 +9,9 @@ let token = null;
 /** Whether this page is served to paired browsers, which can only chat. Their session is a cookie, not a token. */
 export const paired = "paired" in document.documentElement.dataset;
 
+/** Whether this site also hosts people who have no computer, so that a page without a session must name no command. */
+export const hosting = "hosting" in document.documentElement.dataset;
+
 /**
  * A failed request. `temporary` means that the server or the bus is unavailable, so a retry can succeed. `code` is that
  * of the library's error.

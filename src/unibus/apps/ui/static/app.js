@@ -10,6 +10,7 @@ import { DeviceNotice, RevokedDevicesProvider } from "./devices/notices.js";
 import { capitalize } from "./format.js";
 import { Invitation } from "./invitation.js";
 import { useNotifications } from "./notifications/notifier.js";
+import { BrowserOffer, NoRoomYet } from "./phone/hosted.js";
 import { PushBanner, useClosingRead } from "./phone/push.js";
 import { createRoom } from "./room.js";
 import { openSwitcher, PAGES, Sidebar } from "./sidebar.js";
@@ -25,12 +26,13 @@ const Banners = ({ state }) => html`
     (warning) => html`
     <div class="banner bad" role="alert" key=${warning.id}>
       <${Icon} icon="shield-alert" />
-      <div class="grow"><strong>${warning.title}</strong><p>${warning.advice}</p><small>${capitalize(warning.detail)}</small></div>
-      ${!paired && html`<button class="quiet" onClick=${() => post("warnings/dismiss", { warning: warning.id })}>Dismiss</button>`}
+      <div class="grow"><strong>${warning.title}</strong><p>${warning.advice}</p>${warning.detail && html`<small>${capitalize(warning.detail)}</small>`}</div>
+      ${(!paired || state.session.hosted) && html`<button class="quiet" onClick=${() => post("warnings/dismiss", { warning: warning.id })}>Dismiss</button>`}
     </div>`,
   )}
     ${state.new_devices?.map((device) => html`<${DeviceNotice} key=${device.id} device=${device} />`)}
     ${state.session && html`<${PushBanner} session=${state.session} />`}
+    ${state.session?.hosted && html`<${BrowserOffer} />`}
   </div>
   ${
     ((state.stopped && !paired) || (state.error && state.phase === "ready")) &&
@@ -63,7 +65,8 @@ function Workspace({ state }) {
   const index = rooms.findIndex((room) => room.id === route);
   const invitation = !rooms[index]?.role && state.invitations.find((item) => item.id === route);
   const page = route === "attention" ? NeedsAttention : PAGES[route]?.view;
-  const View = invitation ? Invitation : index >= 0 ? Chat : (page ?? (paired ? NotHere : NoRoom));
+  const Elsewhere = state.session?.hosted ? NoRoomYet : paired ? NotHere : NoRoom;
+  const View = invitation ? Invitation : index >= 0 ? Chat : (page ?? Elsewhere);
   const main = useRef();
   const online = !state.error && !state.stopped;
   useWindowEvent("hashchange", () => setPath(location.hash.slice(2)));
@@ -77,7 +80,8 @@ function Workspace({ state }) {
   });
   useLayoutEffect(() => {
     const room = rooms.find(({ id }) => id === state.last_room) ?? rooms[0];
-    if (!route && state.waiting && isTouch()) location.replace("#/attention");
+    if (/^#(invite|code)=/.test(location.hash)) location.replace("#/"); // people return through their link
+    else if (!route && state.waiting && isTouch()) location.replace("#/attention");
     else if (!route && room) location.replace(`#/${room.id}`);
   }, [route, rooms.length]);
   useEffect(() => setOnline(online), [online]);

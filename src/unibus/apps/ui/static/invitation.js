@@ -8,9 +8,9 @@ const describe = ({ direct, inviter, name, role }) =>
     ? html`<p>Accept to read their messages and to reply. Nobody else can ever join this conversation.</p>`
     : html`<p>You would join “<bdi class="address">${name}</bdi>” as ${role}. Anyone can give a room any name, so accept only if you expect this from ${inviter}.</p>`;
 
-export function Invitation({ invitation }) {
+export function Invitation({ invitation, state }) {
   const { id, direct, inviter } = invitation;
-  const canAccept = direct || !paired;
+  const canAccept = direct || !paired || state.session.hosted;
   const [status, setStatus] = useState({});
   async function answer(choice) {
     setStatus({ busy: true });

@@ -111,7 +111,7 @@ const leave = (room, others) =>
     action: (values) => change(room, "leave", values),
   });
 
-const Member = ({ room, member, manage, invited }) => html`
+const Member = ({ room, member, manage, invited, hosted }) => html`
   <div class="row member">
     <${Avatar} handle=${member.handle} />
     <div class="grow">
@@ -120,7 +120,7 @@ const Member = ({ room, member, manage, invited }) => html`
     </div>
     ${room.role === "owner" && !paired && !room.direct && !member.me && html`<${IconButton} icon="x" label="Remove ${member.handle}" onClick=${() => remove(room, member)} />`}
     ${manage && !invited && html`<${IconButton} icon="pencil" label="Change the role of ${member.handle}" onClick=${() => setRole(room, member)} />`}
-    <${IconButton} icon="shield-check" label="Fingerprint of ${member.handle}" onClick=${() => compareFingerprint(member)} />
+    ${!hosted && html`<${IconButton} icon="shield-check" label="Fingerprint of ${member.handle}" onClick=${() => compareFingerprint(member)} />`}
   </div>`;
 
 const Action = ({ icon, children, ...props }) =>
@@ -130,12 +130,13 @@ export function RoomDetails({ state, room, topic }) {
   const resource = useResource(`rooms/${room.id}`, `${room.head} ${state.directory} ${state.verified}`);
   const manage = room.role === "owner" && !room.archived && !paired;
   const manageMembers = manage && !room.direct;
+  const hosted = state.session?.hosted;
   return html`
     <${Loaded} resource=${resource}>${({ members, invited, candidates, retention, history, epoch }) => html`
       ${topic && html`<h3>Topic</h3><p class="plain">${topic}</p>`}
       <h3>Members</h3>
-      ${members.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} />`)}
-      ${invited.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} invited />`)}
+      ${members.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} hosted=${hosted} />`)}
+      ${invited.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} hosted=${hosted} invited />`)}
       ${manageMembers && html`<${Action} icon="plus" onClick=${() => addMember(room, candidates)}>Add a member<//>`}
       <h3>Settings</h3>
       <dl>
@@ -152,6 +153,6 @@ export function RoomDetails({ state, room, topic }) {
         ${state.me.admin && html`<${Action} icon="key-round" onClick=${() => rotate(room)}>Rotate the key<//>`}`
       }
       ${manageMembers && html`<${Action} icon="archive" onClick=${() => archive(room)}>Archive the room<//>`}
-      ${!paired && html`<${Action} icon="log-out" onClick=${() => leave(room, members.filter(isOther))}>Leave the room<//>`}`}
+      ${(!paired || state.session.hosted) && html`<${Action} icon="log-out" onClick=${() => leave(room, members.filter(isOther))}>Leave the room<//>`}`}
     <//>`;
 }

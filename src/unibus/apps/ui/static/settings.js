@@ -2,6 +2,7 @@
 import { paired, post, useResource } from "./api.js";
 import { html, isTouch, openDialog, Select } from "./components.js";
 import { NotificationSetting } from "./notifications/settings.js";
+import { Browsers } from "./phone/hosted.js";
 
 const SHORTCUTS = {
   "Ctrl K": "Go to a room",
@@ -38,7 +39,8 @@ export const openSettings = (state) =>
     <${Select} label="Theme" initial=${state.theme} options=${{ system: "Match the system", light: "Light", dark: "Dark" }}
       onChange=${(event) => post("preferences/set_theme", { theme: event.target.value })} />
     <${NotificationSetting} />
-    ${paired && html`<p>This browser is paired as <strong>${state.session.name}</strong>. It can chat, but not manage rooms, people or devices.</p>`}
+    ${state.session?.hosted && html`<${Browsers} session=${state.session} />`}
+    ${paired && !state.session.hosted && html`<p>This browser is paired as <strong>${state.session.name}</strong>. It can chat, but not manage rooms, people or devices.</p>`}
     ${!isTouch() && html`<${Shortcuts} />`}
     <h3>Version</h3>
     <${Versions} version=${state.version} />`,

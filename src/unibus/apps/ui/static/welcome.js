@@ -1,10 +1,10 @@
 // The screens before a connection: first run, linking, recovery, connecting, revoked and locked.
 import { useState } from "preact/hooks";
-import { paired, post } from "./api.js";
+import { hosting, paired, post } from "./api.js";
 import { Empty, Field, Form, Groups, html, Loading } from "./components.js";
 import { Recover } from "./devices/recovery-code.js";
 import { capitalize } from "./format.js";
-import { Pair } from "./phone/pair.js";
+import { Entrance } from "./phone/pair.js";
 
 const HANDLE_HINT = "Lower-case letters, digits, dots and dashes.";
 
@@ -102,13 +102,17 @@ const SCREENS = {
   impostor: Impostor,
   revoked: Revoked,
   unknown: Unknown,
-  unpaired: Pair,
+  unpaired: Entrance,
 };
+
+const PUBLIC_NOTE = hosting
+  ? `Whoever runs ${location.hostname} can read what you send and get here, and write as you.`
+  : `Your keys stay on ${location.hostname}. This browser gets none.`;
 
 export const Welcome = ({ state }) => html`
   <main class="welcome">
     <h1 class="brand"><span class="logo" />unibus</h1>
-    <p>Encrypted rooms for people, machines and bots.</p>
+    <p>${hosting ? "Rooms" : "Encrypted rooms"} for people, machines and bots.</p>
     <div class="card"><${SCREENS[state.phase]} error=${state.error} linking=${state.linking} /></div>
-    <small>${paired ? `Your keys stay on ${location.hostname}. This browser gets none.` : "Your keys stay on this computer. The server never sees them."}</small>
+    <small>${paired ? PUBLIC_NOTE : "Your keys stay on this computer. The server never sees them."}</small>
   </main>`;

@@ -46,6 +46,12 @@ class ChangeView(View):
     text: str
 
 
+def without_keys(views: list[ChangeView]) -> list[ChangeView]:
+    """Leave out the rotations of the key, which mean nothing to a hosted user."""
+    shortened = (view.model_copy(update={"text": view.text.removesuffix(" and rotated the key")}) for view in views)
+    return [view for view in shortened if not view.text.endswith(" rotated the key")]
+
+
 def retention_view(room: Room) -> RetentionView:
     """Describe a room's retention."""
     return RetentionView(seconds=room.retention.max_age, bytes=room.retention.max_bytes)

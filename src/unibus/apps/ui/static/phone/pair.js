@@ -1,16 +1,19 @@
-// The screen of a browser that is not paired. A link only fills in the code, so that opening it uses nothing up.
-import { useState } from "preact/hooks";
-import { fetchApi } from "../api.js";
-import { Field, Form, Groups, html, useWindowEvent } from "../components.js";
+// The screens of a browser that is not paired. Opening a link, with a code or an invite, uses nothing up.
+import { useEffect, useState } from "preact/hooks";
+import { fetchApi, hosting } from "../api.js";
+import { ErrorText, Field, Form, Groups, html, Loading, useWindowEvent } from "../components.js";
+import { offerBrowser } from "./hosted.js";
 
-const linkedCode = () => new URLSearchParams(location.hash.slice(1)).get("code") ?? "";
+const linked = (name) => new URLSearchParams(location.hash.slice(1)).get(name) ?? "";
+const CODE_HINT = hosting
+  ? "Get one under Settings in a browser where you already chat, or from whoever runs this site."
+  : html`From Add a phone under Devices, or from <code>unibus ui pair NAME</code>.`;
 
-async function pair({ code }) {
-  const headers = { "X-Pairing-Code": code.replace(/[^0-9a-z]/gi, "") };
-  const response = await fetchApi("pair", null, { method: "POST", headers }).catch(() => null);
-  if (response?.ok) return location.replace("/");
-  const problem = await response?.json().catch(() => null);
-  throw new Error(problem?.message ?? "unibus ui is not reachable: check the connection");
+async function enter(path, headers) {
+  const response = await fetchApi(path, null, { method: "POST", headers }).catch(() => null);
+  const body = await response?.json().catch(() => null);
+  if (response?.ok && body) return body;
+  throw new Error(body?.message ?? `${location.hostname} is not reachable: check the connection`);
 }
 
 const Install = ({ code, onSkip }) => html`
@@ -24,19 +27,62 @@ const Install = ({ code, onSkip }) => html`
   ${code && html`<${Groups} groups=${code.split("-")} />`}
   <p><button class="quiet" onClick=${onSkip}>Use this browser, without notifications</button></p>`;
 
-export function Pair() {
-  const [code, setCode] = useState(linkedCode);
+function Pair() {
+  const [code, setCode] = useState(() => linked("code"));
   const [install, setInstall] = useState(navigator.standalone === false); // defined only on iOS
-  useWindowEvent("hashchange", () => setCode(linkedCode()));
+  const [account, setAccount] = useState();
+  useWindowEvent("hashchange", () => setCode(linked("code")));
+  async function pair({ code }, path = "pair") {
+    const { handle } = await enter(path, { "X-Pairing-Code": code.replace(/[^0-9a-z]/gi, "") });
+    if (handle) setAccount({ code, handle });
+    else location.replace("/");
+  }
   if (install) return html`<div class="pair"><${Install} code=${code} onSkip=${() => setInstall(false)} /></div>`;
+  if (account)
+    return html`
+      <div class="pair">
+        <h2>Are you ${account.handle}?</h2>
+        <p>This code opens the account of <strong>${account.handle}</strong>. If that is someone else, cancel: they would see all that you write.</p>
+        <${Form} key="account" submit="Yes, continue" action=${() => pair(account, "pair?confirm")} onCancel=${() => setAccount()} />
+      </div>`;
   return html`
     <div class="pair">
       <h2>Pair this browser</h2>
       <p>Whoever can unlock this device can then read all your history, and write and approve as you.</p>
       <${Form} key=${code} submit="Pair" action=${pair}>
         <${Field} label="Pairing code" name="code" class="mono" defaultValue=${code} placeholder="XXXX-XXXX-XXXX"
-          autocapitalize="characters" required
-          hint=${html`From Add a phone under Devices, or from <code>unibus ui pair NAME</code>.`} />
+          autocapitalize="characters" required hint=${CODE_HINT} />
       <//>
     </div>`;
+}
+
+function Join({ token }) {
+  const [{ invite, error }, setResult] = useState({});
+  const headers = { "X-Invite": token.replace(/[^\w.-]/g, "") };
+  useEffect(() => {
+    enter("invite", headers).then(
+      (invite) => setResult({ invite }),
+      (error) => setResult({ error }),
+    );
+  }, []);
+  async function join() {
+    await enter("join", headers);
+    offerBrowser();
+    location.replace("/");
+  }
+  if (error) return html`<${ErrorText} error=${error} /><p>Joined in another browser? <a href="#/">Type a code from there.</a></p>`;
+  if (!invite) return html`<${Loading} />`;
+  return html`
+    <div class="pair">
+      <h2>${invite.inviter} invites you</h2>
+      <p>You will be <strong>${invite.handle}</strong>. There is nothing to install, and no password.</p>
+      <p>The people in your rooms can read your messages, and so can whoever runs <strong>${location.hostname}</strong>.</p>
+      <${Form} submit="Join" action=${join} />
+    </div>`;
+}
+
+export function Entrance() {
+  const [token, setToken] = useState(() => linked("invite"));
+  useWindowEvent("hashchange", () => setToken(linked("invite")));
+  return token && hosting ? html`<${Join} key=${token} token=${token} />` : html`<${Pair} />`;
 }

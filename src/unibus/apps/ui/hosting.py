@@ -1,0 +1,247 @@
+"""Holds the identities of people who have only a browser. Each is an ordinary user whose first device is here.
+
+The owner's verified directory decides who is hosted, never a token or the node's word. See decision 0084.
+"""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from datetime import UTC, datetime
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from unibus import Profile
+from unibus._facade import DecodedToken, load_identity, new_identity, read_token, redeem_token, tls_context_for
+from unibus._util.tasks import cancel_tasks
+from unibus.admin import Invite
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.feed import RETRY_INTERVAL
+from unibus.apps.ui.phones.pairing import Browser, HostedPairings, hosted_directory, hosted_profile, hosted_profiles
+from unibus.apps.ui.phones.webpush import PushSender
+from unibus.apps.ui.public import ACCESS, PublicAccess, PublicOptions, route_of, with_cookie
+from unibus.apps.ui.routes.table import BROWSER, SPOOL
+from unibus.apps.ui.session import Session
+from unibus.apps.ui.spool import Spool
+from unibus.apps.ui.trust import explain_plainly
+from unibus.errors import InvalidInputError, UnibusError
+
+# For each user.
+MAX_OPEN_REQUESTS = 48
+MAX_RUNNING_REQUESTS, MAX_RUNNING_TRANSFERS = 4, 2  # the others wait
+MAX_BODY_BYTES = 64 * 1024  # except for files
+_SPENT = "this link has been used, or has expired: ask the person who invited you for a new one"
+_log = logging.getLogger(__name__)
+
+
+@contextmanager
+def _plain_errors() -> Iterator[None]:
+    try:
+        yield
+    except UnibusError as error:
+        _log.info("a hosted user's request failed: %r", error.message)
+        raise type(error)(explain_plainly(error)) from error
+
+
+class HostedAccess(PublicAccess):
+    """A hosted user's browsers, which share the process with other people's."""
+
+    pairings: HostedPairings
+
+    def __init__(self, session: Session, pairings: HostedPairings, sender: PushSender, spool: Spool) -> None:
+        super().__init__(session, pairings, sender)
+        self._spool = spool
+        self._requests = asyncio.Semaphore(MAX_RUNNING_REQUESTS)
+        self._transfers = asyncio.Semaphore(MAX_RUNNING_TRANSFERS)
+
+    def find(self, token: str) -> Browser | None:
+        """Look up a browser by its session token. A damaged file, which `run` reports, stops only its own user."""
+        with suppress(UnibusError):
+            return self.pairings.find(token)
+        return None
+
+    async def run(self) -> None:
+        """Stay connected, and push, until cancelled."""
+        async with self._sender.running(), asyncio.TaskGroup() as group:
+            group.create_task(self.session.run())
+            group.create_task(super().run())
+
+    def _follow_device(self) -> None:
+        """Unpair nobody when the node rejects the user: they could not pair again by themselves."""
+
+    async def _dispatch(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        if len(self._in_flight) > MAX_OPEN_REQUESTS:
+            raise web.HTTPServiceUnavailable(text="too much is going on at once: close other tabs, and try again")
+        request[SPOOL], route = self._spool, route_of(request)
+        with _plain_errors():
+            self.pairings.set_invited(invited=False)  # a cookie has arrived, so the link has done its job
+            if route == "events":
+                return await handler(request)
+            async with self._transfers if route.startswith("rooms/{room}/files") else self._requests:
+                response = await handler(request.clone(client_max_size=MAX_BODY_BYTES))
+        await response.prepare(request)
+        await response.write_eof()  # here, so that a response that nobody reads counts as open
+        return response
+
+
+class Host:
+    """Admits and serves hosted users. `owner` and `profile` are those of the user who runs this process.
+
+    Attributes:
+        users: Those who are being served, by the id of their invite.
+    """
+
+    def __init__(self, owner: Session, profile: Profile, options: PublicOptions) -> None:
+        self.users: dict[str, HostedAccess] = {}
+        self._owner = owner
+        self._profile = profile
+        self._options = options
+        self._spool = Spool(hosted_directory(profile))
+        self._user_ids: dict[str, str] = {}  # of every identity here, by invite
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._problems: dict[str, str] = {}
+        self._admitting = asyncio.Lock()
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes that hosting adds to the public listener."""
+        return [
+            web.post("/api/host", self._host),
+            web.post("/api/invite", self._describe),
+            web.post("/api/join", self._join),
+            web.get("/api/browsers", _list_browsers),
+            web.post("/api/browsers/add", _add_browser),
+        ]
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Serve the users for the duration of the block. They start at once, because the bus may be down."""
+        for profile in hosted_profiles(self._profile):
+            with self._reporting(invite := profile.identity.stem):
+                self._user_ids[invite] = load_identity(profile.identity).device.nkey
+                self._serve(invite)
+        watcher = asyncio.create_task(self._watch(), name="hosted users")
+        try:
+            yield
+        finally:
+            await cancel_tasks(watcher)
+            await cancel_tasks(*self._tasks.values())
+
+    @contextmanager
+    def _reporting(self, invite: str) -> Iterator[None]:
+        try:
+            yield
+        except UnibusError as error:
+            if self._problems.get(invite) != error.message:
+                self._problems[invite] = error.message
+                _log.warning("a hosted user is not served: %s", error.message)
+
+    def _serve(self, invite: str) -> HostedAccess:
+        if invite not in self.users:
+            profile, origin = hosted_profile(self._profile, invite), self._options.origin
+            pairings = HostedPairings(profile)
+            sender = PushSender(pairings.publish(origin), origin, self._options.push_services)
+            self.users[invite] = HostedAccess(Session(Account(profile), self._owner), pairings, sender, self._spool)
+            self._tasks[invite] = asyncio.create_task(self._run(invite), name="hosted user")
+        return self.users[invite]
+
+    async def _run(self, invite: str) -> None:
+        while True:
+            try:
+                await self.users[invite].run()
+            except Exception:  # noqa: BLE001 - nobody would notice that this user's alerts have stopped
+                _log.exception("internal error while serving a hosted user")
+            await asyncio.sleep(RETRY_INTERVAL)
+
+    async def _watch(self) -> None:
+        while True:
+            for invite in list(self._user_ids):
+                if self._owner.is_online:
+                    with self._reporting(invite):
+                        await self._follow_directory(invite)
+            await asyncio.sleep(RETRY_INTERVAL)
+
+    async def _follow_directory(self, invite: str) -> None:
+        user = self._owner.client.admin.directory.users.get(self._user_ids[invite])
+        if user is None:  # the join was interrupted, or a restore has undone it
+            return
+        if user.host:
+            access = self._serve(invite)
+            access.pairings.set_handle(user.handle)
+            if access.session.account.rejected:
+                access.session.account.retry()
+        elif invite in self.users:  # revoked, or moved out
+            self.users[invite].pairings.set_handle("")
+            self.users.pop(invite).disconnect()
+            await cancel_tasks(self._tasks.pop(invite))
+
+    async def _check(self, request: web.Request) -> tuple[DecodedToken, Invite]:
+        """Return the request's token and its invite, if an admin has made that for this host."""
+        try:
+            token = read_token(request.headers.get("X-Invite", ""))
+        except InvalidInputError:
+            raise web.HTTPBadRequest(text="this link is incomplete: copy all of it, or ask for a new one") from None
+        client = self._owner.client
+        if token.id not in self.users:
+            await client.users()  # the invite may be newer than the last probe
+        invite = client.admin.directory.invites.get(token.id)
+        if token.user or token.bus != client.id or invite is None or invite.host != self._options.origin:
+            raise web.HTTPForbidden(text="this link is not an invite for this site: ask for a new one")
+        return token, invite
+
+    async def _admit(self, token: DecodedToken) -> HostedAccess:
+        """Join the bus as the invite's user. After an interruption at any step, this can be repeated."""
+        profile, client = hosted_profile(self._profile, token.id), self._owner.client
+        async with self._admitting:
+            await client.users()
+            directory = client.admin.directory
+            if self._user_ids.get(token.id) not in directory.users:
+                invite = directory.invites.get(token.id)
+                if not invite or invite.state != "open" or invite.expires_at < datetime.now(UTC):
+                    raise web.HTTPForbidden(text=_SPENT)
+                hosted = [user for user in map(directory.users.get, self._user_ids.values()) if user and user.host]
+                if len(hosted) >= self._options.host_users:
+                    raise web.HTTPConflict(text=f"this site is full, with {len(hosted)} people: ask whoever runs it")
+                identity = (load_identity if profile.identity.exists() else new_identity)(profile.identity)
+                self._user_ids[token.id] = identity.device.nkey
+                HostedPairings(profile).set_invited(invited=True)
+                tls = tls_context_for(profile)
+                await redeem_token(token, identity, None, url=profile.url, state=profile.state_path, tls=tls)
+                await client.users()
+            await self._follow_directory(token.id)
+        if token.id not in self.users:
+            raise web.HTTPForbidden(text=_SPENT)
+        return self.users[token.id]
+
+    async def _host(self, request: web.Request) -> web.Response:
+        """Join for the admin's program, which then adds the rooms. It gets no cookie."""
+        token, invite = await self._check(request)
+        await self._admit(token)
+        return web.json_response({"handle": invite.handle})
+
+    async def _describe(self, request: web.Request) -> web.Response:
+        with _plain_errors():
+            token, invite = await self._check(request)
+            works = self.users[token.id].pairings.is_invited if token.id in self.users else invite.state == "open"
+        if not works or invite.expires_at < datetime.now(UTC):
+            raise web.HTTPForbidden(text=_SPENT)
+        return web.json_response({"handle": invite.handle, "inviter": invite.inviter})
+
+    async def _join(self, request: web.Request) -> web.Response:
+        with _plain_errors():
+            token, invite = await self._check(request)
+            if invite.expires_at > datetime.now(UTC) and (
+                cookie := (await self._admit(token)).pairings.redeem_invite()
+            ):
+                return with_cookie(cookie, {})
+        raise web.HTTPForbidden(text=_SPENT)
+
+
+async def _list_browsers(request: web.Request) -> web.Response:
+    return web.json_response([browser.describe() for browser in request[ACCESS].pairings.browsers().values()])
+
+
+async def _add_browser(request: web.Request) -> web.Response:
+    pairings = request[ACCESS].pairings
+    assert isinstance(pairings, HostedPairings)  # noqa: S101 - nobody else has this route
+    return web.json_response(pairings.add_for(request[BROWSER].id))

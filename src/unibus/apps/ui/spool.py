@@ -1,0 +1,40 @@
+"""Holds hosted users' files on their way between a browser and the bus."""
+
+import asyncio
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+from aiohttp import web
+
+MAX_FILE_BYTES, MAX_TOTAL_BYTES = 2**28, 2**30
+MAX_TURNS = 3  # more than one user can take
+
+
+class Spool:
+    """Unnamed files in `directory`, for all hosted users. They are not in /tmp, which may be memory.
+
+    Attributes:
+        turns: Taken to move a file to or from the bus, which needs buffers. Never held while waiting for a browser.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self.turns = asyncio.Semaphore(MAX_TURNS)
+        self._directory = directory
+        self._reserved = 0
+
+    @contextmanager
+    def open(self, size: int) -> Iterator[BinaryIO]:
+        """Reserve `size` bytes, and yield a file for them."""
+        if size > MAX_FILE_BYTES:
+            raise web.HTTPRequestEntityTooLarge(0, 0, text=f"files here can have at most {MAX_FILE_BYTES >> 20} MiB")
+        if self._reserved + size > MAX_TOTAL_BYTES:
+            raise web.HTTPServiceUnavailable(text="this site is busy with other files: try again later")
+        self._reserved += size
+        try:
+            with tempfile.TemporaryFile(dir=self._directory) as file:
+                yield file
+        finally:
+            self._reserved -= size

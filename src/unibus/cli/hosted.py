@@ -1,0 +1,95 @@
+"""`unibus ui hosted`: manage the people whose keys this machine holds."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import click
+
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples, format_time, print_note, print_qr
+from unibus.cli.users.device import link_machine
+from unibus.cli.users.invite import address_options
+from unibus.errors import NotFoundError, UnibusError
+
+if TYPE_CHECKING:
+    from unibus import Profile
+    from unibus.apps.ui.phones.pairing import HostedPairings
+
+
+@click.group("hosted")
+def command() -> None:
+    """Manage the people who join in a browser.
+
+    Run these commands on the machine that serves --host-users, with the same profile.
+    """
+
+
+@command.command("list", epilog=examples("unibus ui hosted list"))
+@pass_cli
+def list_users(cli: CliContext) -> None:
+    """List the hosted users."""
+    values, rows = [], []
+    for profile, pairings in sorted(_open_users(cli), key=lambda user: user[1].handle):
+        paired = [browser for browser in pairings.browsers().values() if browser.token]
+        used_at = max((browser.used_at or 0 for browser in paired), default=0)
+        browsers = [browser.describe() for browser in paired]
+        values.append({"handle": pairings.handle, "identity": str(profile.identity), "browsers": browsers})
+        rows.append((pairings.handle, str(len(paired)), format_time(used_at) if used_at else "-"))
+    cli.print_table(values, ("HANDLE", "BROWSERS", "LAST USE"), rows)
+
+
+@command.command("reset", epilog=examples("unibus ui hosted reset gran"))
+@click.argument("handle")
+@pass_cli
+def reset(cli: CliContext, handle: str) -> None:
+    """Cut off all of a user's browsers and links at once, and print a new link. Their history stays."""
+    from unibus.apps.ui.phones.pairing import RESET_LIFETIME
+
+    code, link = _open_user(cli, handle)[1].reset()
+    if not cli.json:
+        print_qr(link)
+    cli.print_result(
+        {"handle": handle, "url": link, "code": code, "seconds": RESET_LIFETIME},
+        link,
+        f"it works once, for a day. whoever uses it can read all history of {handle}, and write and approve as them",
+    )
+
+
+@command.command("release", epilog=examples("unibus ui hosted release gran"))
+@click.argument("handle")
+@click.option("--name", default="computer", show_default=True, help="The name of their new device.")
+@address_options
+@pass_cli
+def release(cli: CliContext, handle: str, name: str, url: str | None, no_ca: bool) -> None:
+    """Move a user to their own computer.
+
+    They run the command that this prints within ten minutes, and tell you the digits that it shows. Be sure that it is
+    them: whoever does this gets their user for good.
+    """
+    cli.profile = _open_user(cli, handle)[0]
+    try:
+        link_machine(cli, name, url, no_ca=no_ca, qr=False)
+    except UnibusError as error:  # `device add` would link that computer to the operator's own user
+        raise type(error)(error.message.replace(f"device add {name}", f"ui hosted release {handle}")) from error
+    print_note(
+        f"this machine can read as {handle} until they run these on their computer:\n"
+        "  unibus device revoke first\n  unibus recovery new"
+    )
+
+
+def _open_users(cli: CliContext) -> "Iterator[tuple[Profile, HostedPairings]]":
+    from unibus.apps.ui.phones.pairing import HostedPairings, hosted_profiles
+
+    for profile in hosted_profiles(cli.profile):
+        try:
+            if (pairings := HostedPairings(profile)).handle:
+                yield profile, pairings
+        except UnibusError as error:
+            print_note(error.message)
+
+
+def _open_user(cli: CliContext, handle: str) -> "tuple[Profile, HostedPairings]":
+    for profile, pairings in _open_users(cli):
+        if pairings.handle == handle:
+            return profile, pairings
+    raise NotFoundError(f"this profile hosts nobody called {handle!r}: see unibus ui hosted list")

@@ -1,0 +1,269 @@
+"""Attacks on a host: by a stranger, one hosted user on another and on the operator, an admin, and a thief."""
+
+import asyncio
+import json
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import pytest_asyncio
+from aiohttp import ClientError, ClientSession
+
+from tests.support.bus import RunningBus, run_bus
+from tests.support.cli import CliUser
+from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones
+from tests.support.ui import account_of, call, wait_phase
+from unibus import Client, Profile
+from unibus._facade import new_identity, read_token, redeem_token
+from unibus.admin import new_recovery_code
+from unibus.apps.ui import hosting, spool
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.feed import HOSTED_RECENT_BYTES
+from unibus.apps.ui.phones.pairing import MAX_HOSTED_BROWSERS, HostedPairings, hosted_profile, hosted_profiles
+from unibus.apps.ui.public import COOKIE
+from unibus.apps.ui.routes import routes
+from unibus.errors import ForbiddenError
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+OWN_ROUTES = [("GET", "session"), ("POST", "subscribe"), ("GET", "browsers"), ("POST", "browsers/add")]
+ROUTES = [(route.method, route.path.removeprefix("/api/")) for route in routes] + OWN_ROUTES
+ADDRESSES = (f"10.0.{number // 250}.{number % 250}" for number in range(10_000))
+
+
+@dataclass
+class Site:
+    """ada is the admin, and bob runs the host."""
+
+    bus: RunningBus
+    ada: Client
+    ui: Interface
+    profile: Profile
+
+    async def invite(self, handle: str, **options: Any) -> str:
+        return (await self.ada.admin.invite_user(handle=handle, **{"host": ORIGIN} | options)).text
+
+    async def enter(self, path: str, secret: str, cookie: str = "") -> tuple[int, Any, ClientSession]:
+        """Return the status, the body, and a browser with the response's cookie."""
+        headers = {"X-Invite": secret, "X-Pairing-Code": secret, "X-Forwarded-For": next(ADDRESSES)}
+        async with (await self.ui.browser(cookie)).post(f"/api/{path}", headers=headers) as response:
+            cookie = f"{COOKIE}={response.cookies[COOKIE].value}" if response.cookies else ""
+            return response.status, await response.json(), await self.ui.browser(cookie)
+
+    async def join(self, handle: str) -> ClientSession:
+        browser = (await self.enter("join", await self.invite(handle)))[2]
+        await wait_phase(browser, "ready")
+        return browser
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def site(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Site]:
+    home = tmp_path_factory.mktemp("hosting")
+    async with run_bus(home / "data", users=["ada", "bob"], process=True) as bus, bus.connect_as("ada") as ada:
+        async with bus.connect_as("bob") as bob:
+            await bob.devices.set_recovery_code(new_recovery_code())
+        account = account_of("bob", bus.url, home)
+        async with serve_phones(account, host_users=50) as ui:
+            assert account.profile
+            yield Site(bus, ada, ui, account.profile)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def gran(site: Site) -> ClientSession:
+    return await site.join("gran")
+
+
+async def fetch(http: ClientSession, method: str, path: str, **options: Any) -> tuple[int, str]:
+    async with http.request(method, f"/api/{path}", **options) as response:
+        return response.status, await (response.text() if path != "events" else asyncio.sleep(0, ""))
+
+
+async def until(condition: Callable[[], Awaitable[Any]]) -> Any:
+    while not (result := await condition()):  # noqa: ASYNC110
+        await asyncio.sleep(0.05)
+    return result
+
+
+async def wait_state(http: ClientSession, condition: Callable[[Any], object]) -> Any:
+    async with http.get("/api/events") as response:
+        async for line in response.content:
+            if line.startswith(b"data: ") and (state := json.loads(line[6:])).get("me") and condition(state):
+                return state
+    raise AssertionError("the stream ended")
+
+
+async def test_only_an_invite_for_this_host_is_admitted(site: Site) -> None:
+    real, before = read_token(await site.invite("real")), hosted_profiles(site.profile)
+    withdrawn = await site.ada.admin.invite_user(handle="gone", host=ORIGIN)
+    await site.ada.admin.withdraw_invite(withdrawn)
+    used = read_token(await site.invite("used"))
+    await redeem_token(used, new_identity(site.bus.data_dir.parent / "used.nk"), None)
+    unknown = replace(real, key=new_identity(site.bus.data_dir.parent / "forged.nk").signing)
+    refused = [
+        *(withdrawn.text, used.text, unknown.text, replace(real, bus="A" * 43).text),
+        await site.invite("unmarked", host=None),
+        await site.invite("foreign", host="https://other.example.org"),
+        (await site.ada.devices.invite("laptop")).text,
+    ]
+    for path in ("host", "invite", "join"):
+        assert {(await site.enter(path, token))[0] for token in refused} == {403}
+        assert {(await site.enter(path, token))[0] for token in ("", real.id, real.text[:40])} == {400}
+    assert hosted_profiles(site.profile) == before
+    status, _, admin = await site.enter("host", replace(real, url="http://127.0.0.1:1").text)  # which is ignored
+    assert (status, (await fetch(admin, "GET", "session"))[0]) == (200, 401)
+    assert {(await fetch(admin, *route))[0] for route in ROUTES} == {401}
+
+
+async def test_link_works_until_a_cookie_is_used(site: Site, gran: ClientSession) -> None:
+    token = await site.invite("kid")
+    assert (await site.enter("invite", token))[:2] == (200, {"handle": "kid", "inviter": "ada"})
+    for path in ("join", "pair"):
+        assert (await site.enter(path, token, gran.headers["Cookie"]))[0] == 409
+    lost, kept = [(await site.enter("join", token))[2] for _ in range(2)]
+    assert [(await fetch(browser, "GET", "session"))[0] for browser in (lost, kept)] == [401, 200]
+    assert [(await site.enter(path, token))[0] for path in ("host", "invite", "join")] == [200, 403, 403]
+    assert (await wait_phase(kept, "ready"))["me"]["handle"] == "kid"
+
+    await site.ada.admin.revoke_user("kid")
+
+    async def is_signed_out() -> bool:
+        return (await fetch(kept, "GET", "session"))[0] == 401
+
+    await until(is_signed_out)
+    assert (await site.enter("host", token))[0] == 403
+
+
+async def test_no_route_reaches_another_user(site: Site, gran: ClientSession) -> None:
+    thief, phone = await site.join("mallory"), await site.ui.pair("phone")
+    shared = await site.ada.create_room("family")
+    await shared.add("gran")
+    await wait_state(gran, lambda state: state["rooms"])
+    for victim, room in ((gran, shared.id), (phone, await call(site.ui.local, "rooms", name="private"))):
+        blob = json.loads((await fetch(victim, "POST", f"rooms/{room}/files?name=a", data=b"secret"))[1])
+        position = await call(victim, f"rooms/{room}/messages", id="m", text="secret", blob=blob)
+        ids = {"room": room, "blob": blob, "id": "m", "position": position}
+        for method, path in (route for route in ROUTES if "{room}" in route[1]):
+            statuses = set()
+            for params in (
+                *({}, {"near": position}, {"position": position}, {"after": position}, {"query": "secret"}),
+                *({"start": position, "positions": position}, {"id": "n"}, {"level": "none"}),
+                {"near": position, "whole_frame": "true"},
+            ):
+                options = {"params" if method == "GET" else "json": params}
+                statuses.add((await fetch(thief, method, path.format(**ids), **options))[0])
+            assert {404} <= statuses <= {400, 404}, path
+
+    reachable: dict[ClientSession, set[str]] = {thief: set(), phone: set()}
+    for browser, paths in reachable.items():
+        for method, path in ROUTES:
+            status, text = await fetch(browser, method, re.sub("[{}]", "", path))
+            assert browser is phone or not re.search("secret|private|unibus |epoch|\\bkey\\b", text), path
+            if status == 200 or not re.match("40[45]: ", json.loads(text)["message"]):
+                paths.add(path)
+    assert reachable[thief] ^ reachable[phone] == {"rooms/{room}/leave", "warnings/dismiss", "browsers", "browsers/add"}
+    await call(thief, "preferences/set_theme", theme="dark")
+    states = [await wait_phase(browser, "ready") for browser in (thief, gran, site.ui.local)]
+    assert [(state["me"]["handle"], state["theme"], len(state["rooms"])) for state in states] == [
+        ("mallory", "dark", 0),
+        ("gran", "system", 1),
+        ("bob", "system", 1),
+    ]
+    assert len({(await call(browser, "session"))["push_key"] for browser in (thief, gran, phone)}) == 3
+
+
+async def test_reset_cuts_off_a_thief(site: Site) -> None:
+    token = await site.invite("aunt")
+    thieves = [(await site.enter("join", token))[2]]
+    while (response := await fetch(thieves[0], "POST", "browsers/add"))[0] == 200:
+        code = json.loads(response[1])
+        assert (await site.enter("pair", code))[1] == {"handle": "aunt"}
+        thieves.append((await site.enter("pair?confirm", code))[2])
+    assert len(thieves) == MAX_HOSTED_BROWSERS
+    pairings = HostedPairings(hosted_profile(site.profile, read_token(token).id))
+    pairings.remove("Browser 5")
+    spare, first = json.loads((await fetch(thieves[0], "POST", "browsers/add"))[1]), next(iter(pairings.browsers()))
+    operator = CliUser(site.profile.identity.parent, site.bus.url)
+    operator.environment["UNIBUS_IDENTITY"] = str(site.profile.identity)
+    async with thieves[0].get("/api/events") as stream:
+        (link,) = await asyncio.to_thread(operator.run_json, "ui", "hosted", "reset", "aunt")
+        with pytest.raises(ClientError):
+            await stream.read()
+    with pytest.raises(ForbiddenError):  # a request that was already past the guard
+        pairings.add_for(first)
+    assert {(await fetch(thief, "GET", "session"))[0] for thief in thieves} == {401}
+    assert [(await site.enter(*attempt))[0] for attempt in (("pair?confirm", spare), ("join", token))] == [401, 403]
+    browser = (await site.enter("pair?confirm", link["code"]))[2]
+    assert (await wait_phase(browser, "ready"))["me"]["handle"] == "aunt"
+    assert (await site.enter("pair?confirm", link["code"]))[0] == 401
+
+
+async def test_one_user_cannot_exhaust_the_host(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    hog, other, room = await site.join("hog"), await site.join("other"), await site.ada.create_room("large")
+    for handle, browser in (("hog", hog), ("other", other)):
+        await room.add(handle)
+        await wait_state(browser, lambda state: state["rooms"] and state["rooms"][0]["loaded"])
+    files, size = f"rooms/{room.id}/files?name=a", spool.MAX_FILE_BYTES
+
+    async with AsyncExitStack() as stack:
+
+        async def stall(length: int) -> asyncio.StreamReader:
+            reader, writer = await asyncio.open_connection("127.0.0.1", int(site.ui.url.rpartition(":")[2]))
+            stack.callback(writer.close)
+            headers = PAGE | {"Host": "a", "Cookie": hog.headers["Cookie"], "Content-Length": str(length)}
+            writer.write(
+                "\r\n".join([f"POST /api/{files} HTTP/1.1", *map(": ".join, headers.items()), "", "a"]).encode()
+            )
+            return reader
+
+        assert b" 413 " in await (await stall(size + 1)).readline()
+        assert (await fetch(hog, "POST", "preview", json={"text": "a" * hosting.MAX_BODY_BYTES}))[0] == 413
+        assert (await fetch(hog, "POST", files, data=b"a" * 2**16, compress=True))[0] == 411
+        monkeypatch.setattr("unibus.apps.ui.routes.files.IDLE_TIMEOUT", 0.01)
+        assert b" 408 " in await (await stall(2)).readline()
+        monkeypatch.undo()
+        for _ in range(hosting.MAX_OPEN_REQUESTS):
+            await stall(size)
+
+        async def is_refused() -> bool:
+            return (await fetch(hog, "GET", "session"))[0] == 503
+
+        await until(is_refused)
+        assert (await fetch(other, "POST", files, data=b"a"))[0] == 200
+        monkeypatch.setattr(spool, "MAX_TOTAL_BYTES", hosting.MAX_RUNNING_TRANSFERS * size)
+        assert (await fetch(other, "POST", files, data=b"a"))[0] == 503
+
+    first, *_, last = [await room.send(b"\xff" * (HOSTED_RECENT_BYTES // 2)) for _ in range(4)]
+    await wait_state(other, lambda state: state["rooms"][0]["last"] == f"{last.sequence}.{last.offset}")
+    assert (
+        await call(other, f"rooms/{room.id}/newer?live=true&after={first.sequence}.{first.offset}") is None
+    )  # not in memory
+    assert len((await call(other, f"rooms/{room.id}/older"))["messages"]) == 4
+
+
+async def test_joining_survives_a_kill_at_each_step(site: Site, tmp_path: Path) -> None:
+    account = account_of("bob", site.bus.url, tmp_path)
+    assert account.profile
+    tokens = [read_token(await site.invite(f"step{step}")) for step in range(5)]
+    for step, token in enumerate(tokens[:4]):
+        profile = hosted_profile(account.profile, token.id)
+        identity = new_identity(profile.identity) if step >= 1 else None
+        if step >= 2:
+            HostedPairings(profile).set_invited(invited=True)
+        if identity and step >= 3:
+            await redeem_token(token, identity, None, state=profile.state_path)
+    hosted_profile(account.profile, "damaged").identity.touch(0o600)
+    async with serve_phones(Account(account.profile), host_users=4) as ui:
+        restarted = replace(site, ui=ui)
+        for step, token in enumerate(tokens[:4]):
+            browser = (await restarted.enter("join", token.text))[2]
+            assert (await wait_phase(browser, "ready"))["me"]["handle"] == f"step{step}"
+        assert (await restarted.enter("host", tokens[4].text))[0] == 409
+        state = hosted_profile(account.profile, tokens[0].id).state_path
+        state.with_name(f"{state.name}.ui-browsers").write_text("{")
+        await call(browser, "session")
+    async with serve_phones(Account(account.profile)) as ui:  # hosting is off by default
+        assert (await replace(site, ui=ui).enter("host", tokens[4].text))[0] == 401
+        assert (await fetch(await ui.browser(browser.headers["Cookie"]), "GET", "session"))[0] == 401

@@ -235,11 +235,12 @@ async def test_one_user_cannot_exhaust_the_host(site: Site, monkeypatch: pytest.
         monkeypatch.setattr(spool, "MAX_TOTAL_BYTES", hosting.MAX_RUNNING_TRANSFERS * size)
         assert (await fetch(other, "POST", files, data=b"a"))[0] == 503
 
-    first, *_, last = [await room.send(b"\xff" * (HOSTED_RECENT_BYTES // 2)) for _ in range(4)]
-    await wait_state(other, lambda state: state["rooms"][0]["last"] == f"{last.sequence}.{last.offset}")
+    first, *_, last = [await room.send("@other ".ljust(HOSTED_RECENT_BYTES // 2, "a")) for _ in range(4)]
+    state = await wait_state(other, lambda state: state["rooms"][0]["last"] == f"{last.sequence}.{last.offset}")
     assert (
         await call(other, f"rooms/{room.id}/newer?live=true&after={first.sequence}.{first.offset}") is None
     )  # not in memory
+    assert state["rooms"][0]["important"] == 3
     assert len((await call(other, f"rooms/{room.id}/older"))["messages"]) == 4
 
 
@@ -257,13 +258,13 @@ async def test_joining_survives_a_kill_at_each_step(site: Site, tmp_path: Path) 
     hosted_profile(account.profile, "damaged").identity.touch(0o600)
     async with serve_phones(Account(account.profile), host_users=4) as ui:
         restarted = replace(site, ui=ui)
-        for step, token in enumerate(tokens[:4]):
-            browser = (await restarted.enter("join", token.text))[2]
+        browsers = [(await restarted.enter("join", token.text))[2] for token in tokens[:4]]
+        for step, browser in enumerate(browsers):
             assert (await wait_phase(browser, "ready"))["me"]["handle"] == f"step{step}"
         assert (await restarted.enter("host", tokens[4].text))[0] == 409
         state = hosted_profile(account.profile, tokens[0].id).state_path
         state.with_name(f"{state.name}.ui-browsers").write_text("{")
-        await call(browser, "session")
+        await call(browsers[3], "session")
     async with serve_phones(Account(account.profile)) as ui:  # hosting is off by default
         assert (await replace(site, ui=ui).enter("host", tokens[4].text))[0] == 401
-        assert (await fetch(await ui.browser(browser.headers["Cookie"]), "GET", "session"))[0] == 401
+        assert (await fetch(await ui.browser(browsers[3].headers["Cookie"]), "GET", "session"))[0] == 401

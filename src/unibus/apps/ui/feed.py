@@ -49,7 +49,7 @@ class RoomFeed:
     ) -> None:
         self.room = room
         self.items = RoomItems(room, client.user_id, partial(self.newer, limit=SEARCH_PAGE_SIZE))
-        self.unread = Unread(client, room, preferences, self.items)
+        self.unread = Unread(client, room, preferences, self.items, max_bytes)
         self.error: str | None = None
         self.last_upload: Blob | None = None
         self._client = client
@@ -111,7 +111,7 @@ class RoomFeed:
 
     async def _scan(self, end: Position) -> None:
         """Read the unread history up to `end`, to find mentions and urgent alerts. Pages go first."""
-        older, position = Unread(self._client, self.room, self._preferences, self.items), START
+        older, position = Unread(self._client, self.room, self._preferences, self.items, self._max_bytes), START
         while (position := max(position, self.unread.read)) < end and self.room.role:
             await asyncio.sleep(RETRY_INTERVAL)
             if self.unread.level == "none":

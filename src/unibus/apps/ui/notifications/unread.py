@@ -60,8 +60,13 @@ class Entry:
     sent: dict[str, str] = field(default_factory=dict)
 
 
-def _append(entries: deque[Entry], entry: Entry) -> None:
-    """Keep at most `MAX_COUNT`. A flood displaces only its source's own messages, and replaced ones first."""
+def _append(entries: deque[Entry], entry: Entry, max_bytes: int) -> None:
+    """Keep at most `MAX_COUNT`. A flood displaces only its source's own messages, and replaced ones first.
+
+    Beyond `max_bytes`, the largest of the earlier messages go.
+    """
+    while sum(len(item.message.data) for item in entries) > max_bytes:
+        entries.remove(max(entries, key=lambda item: len(item.message.data)))
     entries.append(entry)
     if len(entries) > MAX_COUNT:
         [(sender, _)] = Counter(item.message.sender_id for item in entries).most_common(1)
@@ -80,7 +85,7 @@ class Unread:
         complete: The unread history has been added.
     """
 
-    def __init__(self, client: Client, room: Room, preferences: Preferences, items: RoomItems) -> None:
+    def __init__(self, client: Client, room: Room, preferences: Preferences, items: RoomItems, max_bytes: int) -> None:
         self.room = room
         self.label = room.name
         self.complete = False
@@ -89,6 +94,7 @@ class Unread:
         self._handle = client.user.handle
         self._preferences = preferences
         self._items = items
+        self._max_bytes = max_bytes
         self._is_new = room.id not in preferences.notify_after
         self._history_before = datetime.now(UTC) - MAX_HISTORY_AGE
         self._entries: dict[Kind, deque[Entry]] = {kind: deque() for kind in KINDS}
@@ -124,7 +130,8 @@ class Unread:
         # Repeats are left out here too, or they would displace the message that they repeat.
         if not self._is_settled(message) and (mentioned or not _is_acknowledgement(message)):
             old = stored and self._is_new and message.sent_at < self._history_before
-            _append(self._entries[classify(message, mentioned=mentioned)], Entry(message, series_tag(message), old))
+            entries = self._entries[classify(message, mentioned=mentioned)]
+            _append(entries, Entry(message, series_tag(message), old), self._max_bytes)
 
     def _is_settled(self, message: Message) -> bool:
         """Return whether a message is known to be no news: a repeat, or an alert that was acknowledged or resolved."""
@@ -139,7 +146,7 @@ class Unread:
         """Add the rest of the unread history."""
         for kind, entries in older._entries.items():  # noqa: SLF001 - the same class
             for entry in self._entries[kind]:
-                _append(entries, entry)
+                _append(entries, entry, self._max_bytes)
             self._entries[kind] = entries
         # A sender chooses the time, so old history ends at the first message that is not old.
         ordered = sorted(chain(*self._entries.values()), key=lambda entry: entry.message.position)

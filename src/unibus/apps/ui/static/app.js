@@ -80,7 +80,8 @@ function Workspace({ state }) {
   });
   useLayoutEffect(() => {
     const room = rooms.find(({ id }) => id === state.last_room) ?? rooms[0];
-    if (/^#(invite|code)=/.test(location.hash)) location.replace("#/"); // people return through their link
+    if (/^#(invite|code)=/.test(location.hash))
+      location.replace("#/"); // people return through their link
     else if (!route && state.waiting && isTouch()) location.replace("#/attention");
     else if (!route && room) location.replace(`#/${room.id}`);
   }, [route, rooms.length]);

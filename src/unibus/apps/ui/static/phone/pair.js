@@ -70,7 +70,8 @@ function Join({ token }) {
     offerBrowser();
     location.replace("/");
   }
-  if (error) return html`<${ErrorText} error=${error} /><p>Joined in another browser? <a href="#/">Type a code from there.</a></p>`;
+  if (error)
+    return html`<${ErrorText} error=${error} /><p>Joined in another browser? <a href="#/">Type a code from there.</a></p>`;
   if (!invite) return html`<${Loading} />`;
   return html`
     <div class="pair">

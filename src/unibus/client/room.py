@@ -40,6 +40,7 @@ from unibus.client.values import Retention, TransferProgress, ignore_progress
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError, NotFoundError, RollbackError, VerificationError
 from unibus.model.bodies import History, RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
+from unibus.model.directory.hosting import require_unhosted
 from unibus.model.questions import DEFAULT_CHOICES, DEFAULT_TIMEOUT, Question
 from unibus.model.room.rules import check_may_delete
 
@@ -148,6 +149,20 @@ class Room:
         directory, roles = self._context.directory, self._log.state.roles
         revoked = directory.revoked.items()
         return {directory.handle_of(user): from_unix_ms(at * 1000) for user, at in revoked if user in roles}
+
+    @property
+    def hosts(self) -> dict[str, str]:
+        """The `User.host` of each hosted member or invitee, by handle. They can read this room. Provisional."""
+        directory = self._context.directory
+        return dict(
+            sorted((directory.handle_of(user), host) for user, host in self._log.state.hosts(directory).items())
+        )
+
+    @property
+    def former_hosts(self) -> dict[str, str]:
+        """Like `hosts`, for users who have left the room or their host. It keeps the earlier keys. Provisional."""
+        directory = self._context.directory
+        return {directory.handle_of(user): host for user, host in self._log.state.former_hosts(directory).items()}
 
     def may_read(self, user_id: str) -> bool:
         """Return whether the user with this id is in `members`, as of the last sync or announcement. Provisional."""
@@ -696,10 +711,10 @@ class Room:
         Raises:
             NotFoundError: There is no such active user.
             ForbiddenError: This identity is not an owner.
-            ConstraintError: The user is already a member or invited, or the room is full.
+            ConstraintError: The user is already a member or invited, the room is full, or an owner would be hosted.
             LimitReachedError: The user has too many unanswered invitations from this identity.
         """
-        await self._log.add(lambda: find_user(self._context.directory, handle).user, role)
+        await self._log.add(lambda: self._check_role(find_user(self._context.directory, handle).user, role), role)
 
     async def remove(self, handle: str) -> None:
         """Remove a member, disconnect them from the room and rotate its key. Requires the owner role.
@@ -729,11 +744,15 @@ class Room:
                 instead.
 
         Raises:
-            ConstraintError: The room would be left without an owner.
+            ConstraintError: The room would be left without an owner, or the successor is hosted.
         """
-        await self._log.append(
-            lambda: RoomLeave(successor=None if successor is None else self._find_participant(successor))
-        )
+
+        def leave() -> RoomLeave:
+            if successor is None:
+                return RoomLeave(successor=None)
+            return RoomLeave(successor=self._check_role(self._find_participant(successor), "owner"))
+
+        await self._log.append(leave)
 
     async def set_role(self, handle: str, role: RoomRole) -> None:
         """Change a member's role, with immediate effect. Requires the owner role.
@@ -745,9 +764,16 @@ class Room:
         Raises:
             NotFoundError: The room has no such member.
             ForbiddenError: This identity is not an owner.
-            ConstraintError: The change is not allowed, such as demoting the last owner.
+            ConstraintError: The change is not allowed, such as demoting the last owner or making a hosted user one.
         """
-        await self._log.append(lambda: RoomSetRole(user=self._find_participant(handle), role=role))
+        await self._log.append(
+            lambda: RoomSetRole(user=self._check_role(self._find_participant(handle), role), role=role)
+        )
+
+    def _check_role(self, user: str, role: RoomRole) -> str:
+        if role == "owner" and not self.is_direct:  # both users own a direct room, but neither can add anyone
+            require_unhosted(self._context.directory, user, "a room's owner")
+        return user
 
     def _find_participant(self, handle: str) -> str:
         directory = self._context.directory

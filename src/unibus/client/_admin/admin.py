@@ -33,7 +33,7 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
-from unibus.model.directory.hosting import ORIGIN, hosted_note
+from unibus.model.directory.hosting import ORIGIN, hosted_note, require_unhosted
 from unibus.model.directory.state import DirectoryState
 from unibus.model.names import check_handle, check_room_id
 
@@ -164,11 +164,16 @@ class Admin:
         Raises:
             NotFoundError: There is no such active user.
             ForbiddenError: This identity is not an admin.
-            ConstraintError: The change is not allowed, such as demoting the last admin.
+            ConstraintError: The change is not allowed, such as demoting the last admin or making a hosted user one.
         """
-        await self._append(
-            lambda: UserRole(user=find_user(self._context.directory, handle).user, role=role), recovery_code
-        )
+
+        def change() -> UserRole:
+            user = find_user(self._context.directory, handle).user
+            if role == "admin":
+                require_unhosted(self._context.directory, user, "an admin")
+            return UserRole(user=user, role=role)
+
+        await self._append(change, recovery_code)
 
     async def invite_user(
         self,

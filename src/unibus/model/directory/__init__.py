@@ -104,10 +104,11 @@ class Directory(DirectoryState):
             case _:
                 self._apply_device_record(record)
         self._heads.append(record.head)
-        if (signer := self.active_user_of(record.device)) and self.is_admin(signer):
-            self._add_admin_time(record)
+        self._add_admin_time(record)
 
     def _add_admin_time(self, record: Record) -> None:
+        if not ((signer := self.active_user_of(record.device)) and self.is_admin(signer)):
+            return
         while self._admin_times and self._admin_times[-1][1] <= record.at:
             self._admin_times.pop()
         self._admin_times.append((record.sequence, record.at))

@@ -4,6 +4,7 @@ import re
 from dataclasses import replace
 
 from unibus.crypto.encoding import b64u, unb64u
+from unibus.errors import ConstraintError
 from unibus.model.bodies import LogNote
 from unibus.model.directory.state import DirectoryState
 
@@ -15,6 +16,15 @@ ORIGIN = re.compile(r"https://(?:[a-z0-9._-]{1,253}|\[[0-9a-f:]{2,39}\])(?::[0-9
 def hosted_note(invite: str, origin: str) -> LogNote:
     """Build the note for an invite's public key."""
     return LogNote(name=_NAME, data=b64u(f"{invite} {origin}".encode()))
+
+
+def require_unhosted(state: DirectoryState, user: str, position: str) -> None:
+    """Refuse to give a host the power of an admin or an owner. Only the signer checks this: it is no rule of a log."""
+    if host := state.host_of(user):
+        raise ConstraintError(
+            f"{state.handle_of(user)} cannot be {position}, because {host} holds their keys: "
+            "choose someone else, or wait until they have moved to their own computer"
+        )
 
 
 def apply_note(state: DirectoryState, signer: str, note: LogNote) -> None:

@@ -12,12 +12,16 @@ import sys
 import unicodedata
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING
 
 import click
 from click.core import ParameterSource
 
 from unibus._util.files import shell_quote
 from unibus._util.text import sanitize as sanitize  # noqa: PLC0414 - commands import it from here
+
+if TYPE_CHECKING:
+    from unibus import Room
 
 # `json.dumps` escapes only the C0 controls. `print_json` also escapes DEL, the C1 controls and format characters.
 _ESCAPED = re.compile(r"[^\x20-\x7e]")
@@ -119,6 +123,22 @@ def print_qr(text: str) -> None:
         buffer = io.StringIO()
         code.terminal(buffer)
     click.echo(buffer.getvalue().rstrip("\n"), color=True)
+
+
+def describe_hosts(room: "Room") -> list[str]:
+    """Say which web hosts can read a room, or its earlier messages."""
+    current, lines = room.hosts, []
+    for host in dict.fromkeys(current.values()):
+        handles = ", ".join(handle for handle in current if current[handle] == host)
+        lines.append(f"readable by {host}, which can also write and answer as {handles}")
+    former = sorted({*room.former_hosts.values()} - {*current.values()})
+    return lines + [f"earlier messages are readable by {host}" for host in former]
+
+
+def note_hosts(room: "Room") -> None:
+    """Print `describe_hosts` to standard error."""
+    for line in describe_hosts(room):
+        print_note(f"{sanitize(room.name)}: {line}")
 
 
 def wants_json() -> bool:

@@ -171,12 +171,9 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
 
 
 def _parse_origin(text: str) -> "URL":
-    from yarl import URL
+    from unibus.apps._invite_links import parse_origin
 
-    with suppress(ValueError):
-        if (url := URL(text)).scheme == "https" and url.path_qs == "/" and not (url.user or url.fragment):
-            return url.origin()
-    raise InvalidInputError(f"invalid URL {text!r}: expected https://NAME or https://NAME:PORT, with no path")
+    return parse_origin(text)
 
 
 def _is_this_machine(host: str) -> bool:

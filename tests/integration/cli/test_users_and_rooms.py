@@ -214,4 +214,5 @@ def test_json_output_is_structured(ada: CliUser, add_user: UserFactory, room: st
     (entry,) = (row for row in ada.run_json("user", "invites") if row["invite"] == invite["invite"])
     remaining = datetime.fromisoformat(entry.pop("expires")) - datetime.now(UTC)
     assert timedelta(hours=1) < remaining <= timedelta(hours=2)
+    assert entry.pop("host") is None
     assert entry == {"invite": invite["invite"], "state": "open", "used_by": None, "role": "member", "by": "ada"}

@@ -19,8 +19,10 @@ from tests.frozen.scenario import CURRENT
 from tests.support.cli import COMMAND_TIMEOUT
 from tests.support.clients import tail
 from tests.support.cluster import Cluster, open_cluster
+from tests.support.hosted import serve_https
 from tests.support.load import assert_delivered_once_in_order
 from tests.support.paths import ROOT
+from tests.support.pki import LocalCA
 from tests.system.compat.helpers import Traffic, create_room
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
@@ -92,6 +94,28 @@ def test_old_client_answers_a_question_by_typing(old: Path, daemon_is_old: bool,
         assert (shown.status, shown.err) == (0, "")
         assert "Reply to this message with approve or deny." in shown.out
         assert shown.out.rstrip().endswith("Approved by bob.")
+
+
+def test_old_node_and_client_skip_the_note_of_a_hosted_user(old: Path, tmp_path: Path) -> None:
+    with scenario.run_node(tmp_path, daemon=old) as home:
+        old_home = scenario.Home(home.path, home.url, [old])
+        home.run("init ada --token-file ../data/bootstrap-token")
+        home.run("room create ops")
+
+        def join(token: str) -> tuple[int, bytes]:
+            old_home.run(f"join {token}", "gran")
+            return 200, b"{}"
+
+        authority, ada = LocalCA(tmp_path / "pki"), home.user("ada")
+        ada.environment["SSL_CERT_FILE"] = str(authority.ca)
+        with serve_https(authority, join) as host:
+            assert ada.run("user", "invite", "--handle=gran", f"--via={host}", "--yes").status == 0
+        old_home.run("room add ops gran")  # each version replaces the other's cache of the directory
+        assert home.run("room show ops")[0]["hosts"] == {"gran": host}
+        old_home.run("send ops hello", "gran")
+        assert home.run("tail ops --since start --limit 1")[0]["text"] == "hello"
+        old_home.run("user role gran admin")  # the note does not make this invalid
+        assert [(user["role"], user["host"]) for user in home.run("user list")] == [("admin", None), ("admin", host)]
 
 
 @pytest.mark.parametrize("gateway_is_old", [False, True], ids=["new gateway", "old gateway"])

@@ -10,10 +10,12 @@ from unibus._facade import check_room_id, format_size, parse_size
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import (
+    describe_hosts,
     examples,
     format_duration,
     format_table,
     format_time,
+    note_hosts,
     print_note,
     sanitize,
     with_global_options,
@@ -47,6 +49,8 @@ def _to_json(room: "Room") -> dict[str, object]:
         "retention": {"seconds": room.retention.max_age, "bytes": room.retention.max_bytes},
         "members": room.members,
         "invited": room.invited,
+        "hosts": room.hosts,
+        "former_hosts": room.former_hosts,
     }
 
 
@@ -81,8 +85,11 @@ def list_rooms(cli: CliContext) -> None:
         return await client.rooms(), len(await client.invitations())
 
     rooms, invited = cli.run_with_client(fetch)
-    rows = ([r.name, str(len(r.members)), r.history_policy, str(_to_json(r)["state"]), r.id] for r in rooms)
-    cli.print_table([_to_json(room) for room in rooms], ["name", "members", "history", "state", "id"], rows)
+    rows = (
+        [r.name, str(len(r.members)), r.history_policy, str(_to_json(r)["state"]), r.id, "; ".join(describe_hosts(r))]
+        for r in rooms
+    )
+    cli.print_table([_to_json(room) for room in rooms], ["name", "members", "history", "state", "id", ""], rows)
     if invited and not cli.json:
         print_note(with_global_options(f"unanswered invitations: {invited} (see unibus room invitations)"))
 
@@ -109,7 +116,9 @@ def show(cli: CliContext, room: str) -> None:
     lines = (f"{key:8} {sanitize(str(info[key]))}" for key in keys if info[key] != "")
     retention = f"retains  {describe_retention(target.retention.max_age, target.retention.max_bytes)}"
     members = target.members | {handle: f"{role} (invited)" for handle, role in target.invited.items()}
-    cli.print_result(info, *lines, retention, "", *format_table(["member", "role"], sorted(members.items())))
+    members |= {handle: f"{members[handle]}, hosted by {host}" for handle, host in target.hosts.items()}
+    table = format_table(["member", "role"], sorted(members.items()))
+    cli.print_result(info, *lines, retention, *(f"privacy  {line}" for line in describe_hosts(target)), "", *table)
 
 
 @command.command(
@@ -135,6 +144,7 @@ def add(cli: CliContext, room: str, handle: str, role: "RoomRole") -> None:
     async def run(target: "Room") -> bool:
         before = target.invited
         await target.add(handle, role)
+        note_hosts(target)
         return handle in target.invited or bool(target.invited.keys() - before.keys())  # it may be a public key
 
     if cli.run_in_room(room, run):
@@ -197,6 +207,7 @@ def accept(cli: CliContext, room: str, inviter: str | None) -> None:
                 raise NotFoundError(f"you have {count} to {room!r} from {inviter}: see unibus room invitations")
             invitation = matches[0]
         target = await client.accept(invitation)
+        note_hosts(target)
         return target, next((item.inviter for item in matches if item.room_id == target.id), None)
 
     target, invited_by = cli.run_with_client(run)

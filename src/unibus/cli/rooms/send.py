@@ -25,7 +25,7 @@ from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
-from unibus.cli.output import examples, print_json, print_line, print_note, sanitize, with_global_options
+from unibus.cli.output import examples, note_hosts, print_json, print_line, print_note, sanitize, with_global_options
 from unibus.cli.text_arguments import TextCommand
 from unibus.errors import TooLargeError, UnibusError
 
@@ -147,6 +147,8 @@ async def open_room(client: "Client", name: str) -> "Room":
     room = await (client.direct(name[1:]) if name.startswith("@") else client.room(name))
     if room.is_direct and room.invited:
         print_note(f"{', '.join(room.invited)} has not accepted your invitation yet, and can read this afterwards")
+    if room.hosts and sys.stderr.isatty():  # cron would mail it after every run
+        note_hosts(room)
     return room
 
 

@@ -13,9 +13,18 @@ import click
 
 from unibus._facade import read_token
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, print_json, print_line, print_note, print_qr, sanitize, with_global_options
+from unibus.cli.output import (
+    examples,
+    note_hosts,
+    print_json,
+    print_line,
+    print_note,
+    print_qr,
+    sanitize,
+    with_global_options,
+)
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
-from unibus.errors import ForbiddenError, InvalidInputError, UnibusError
+from unibus.errors import InvalidInputError, UnibusError
 
 if TYPE_CHECKING:
     from unibus import Client, Role, Room
@@ -73,6 +82,7 @@ def address_options(function: Callable[..., None]) -> Callable[..., None]:
         "unibus user invite --handle cyd --expires 7d",
         "unibus user invite --public-url https://bus.example:8470 --qr",
         "unibus user invite --handle echo --room ops",
+        "unibus user invite --handle gran --room family --via https://chat.example.org",
     ),
 )
 @role_option
@@ -84,7 +94,9 @@ def address_options(function: Callable[..., None]) -> Callable[..., None]:
     metavar="ROOM",
     help="Wait for the join, then add the user to this room. Repeatable.",
 )
-@click.option("--expires", default="1h", show_default=True, metavar="DURATION", help="Lifetime, such as 30m, 1h or 7d.")
+@click.option("--expires", metavar="DURATION", help="Lifetime, such as 30m, 1h or 7d.  [default: 1h, or 7d with --via]")
+@click.option("--via", metavar="URL", help="Print a link for a browser. This web host will hold the new user's keys.")
+@click.option("--yes", is_flag=True, help="With --via, do not ask for confirmation.")
 @address_options
 @click.option("--qr", is_flag=True, help="Also show the token as a QR code.")
 @recovery_file_option
@@ -94,7 +106,9 @@ def invite(
     role: "Role",
     handle: str | None,
     rooms: tuple[str, ...],
-    expires: str,
+    expires: str | None,
+    via: str | None,
+    yes: bool,
     url: str | None,
     no_ca: bool,
     qr: bool,
@@ -104,13 +118,22 @@ def invite(
 
     Anyone who has the token can join the bus, so treat it like a password. If you use a private CA, the token
     includes its certificate.
+
+    With --via, they need only a browser, but that host can read every room that they are in.
     """
-    seconds = parse_duration(expires)
+    from unibus.apps._invite_links import LINK_TTL, open_own_rooms
+
+    if via is not None:
+        if handle is None or role != "member" or url or no_ca:
+            raise click.UsageError("--via needs --handle, and cannot be used with --role, --public-url or --no-ca")
+        _invite_by_link(cli, handle, via, rooms, LINK_TTL if expires is None else parse_duration(expires), yes, qr)
+        return
+    seconds = parse_duration("1h" if expires is None else expires)
     if rooms and role == "backup":
         raise click.UsageError("a backup user cannot be in a room: omit --room")
 
     async def create(client: "Client", code: str | None) -> bool:
-        targets = {room.id: room for room in [await _open_own_room(client, name) for name in rooms]}
+        targets = await open_own_rooms(client, rooms)
         token = await client.admin.invite_user(
             role, ttl=seconds, handle=handle, url=url, include_ca=not no_ca, recovery_code=code
         )
@@ -118,17 +141,36 @@ def invite(
             print_json({"token": token.text, "invite": token.id, "role": role, "seconds": seconds})
         else:
             print_invite(token, qr=qr)
-        return not targets or await _add_after_join(client, token, list(targets.values()))
+        return not targets or await _add_after_join(client, token, targets)
 
     if not run_with_code(cli, recovery_file, create):
         raise click.exceptions.Exit(1)
 
 
-async def _open_own_room(client: "Client", name: str) -> "Room":
-    room = await client.room(name)
-    if room.role != "owner" or room.archived or room.is_direct:
-        raise ForbiddenError(f"cannot add members to {name!r}: choose a room that you own, not archived or direct")
-    return room
+def _invite_by_link(
+    cli: CliContext, handle: str, via: str, rooms: tuple[str, ...], seconds: int, yes: bool, qr: bool
+) -> None:
+    from unibus.apps._invite_links import LinkInvite
+
+    plan = cli.run_with_client(lambda client: LinkInvite.prepare(client, handle, via, rooms))
+    for line in plan.describe():
+        print_note(sanitize(line))
+    if not (yes or (sys.stdin.isatty() and click.confirm("Create the link?", err=True))):
+        raise InvalidInputError("nobody was invited: confirm on a terminal, or pass --yes")
+
+    async def create(client: "Client") -> "tuple[InviteToken, str, list[str]]":
+        confirmed = [room.id for room in plan.rooms]
+        return await (await LinkInvite.prepare(client, handle, via, confirmed)).create(seconds)
+
+    token, link, problems = cli.run_with_client(create)
+    cli.print_result({"link": link, "invite": token.id, "host": plan.host, "seconds": seconds}, link)
+    if not cli.json and (qr or sys.stdout.isatty()):
+        print_qr(link)
+    print_note(f"send this link privately: whoever opens it first becomes {handle}")
+    for problem in problems:
+        print_note(sanitize(problem))
+    if problems:
+        raise click.exceptions.Exit(1)
 
 
 async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[Room]") -> bool:
@@ -141,6 +183,7 @@ async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[R
         try:
             await room.add(user.id)
             print_note(f"added {user.handle} to {sanitize(room.name)}")
+            note_hosts(room)
         except UnibusError as error:
             print_note(sanitize(f"cannot add {user.handle} to {room.name}: {error.message}"))
             succeeded = False
@@ -180,7 +223,7 @@ def invites(cli: CliContext) -> None:
         user = entry.handle if entry.state == "used" else None
         labels = {"used": f"used by {user}", "open": f"until {entry.expires_at:%Y-%m-%d %H:%M} utc"}
         fields = {"expires": entry.expires_at.isoformat(), "used_by": user, "role": entry.role, "by": entry.inviter}
-        values.append({"invite": entry.id, "state": entry.state, **fields})
+        values.append({"invite": entry.id, "state": entry.state, **fields, "host": entry.host})
         rows.append([labels.get(entry.state, entry.state), entry.role, entry.inviter, entry.id])
     cli.print_table(values, ["state", "role", "by", "invite"], rows)
 

@@ -66,17 +66,26 @@ def list_users(cli: CliContext) -> None:
     """List all users.
 
     A user's key is exposed from `unibus user lock` until they return. Meanwhile, only the server keeps a thief from
-    reading what is sent to their rooms.
+    reading what is sent to their rooms. A hosted user's keys are on a web host, which can read their rooms.
     """
 
     async def fetch_users(client: "Client") -> list[dict[str, object]]:
         return [
-            {"handle": user.handle, "role": user.role, "user": user.id, "exposed": client.devices.is_locked(user.id)}
-            for user in await client.users()
+            {
+                "handle": u.handle,
+                "role": u.role,
+                "user": u.id,
+                "exposed": client.devices.is_locked(u.id),
+                "host": u.host,
+            }
+            for u in await client.users()
         ]
 
+    def remark(user: dict[str, object]) -> str:
+        return f"hosted by {user['host']}" if user["host"] else "locked, key exposed" if user["exposed"] else ""
+
     users, header = cli.run_with_client(fetch_users), ["handle", "role", "user"]
-    rows = ([*(str(user[key]) for key in header), "locked, key exposed" if user["exposed"] else ""] for user in users)
+    rows = ([*(str(user[key]) for key in header), remark(user)] for user in users)
     cli.print_table(users, [*header, ""], rows)
 
 
@@ -133,7 +142,9 @@ def show(cli: CliContext, handle: str) -> None:
 
     async def fetch_user(client: "Client") -> dict[str, str]:
         entry = client.find_user(handle)
-        return {"handle": entry.handle, "role": entry.role, "user": entry.id}
+        return {"handle": entry.handle, "role": entry.role, "user": entry.id} | (
+            {"host": entry.host} if entry.host else {}
+        )
 
     info = cli.run_with_client(fetch_user)
     cli.print_result(info, *(f"{key:6}  {value}" for key, value in info.items()))

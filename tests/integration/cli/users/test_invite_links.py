@@ -1,0 +1,88 @@
+"""`unibus user invite --via`, and how the command line marks hosted users."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.conftest import UserFactory
+from tests.support.cli import CliUser
+from tests.support.cli_devices import fail, link, on_terminal, succeed
+from tests.support.hosted import serve_https
+from tests.support.pki import LocalCA
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def authority(ada: CliUser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalCA:
+    authority = LocalCA(tmp_path / "pki")
+    monkeypatch.setitem(ada.environment, "SSL_CERT_FILE", str(authority.ca))
+    return authority
+
+
+def test_failure_leaves_no_user_and_no_open_invite(ada: CliUser, authority: LocalCA) -> None:
+    answers = {
+        "it hosts nobody": (401, b"{}"),
+        "this site is full": (429, json.dumps({"message": "this site is full"}).encode()),
+        "HTTP status 502": (502, b"<html>"),
+        "did not join": (200, b"a parked domain"),
+        "cannot be reached": None,
+    }
+    responses = iter(answers.values())
+    with serve_https(authority, lambda _: next(responses)) as origin:
+        command = "user", "invite", "--handle=nan", f"--via={origin}"
+        assert "pass --yes" in fail(ada, *command)
+        for reason in answers:
+            assert reason in fail(ada, *command, "--yes")
+    states = [invite["state"] for invite in ada.run_json("user", "invites") if invite["host"] == origin]
+    assert states == ["withdrawn"] * len(answers)
+
+
+def test_hosted_user_is_marked_until_and_after_moving_out(
+    ada: CliUser, authority: LocalCA, outsider: CliUser, add_user: UserFactory, rooms: list[str], tmp_path: Path
+) -> None:
+    family, other, gran = rooms.pop(), rooms.pop(), outsider
+    before = ada.run_ok("room", "show", other)
+
+    def join_and_lose_the_response(token: str) -> None:
+        succeed(gran, "join", token)
+
+    with serve_https(authority, join_and_lose_the_response) as host:
+        command = "user", "invite", "--handle=gran", f"--room={family}", f"--via={host}"
+        with on_terminal(ada, *command) as terminal:
+            terminal.wait_for(f"In {family}, it can read everything, including all earlier messages")
+            terminal.answer("Create the link?", "y")
+            terminal.wait_for(f"{host}/#invite=")
+            terminal.wait_for("check that the link opens")
+            assert terminal.finish() == 1
+    assert "ask its operator to reset gran" in fail(ada, *command, "--yes")
+
+    mark = f"readable by {host}, which can also write and answer as gran"
+    assert mark in ada.run_ok("room", "show", family)
+    assert ada.run_ok("room", "list").count(mark) == 1
+    assert ada.run_ok("room", "show", other) == before
+    assert f"hosted by {host}" in ada.run_ok("user", "list")
+    assert succeed(ada, "send", family, "from a script").err == ""
+    with on_terminal(ada, "send", "@gran", "hello") as terminal:
+        terminal.wait_for(mark)
+        assert terminal.finish() == 0
+    add_user("grandson")
+    assert mark in succeed(ada, "room", "add", family, "grandson").err
+
+    for refused in (
+        "user role gran admin",
+        f"room role {family} gran owner",
+        f"room add {other} gran --role owner",
+        f"room leave {family} --successor gran",
+    ):
+        assert f"{host} holds their keys" in fail(ada, *refused.split())
+    assert f"{host} holds their keys" in fail(gran, "room", "create", "mine")
+
+    laptop = CliUser(tmp_path / "laptop")
+    link(gran, laptop, "laptop")
+    succeed(laptop, "device", "revoke", "first")
+    (shown,) = ada.run_json("room", "show", family)
+    assert (shown["hosts"], shown["former_hosts"]) == ({}, {"gran": host})
+    assert f"earlier messages are readable by {host}" in ada.run_ok("room", "show", family)
+    ada.run_ok("room", "role", family, "gran", "owner")

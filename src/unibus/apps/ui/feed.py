@@ -190,6 +190,8 @@ class RoomFeed:
             archived=self.room.archived,
             head=self.room.change_count,
             members=len(self.room.members),
+            hosts=sorted(hosts := {*self.room.hosts.values()}),
+            former_hosts=sorted({*self.room.former_hosts.values()} - hosts),
             loaded=self._loaded or not self.room.role,
             error=self.error,
             timeline=self._timeline,

@@ -311,6 +311,7 @@ class Session:
                 local_url=if_local(url),
             ),
             last_room=self.preferences.last_room,
+            hosts={user.handle: user.host for user in directory.users.values() if user.host},
             directory=directory.sequence,
             verified=len(self.preferences.verified),
             transfers=self._transfers,

@@ -2,8 +2,11 @@
 
 from collections import deque
 
+import segno
+
 from unibus import Role
 from unibus.admin import Revocation
+from unibus.apps._invite_links import LinkInvite
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.devices import DeviceTokenView, device_token_view
 from unibus.apps.ui.views.operations import AuditEntryView, AuditView, NodeView, RoomStorageView
@@ -62,6 +65,25 @@ async def _create_invite(call: Call, params: _NewInvite) -> DeviceTokenView:
     if params.rooms:
         call.session.preferences.invite_rooms[token.id] = list(params.rooms)
     return device_token_view(token)
+
+
+class _NewLink(Params, str_strip_whitespace=True):
+    handle: str
+    via: str
+    rooms: tuple[str, ...] = ()
+
+
+@routes.post("/api/invites/describe_link")
+async def _describe_link(call: Call, params: _NewLink) -> list[str]:
+    return (await LinkInvite.prepare(call.client, params.handle, params.via, params.rooms)).describe()
+
+
+@routes.post("/api/invites/create_link")
+async def _create_link(call: Call, params: _NewLink) -> dict[str, object]:
+    invite = await LinkInvite.prepare(call.client, params.handle, params.via, params.rooms)
+    _, link, problems = await invite.create()
+    qr_code = segno.make_qr(link).svg_data_uri(light="white", omitsize=True)
+    return {"link": link, "qr_code": qr_code, "problems": problems}
 
 
 @routes.post("/api/invites/{invite}/withdraw")

@@ -63,7 +63,7 @@ async def _visit(call: Call, params: _Visit) -> None:
 
 @routes.get("/api/rooms/{room}/changes")
 async def _list_changes(call: Call) -> list[ChangeView]:
-    return change_views(call.room, await call.feed.changes())
+    return change_views(call.room, await call.feed.changes(), call.client.admin.directory)
 
 
 class _Member(Params):

@@ -8,6 +8,7 @@ import { Empty, Header, html, Icon, isTouch, useWindowEvent, Waiting } from "./c
 import { useServerState } from "./connection.js";
 import { DeviceNotice, RevokedDevicesProvider } from "./devices/notices.js";
 import { capitalize } from "./format.js";
+import { hostNames } from "./hosts.js";
 import { Invitation } from "./invitation.js";
 import { useNotifications } from "./notifications/notifier.js";
 import { PushBanner, useClosingRead } from "./phone/push.js";
@@ -41,16 +42,22 @@ const Banners = ({ state }) => html`
     </div>`
   }`;
 
-const NoRoom = () => html`
-  <${Header} title="Welcome" subtitle="Everything in a room is end-to-end encrypted" />
+function describePrivacy({ hosts, me }) {
+  if (hosts[me.handle]) return `Your rooms are readable by ${hostNames(hosts[me.handle])}`;
+  if (Object.keys(hosts).length) return "Rooms are end-to-end encrypted, unless they say otherwise";
+  return "Everything in a room is end-to-end encrypted";
+}
+
+const NoRoom = ({ state }) => html`
+  <${Header} title="Welcome" subtitle=${describePrivacy(state)} />
   <${Empty} icon="messages-square" title="Start a conversation">
-    <p>Create a room, or ask a room’s owner to add you. Only its members can read it. The server cannot.</p>
+    <p>Create a room, or ask a room’s owner to add you. ${Object.keys(state.hosts).length ? "A member’s web host can read it too." : "Only its members can read it. The server cannot."}</p>
     <button onClick=${createRoom}>Create a room</button>
   <//>`;
 
 /** A notification can lead to an invitation or a device, which a paired browser cannot answer for. */
-const NotHere = () => html`
-  <${Header} title="unibus" subtitle="Everything in a room is end-to-end encrypted" />
+const NotHere = ({ state }) => html`
+  <${Header} title="unibus" subtitle=${describePrivacy(state)} />
   <${Empty} icon="laptop" title="Use your computer for this">
     <p>Here you can chat. To create or join a room, or to check your devices, run <code>unibus ui</code> there.</p>
     <a role="button" href="#/menu">Show your rooms</a>

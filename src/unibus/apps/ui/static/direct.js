@@ -1,18 +1,22 @@
 // Starting a direct message.
+import { useState } from "preact/hooks";
 import { post, useResource } from "./api.js";
 import { html, Loaded, openDialog, Select } from "./components.js";
+import { HostNotice, userLabel } from "./hosts.js";
 
 /** The list arrives after the dialog has placed the focus. */
 const focusList = (element) => element?.querySelector("select").focus();
 
 function PersonField() {
   const resource = useResource("users");
+  const [chosen, setChosen] = useState();
   function choices(users) {
     const others = users.filter((user) => !user.me && !user.revoked && user.role !== "backup");
     if (!others.length) return html`<p>Nobody else is on the bus yet. An admin can invite more people.</p>`;
-    const options = Object.fromEntries(others.map(({ handle }) => [handle, handle]));
+    const options = Object.fromEntries(others.map((user) => [user.handle, userLabel(user)]));
     return html`
-      <div ref=${focusList}><${Select} label="Person" name="handle" options=${options} /></div>
+      <div ref=${focusList}><${Select} label="Person" name="handle" options=${options} initial=${chosen} onChange=${(event) => setChosen(event.target.value)} /></div>
+      <${HostNotice} user=${others.find((user) => user.handle === chosen) ?? others[0]} reads="this conversation" />
       <p><small>Nobody else can ever join. They may have to accept before they can read your messages.</small></p>`;
   }
   return html`<${Loaded} resource=${resource}>${choices}<//>`;

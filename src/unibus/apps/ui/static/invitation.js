@@ -2,13 +2,14 @@
 import { useState } from "preact/hooks";
 import { paired, post } from "./api.js";
 import { Empty, ErrorText, Header, html } from "./components.js";
+import { HostNotice } from "./hosts.js";
 
 const describe = ({ direct, inviter, name, role }) =>
   direct
     ? html`<p>Accept to read their messages and to reply. Nobody else can ever join this conversation.</p>`
     : html`<p>You would join “<bdi class="address">${name}</bdi>” as ${role}. Anyone can give a room any name, so accept only if you expect this from ${inviter}.</p>`;
 
-export function Invitation({ invitation }) {
+export function Invitation({ state, invitation }) {
   const { id, direct, inviter } = invitation;
   const canAccept = direct || !paired;
   const [status, setStatus] = useState({});
@@ -26,6 +27,7 @@ export function Invitation({ invitation }) {
     <${Empty} icon=${direct ? "messages-square" : "ticket"}
       title="${inviter} ${direct ? "wants to message you" : "invites you to a room"}">
       ${describe(invitation)}
+      <${HostNotice} user=${{ handle: inviter, host: state.hosts[inviter] }} reads="this conversation" />
       <div class="row">
         <button class="quiet" disabled=${status.busy} onClick=${() => answer("decline")}>Decline</button>
         <button disabled=${status.busy || !canAccept} onClick=${() => answer("accept")}>Accept</button>

@@ -6,6 +6,7 @@ import {
   Command,
   confirmDanger,
   Empty,
+  ErrorText,
   Field,
   Groups,
   Header,
@@ -19,6 +20,7 @@ import {
 import { postWithRecoveryCode } from "./devices/recovery-code.js";
 import { lockUser } from "./devices/revoking.js";
 import { capitalize, formatDateTime } from "./format.js";
+import { HostBadge, HostNotice, hostNames } from "./hosts.js";
 import { Review } from "./review.js";
 
 const ROLES = { member: "Member", admin: "Admin: can invite and revoke people" };
@@ -36,7 +38,8 @@ export const compareFingerprint = (user) =>
     }</p>
     <${Groups} groups=${user.fingerprint.split(" ")} />
     <p>Devices: <strong>${user.devices.join(", ") || "none"}</strong></p>
-    <p>Each can read ${user.me ? "your messages, so check that you own" : `the messages of ${user.handle}, so ask whether they own`} them all.</p>`,
+    <p>Each can read ${user.me ? "your messages, so check that you own" : `the messages of ${user.handle}, so ask whether they own`} them all.</p>
+    <${HostNotice} user=${user} reads="all their rooms" />`,
     action: () => post("preferences/set_verified", { fingerprint: user.fingerprint, verified: !user.verified }),
   });
 
@@ -72,7 +75,7 @@ const revoke = (user) =>
     },
   });
 
-const inviteText = (token) => `You are invited to unibus, our end-to-end encrypted chat.
+const inviteText = (token) => `You are invited to unibus, our encrypted chat.
 1. Install Python 3.11 or newer and pipx. Then, in the source folder that I send you, run: pipx install .
 2. Run: unibus ui
 3. Paste this line as your invite:
@@ -90,11 +93,48 @@ const InviteText = ({ token, local_url, rooms }) => html`
 const RoomChoices = ({ rooms }) => html`
   <fieldset>
     <legend>Add them to</legend>
-    ${rooms.map((room) => html`<label class="choice"><input type="checkbox" name=${room.id} /><bdi class="address">${room.label}</bdi></label>`)}
+    ${rooms.map((room) => html`<label class="choice"><input type="checkbox" name=${room.id} /><bdi class="address">${room.label}</bdi>${room.hosts.length > 0 && ` (readable by ${hostNames(...room.hosts)})`}</label>`)}
   </fieldset>`;
 
+const ownedRooms = (rooms) => rooms.filter((room) => room.role === "owner" && !room.archived && !room.direct);
+
+const showLink = (handle, { link, qr_code, problems }) =>
+  openDialog({
+    title: `Link for ${handle}`,
+    body: html`
+    ${problems.map((message) => html`<${ErrorText} error=${{ message }} />`)}
+    <p>Let them scan this, or send it privately: whoever opens it first becomes ${handle}. It lasts seven days, and is not shown again.</p>
+    <img class="qr-code" alt="The link as a QR code" src=${qr_code} />
+    <${Command} label="Link" command=${link} rows="3" />`,
+  });
+
+const confirmLink = (options, consequences) =>
+  openDialog({
+    title: "Trust this host?",
+    submit: "Create link",
+    body: consequences.map((text) => html`<p class="notice warn">${text}</p>`),
+    action: async () => showLink(options.handle, await post("invites/create_link", options)),
+  });
+
+function inviteByLink({ hosts, rooms }) {
+  const owned = ownedRooms(rooms);
+  openDialog({
+    title: "Invite with a link",
+    submit: "Continue",
+    body: html`
+    <p>They need only a browser. A web host holds their keys, so it can read every room that they are in.</p>
+    <${Field} label="Handle" name="handle" required />
+    <${Field} label="Host" name="via" type="url" required placeholder="https://chat.example.org" defaultValue=${Object.values(hosts).at(-1)} />
+    ${owned.length > 0 && html`<${RoomChoices} rooms=${owned} />`}`,
+    async action({ handle, via, ...ticked }) {
+      const options = { handle, via, rooms: Object.keys(ticked) };
+      confirmLink(options, await post("invites/describe_link", options));
+    },
+  });
+}
+
 function invite({ me, rooms }) {
-  const owned = rooms.filter((room) => room.role === "owner" && !room.archived && !room.direct);
+  const owned = ownedRooms(rooms);
   openDialog({
     title: "Invite someone",
     submit: "Create invite",
@@ -134,13 +174,13 @@ const Person = ({ user, manage }) => html`
   <tr>
     <td class="wrap"><div class="row"><${Avatar} handle=${user.handle} /><strong>${user.handle}</strong></div></td>
     <td>${capitalize(user.role)}</td>
-    <td><${Trust} user=${user} /></td>
+    <td><${Trust} user=${user} /> <${HostBadge} host=${user.host} /></td>
     <td class="wide">
       <div class="row">
         <button class="quiet" aria-label="Fingerprint of ${user.handle}" onClick=${() => compareFingerprint(user)}>
           <${Icon} icon="shield-check" />Fingerprint
         </button>
-        ${manage && user.role !== "backup" && html`<button class="quiet" onClick=${() => setRole(user)}>Change role</button>`}
+        ${manage && user.role !== "backup" && !(user.host && user.role === "member") && html`<button class="quiet" onClick=${() => setRole(user)}>Change role</button>`}
         ${manage && !user.me && user.role !== "backup" && html`<button class="quiet" aria-label="Lock ${user.handle}" onClick=${() => lockUser(user)}>Lock</button>`}
         ${manage && !user.me && html`<button class="quiet" aria-label="Revoke ${user.handle}" onClick=${() => revoke(user)}>Revoke</button>`}
       </div>
@@ -169,7 +209,7 @@ export const People = ({ state }) => html`
 
 const Invite = ({ entry }) => html`
   <tr>
-    <td class="wrap"><strong>${entry.handle ?? "Anyone"}</strong></td>
+    <td class="wrap"><strong>${entry.handle ?? "Anyone"}</strong> <${HostBadge} host=${entry.host} /></td>
     <td><${Badge} tone=${{ open: "info", used: "good" }[entry.state]}>${capitalize(entry.state)}<//></td>
     <td>${capitalize(entry.role)}</td>
     <td class="wrap" data-label="Invited by">${entry.inviter}</td>
@@ -187,4 +227,7 @@ const InviteList = (invites) =>
 
 export const Invites = ({ state }) => html`
   <${Header} title="Invites" subtitle="Each invite works once"><${InviteButton} state=${state} /><//>
-  <div class="page"><${Loaded} resource=${useResource("invites", state.directory)}>${InviteList}<//></div>`;
+  <div class="page">
+    <p><button class="quiet" onClick=${() => inviteByLink(state)}><${Icon} icon="smartphone" />Invite with a link</button></p>
+    <${Loaded} resource=${useResource("invites", state.directory)}>${InviteList}<//>
+  </div>`;

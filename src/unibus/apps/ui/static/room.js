@@ -1,7 +1,9 @@
 // Creating or accepting a room, and managing its members and settings.
+import { useState } from "preact/hooks";
 import { paired, post, useResource } from "./api.js";
 import { Avatar, confirmDanger, Field, html, Icon, IconButton, Loaded, openDialog, Select } from "./components.js";
 import { capitalize, formatDuration, formatSize } from "./format.js";
+import { describeReaders, HostBadge, HostNotice, userLabel } from "./hosts.js";
 import { compareFingerprint } from "./people.js";
 
 const ROLES = {
@@ -15,7 +17,7 @@ const SIZES = [10, 100, 1024, 10240].map((mebibytes) => mebibytes * 2 ** 20);
 
 const change = (room, action, values) => post(`rooms/${room.id}/${action}`, values);
 const isOther = (member) => !member.me;
-const userOptions = (users) => Object.fromEntries(users.map((user) => [user.user, user.handle]));
+const userOptions = (users) => Object.fromEntries(users.map((user) => [user.user, userLabel(user)]));
 const limitOptions = (limits, format) =>
   Object.fromEntries([[0, "No limit"], ...limits.filter(Boolean).map((limit) => [limit, format(limit)])]);
 
@@ -31,14 +33,24 @@ export const createRoom = () =>
     },
   });
 
-const addMember = (room, candidates) =>
+const rolesFor = (user) => (user.host ? { member: ROLES.member, reader: ROLES.reader } : ROLES);
+
+function NewMember({ candidates, history }) {
+  const [user, setUser] = useState(candidates[0]);
+  const choose = (event) => setUser(candidates.find((item) => item.user === event.target.value));
+  const reads = history === "shared" ? "this room, including all earlier messages" : "this room from now on";
+  return html`
+    <${Select} label="Person" name="handle" options=${userOptions(candidates)} initial=${user.user} onChange=${choose} />
+    <${Select} label="Role" name="role" options=${rolesFor(user)} />
+    <${HostNotice} user=${user} reads=${reads} />`;
+}
+
+const addMember = (room, candidates, history) =>
   openDialog({
     title: "Add a member",
     submit: candidates.length ? "Add" : null,
     body: candidates.length
-      ? html`
-      <${Select} label="Person" name="handle" options=${userOptions(candidates)} />
-      <${Select} label="Role" name="role" options=${ROLES} />`
+      ? html`<${NewMember} candidates=${candidates} history=${history} />`
       : html`<p>Everyone on the bus is already here. An admin can invite more people.</p>`,
     action: (values) => change(room, "add", values),
   });
@@ -47,14 +59,14 @@ const setRole = (room, member) =>
   openDialog({
     title: `Change the role of ${member.handle}`,
     submit: "Save",
-    body: html`<${Select} label="Role" name="role" options=${ROLES} initial=${member.role} />`,
+    body: html`<${Select} label="Role" name="role" options=${rolesFor(member)} initial=${member.role} />`,
     action: ({ role }) => change(room, "set_role", { handle: member.user, role }),
   });
 
 const remove = (room, member) =>
   confirmDanger(
     `Remove ${member.handle}?`,
-    "They lose access at once, and the room gets a new key. They keep what they have already read.",
+    `They lose access at once, and the room gets a new key. They keep what they have already read${member.host ? ", and so does their host" : ""}.`,
     "Remove",
     () => change(room, "remove", { handle: member.user }),
   );
@@ -63,7 +75,7 @@ const setTopic = (room, topic) =>
   openDialog({
     title: "Topic",
     submit: "Save",
-    body: html`<${Field} label="Topic" name="text" maxlength="256" defaultValue=${topic} hint="Only members can read it." />`,
+    body: html`<${Field} label="Topic" name="text" maxlength="256" defaultValue=${topic} hint=${room.hosts.length ? "Members and their hosts can read it." : "Only members can read it."} />`,
     action: (values) => change(room, "set_topic", values),
   });
 
@@ -83,7 +95,7 @@ const rotate = (room) =>
   openDialog({
     title: "Rotate the key?",
     submit: "Rotate",
-    body: html`<p>New messages will use a new key, which only the current members get. History stays readable.</p>`,
+    body: html`<p>New messages will use a new key, which only the current members${room.hosts.length > 0 && " and their hosts"} get. History stays readable.</p>`,
     action: () => change(room, "rotate"),
   });
 
@@ -104,9 +116,9 @@ const leave = (room, others) =>
     <p>You can return only if an owner adds you again.</p>
     ${
       room.role === "owner" &&
-      others.length > 0 &&
+      others.some((member) => !member.host) &&
       others.every((member) => member.role !== "owner") &&
-      html`<${Select} label="New owner" name="successor" options=${userOptions(others)} />`
+      html`<${Select} label="New owner" name="successor" options=${userOptions(others.filter((member) => !member.host))} />`
     }`,
     action: (values) => change(room, "leave", values),
   });
@@ -117,6 +129,7 @@ const Member = ({ room, member, manage, invited }) => html`
     <div class="grow">
       <strong>${member.handle}</strong>
       <small>${capitalize(member.role)}${member.me && " · you"}${member.verified && " · verified"}${invited && " · invited"}</small>
+      <${HostBadge} host=${member.host} />
     </div>
     ${room.role === "owner" && !paired && !room.direct && !member.me && html`<${IconButton} icon="x" label="Remove ${member.handle}" onClick=${() => remove(room, member)} />`}
     ${manage && !invited && html`<${IconButton} icon="pencil" label="Change the role of ${member.handle}" onClick=${() => setRole(room, member)} />`}
@@ -134,9 +147,10 @@ export function RoomDetails({ state, room, topic }) {
     <${Loaded} resource=${resource}>${({ members, invited, candidates, retention, history, epoch }) => html`
       ${topic && html`<h3>Topic</h3><p class="plain">${topic}</p>`}
       <h3>Members</h3>
+      ${room.hosts.length + room.former_hosts.length > 0 && html`<p><small>${describeReaders(room)}</small></p>`}
       ${members.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} />`)}
       ${invited.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manageMembers} invited />`)}
-      ${manageMembers && html`<${Action} icon="plus" onClick=${() => addMember(room, candidates)}>Add a member<//>`}
+      ${manageMembers && html`<${Action} icon="plus" onClick=${() => addMember(room, candidates, history)}>Add a member<//>`}
       <h3>Settings</h3>
       <dl>
         <dt>New members read</dt><dd>${HISTORY[history]}</dd>

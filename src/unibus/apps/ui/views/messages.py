@@ -10,6 +10,7 @@ from unibus._util.characters import excerpt, reveal
 from unibus.apps.ui.rendering.body import EXPANDED, Body, is_output, render_body, unformat
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
 from unibus.apps.ui.views import View
+from unibus.apps.ui.views.people import label_user
 
 MAX_PREVIEW_BYTES = 10 * 2**20
 MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
@@ -56,7 +57,7 @@ class AttachmentView(View):
 
 
 class QuestionView(View):
-    """What a message asks. Each choice has the `text` to send and the `label` to show. `approvers` are handles."""
+    """What a message asks. Each choice has the `text` to send and the `label` to show. `approvers` are labels."""
 
     choices: list[dict[str, str]]
     approvers: list[str]
@@ -227,7 +228,7 @@ def _question_view(question: Question, client: Client) -> QuestionView:
     users = client.admin.directory.users
     return QuestionView(
         choices=[{"text": choice, "label": reveal(choice)} for choice in question.choices],
-        approvers=[users[user].handle for user in dict.fromkeys(question.approvers) if user in users],
+        approvers=[label_user(users[user]) for user in dict.fromkeys(question.approvers) if user in users],
         for_me=client.user_id in question.approvers,
         deadline=question.deadline.timestamp(),
     )

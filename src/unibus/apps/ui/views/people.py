@@ -1,6 +1,6 @@
 """Users and invites."""
 
-from unibus import Client, Role
+from unibus import Client, Role, User
 from unibus.admin import Invite
 from unibus.apps.ui.views import View
 
@@ -12,6 +12,7 @@ class UserView(View):
         devices: The names of their active devices and recovery code.
         verified: Their fingerprint has been compared.
         exposed: A device that an admin has locked knows their current key.
+        host: The origin of the web host that holds their keys.
     """
 
     user: str
@@ -23,6 +24,7 @@ class UserView(View):
     fingerprint: str
     devices: list[str]
     verified: bool
+    host: str | None
 
 
 class InviteView(View):
@@ -34,6 +36,7 @@ class InviteView(View):
     role: Role
     inviter: str
     expires: float
+    host: str | None
 
 
 def user_views(client: Client, verified: set[str]) -> list[UserView]:
@@ -55,9 +58,15 @@ def user_views(client: Client, verified: set[str]) -> list[UserView]:
             fingerprint=user.fingerprint,
             devices=devices[user.id],
             verified=user.fingerprint in verified,
+            host=user.host,
         )
         for user in users
     ]
+
+
+def label_user(user: User) -> str:
+    """Return a user's handle, with the web host that can act as them."""
+    return f"{user.handle} (hosted by {user.host.removeprefix('https://')})" if user.host else user.handle
 
 
 def invite_view(invite: Invite) -> InviteView:
@@ -69,4 +78,5 @@ def invite_view(invite: Invite) -> InviteView:
         role=invite.role,
         inviter=invite.inviter,
         expires=invite.expires_at.timestamp(),
+        host=invite.host,
     )

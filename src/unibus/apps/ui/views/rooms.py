@@ -1,6 +1,7 @@
 """A room's members, settings and changes."""
 
 from unibus import History, Room, RoomChange, RoomRole
+from unibus.admin import DirectorySnapshot
 from unibus.apps.ui.views import View
 from unibus.apps.ui.views.people import UserView
 
@@ -18,6 +19,7 @@ _CHANGES = {
     "delete": "{0.actor} deleted a message",
     "archive": "{0.actor} archived the room",
 }
+_MOVED = "{0} no longer uses {1}, which keeps the keys to earlier messages. Ask {0} in person whether this was them"
 
 
 class RetentionView(View):
@@ -69,11 +71,16 @@ def _with_role(user: UserView, role: RoomRole) -> UserView:
     return user.model_copy(update={"role": role})
 
 
-def change_views(room: Room, changes: list[RoomChange]) -> list[ChangeView]:
-    """Describe a room's changes and the revocations of its members, by time."""
+def change_views(room: Room, changes: list[RoomChange], directory: DirectorySnapshot) -> list[ChangeView]:
+    """Describe a room's changes, the revocations of its members and their moves from a web host, by time."""
     entries = [
         (change.at.timestamp(), _CHANGES[change.kind].format(change)) for change in changes if change.kind in _CHANGES
     ]
     entries += [(at.timestamp(), f"{handle} was revoked from the bus") for handle, at in room.revoked_members.items()]
+    former_hosts = room.former_hosts
+    for user in directory.users.values():
+        host, moved_at = former_hosts.get(user.handle), directory.devices[user.id].revoked_at
+        if host and moved_at and user.id not in directory.revoked_users:
+            entries.append((moved_at.timestamp(), _MOVED.format(user.handle, host.removeprefix("https://"))))
     entries.sort(key=lambda entry: entry[0])
     return [ChangeView(sequence=number, at=at, text=text) for number, (at, text) in enumerate(entries)]

@@ -31,6 +31,8 @@ class RoomView(View):
         label: The name, made unique among the user's rooms.
         role: None after a removal.
         head: The length of the room's log.
+        hosts: The origins of the web hosts that can read it.
+        former_hosts: Those that can read only earlier messages.
         timeline: Changes when the page must discard the messages that it has.
         deleted: The deletions since `timeline` changed.
         last: The position of the latest message.
@@ -48,6 +50,8 @@ class RoomView(View):
     archived: bool
     head: int
     members: int
+    hosts: list[str]
+    former_hosts: list[str]
     loaded: bool
     error: str | None
     timeline: str
@@ -114,6 +118,7 @@ class ReadyView(StateView):
     Attributes:
         directory: The length of the directory's log.
         verified: The number of compared fingerprints.
+        hosts: The origin of each hosted user's web host, by handle.
         transfers: Progress from 0 to 1, by blob id or outbox entry.
         new_devices: The user's devices and recovery codes that are not confirmed on this machine.
         problems: The `title` and `body` of each problem of the system itself.
@@ -125,6 +130,7 @@ class ReadyView(StateView):
     last_room: str | None
     directory: int
     verified: int
+    hosts: dict[str, str]
     transfers: dict[str, float]
     rooms: list[RoomView]
     invitations: list[InvitationView]

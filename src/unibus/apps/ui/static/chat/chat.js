@@ -3,6 +3,7 @@ import { useCallback, useEffect, useState } from "preact/hooks";
 import { post, useResource } from "../api.js";
 import { Empty, Header, html, Icon, IconButton, Panel, useFocused, useWindowEvent } from "../components.js";
 import { plural } from "../format.js";
+import { hostNames } from "../hosts.js";
 import { LevelButton } from "../notifications/settings.js";
 import { RoomDetails } from "../room.js";
 import { Composer } from "./composer.js";
@@ -21,7 +22,12 @@ function readOnlyReason(room) {
 }
 
 const Subtitle = ({ room, topic }) =>
-  html`${plural(room.members, "member")} · End-to-end encrypted${topic && html` · Topic: <bdi>${topic}</bdi>`}`;
+  html`${plural(room.members, "member")}${!room.hosts.length && " · End-to-end encrypted"}${topic && html` · Topic: <bdi>${topic}</bdi>`}`;
+
+/** This has a line of its own, because a phone would cut it off in the subtitle. */
+const Readers = ({ room: { hosts, former_hosts } }) => html`
+  ${hosts.length > 0 && html`<p class="readers notice warn">Readable by ${hostNames(...hosts)}</p>`}
+  ${former_hosts.length > 0 && html`<p class="readers notice">Earlier messages are readable by ${hostNames(...former_hosts)}</p>`}`;
 
 /** `target` is the message that a notification leads to. */
 export function Chat({ state, room, target }) {
@@ -85,6 +91,7 @@ export function Chat({ state, room, target }) {
             <${IconButton} icon="users" label="Room details" ...${toggle("Room details")} />`
           }
         <//>
+        <${Readers} room=${room} />
         <${Timeline} key=${room.timeline} state=${state} room=${room} changes=${changes.data ?? []}
           store=${store} states=${states} onReply=${!readOnly && setReply} onReveal=${onReveal} />
         ${

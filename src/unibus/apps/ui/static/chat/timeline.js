@@ -3,6 +3,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { paired } from "../api.js";
 import { ErrorText, html, Icon, Loading } from "../components.js";
 import { comparePositions, dayOf, formatDay, formatTime, formatUnread } from "../format.js";
+import { describeReaders } from "../hosts.js";
 import { useWatching } from "./attention.js";
 import { Message, PendingMessage } from "./message.js";
 import { useArrowKeys } from "./navigation.js";
@@ -62,9 +63,9 @@ function Item({ item, previous, firstUnread, grouped, ...props }) {
 
 const Intro = ({ room }) => html`
   <div class="intro">
-    <span class="emblem"><${Icon} icon="lock" /></span>
+    <span class="emblem"><${Icon} icon=${room.hosts.length ? "server" : "lock"} /></span>
     <h2>Welcome to ${room.name}</h2>
-    <p>Only the members of this room can read its messages and files.</p>
+    <p>${describeReaders(room)}</p>
   </div>`;
 
 const UnreadBar = ({ room, store }) => html`

@@ -4,15 +4,14 @@ import asyncio
 import json
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 
 import aiohttp
 from yarl import URL
 
 from unibus import Client, Room
 from unibus._util.tls import create_client_context
-from unibus.admin import InviteToken
-from unibus.errors import AccessError, ConstraintError, ForbiddenError, InvalidInputError, UnavailableError, UnibusError
+from unibus.admin import Admin, InviteToken
+from unibus.errors import AccessError, ConstraintError, ForbiddenError, InvalidInputError, UnibusError
 
 LINK_TTL = 7 * 86400  # seconds
 _HOST_TIMEOUT = 60  # seconds
@@ -40,65 +39,46 @@ async def open_own_rooms(client: Client, names: Iterable[str]) -> list[Room]:
     return list(rooms.values())
 
 
-@dataclass(frozen=True)
-class LinkInvite:
-    """An invite that is yet to be created. Get one from `prepare`, and have `describe` confirmed before `create`."""
+def describe_link(handle: str, host: URL, rooms: list[Room]) -> list[str]:
+    """Say what the host will be able to do and to read. Have this confirmed before `create_link`."""
+    return [
+        f"{host} will hold the keys of {handle}. Whoever controls it can write and approve as {handle}, "
+        "and read their direct messages and every room that they are added to.",
+        *(f"In {room.name}, it can read {_HISTORY[room.history_policy]}." for room in rooms),
+    ]
 
-    client: Client
-    handle: str
-    host: str
-    rooms: list[Room]
 
-    @classmethod
-    async def prepare(cls, client: Client, handle: str, via: str, rooms: Iterable[str]) -> "LinkInvite":
-        """Check the arguments. This changes nothing."""
-        for user in await client.users():
-            if user.handle == handle and user.host:  # perhaps by an attempt that was interrupted
-                raise ConstraintError(
-                    f"{handle} has already joined through {user.host}: for a new link, ask its operator to reset "
-                    f"{handle}, and add {handle} to any missing rooms as usual"
-                )
-        return cls(client, handle, str(parse_origin(via)), await open_own_rooms(client, rooms))
-
-    def describe(self) -> list[str]:
-        """Say what the host will be able to do, and then what it can read in each room."""
-        return [
-            f"{self.host} will hold the keys of {self.handle}. Whoever controls it can write and approve as "
-            f"{self.handle}, and read their direct messages and every room that they are added to.",
-            *(f"In {room.name}, it can read {_HISTORY[room.history_policy]}." for room in self.rooms),
-        ]
-
-    async def create(self, ttl: int = LINK_TTL) -> tuple[InviteToken, str, list[str]]:
-        """Have the host join as the new user, and add the rooms. Return the token, the link and what went wrong."""
-        token = await self.client.admin.invite_user(ttl=ttl, handle=self.handle, include_ca=False, host=self.host)
-        refusal = await _send_token(self.host, token)
+async def create_link(
+    client: Client, handle: str, host: URL, rooms: list[Room], ttl: int = LINK_TTL
+) -> tuple[str, list[str]]:
+    """Have the host join as the new user, and add the rooms. Return the link, and what went wrong after the join."""
+    if any(user.handle == handle and user.host for user in await client.users()):  # an interrupted attempt, perhaps
+        advice = f"for a new link, ask the host's operator to reset {handle}, and add any missing rooms as usual"
+        raise ConstraintError(f"{handle} has already joined: {advice}")
+    token = await client.admin.invite_user(ttl=ttl, handle=handle, include_ca=False, host=str(host))
+    refusal = await _send_token(str(host), token)
+    if not await _has_joined(client.admin, token, expected=refusal is None):
+        reason = refusal or "it answered, but did not join, so check the address"
+        raise ConstraintError(f"{host} did not take {handle}: {reason}. Nobody was added: try again")
+    problems = [f"{host} joined but then failed, so check that the link opens: {refusal}"] if refusal else []
+    for room in rooms:
         try:
-            joined = await self._has_joined(token, expected=refusal is None)
-        except UnavailableError as error:
-            advice = f"cannot tell whether {self.handle} has joined: repeat this to find out"
-            raise UnavailableError(f"{error.message}; {advice}") from error
-        if not joined:
-            reason = refusal or "it answered, but did not join, so check the address"
-            raise ConstraintError(f"{self.host} did not take {self.handle}: {reason}. Nobody was added: try again")
-        problems = [f"{self.host} joined but then failed, so check that the link opens: {refusal}"] if refusal else []
-        for room in self.rooms:
-            try:
-                await room.add(self.handle)
-            except UnibusError as error:  # the link must not be lost
-                problems.append(f"{self.handle} was not added to {room.name}, so add them later: {error.message}")
-        return token, f"{self.host}/#invite={token.text}", problems
+            await room.add(handle)
+        except UnibusError as error:  # the link must not be lost
+            problems.append(f"{handle} was not added to {room.name}, so add them later: {error.message}")
+    return f"{host}/#invite={token.text}", problems
 
-    async def _has_joined(self, token: InviteToken, *, expected: bool) -> bool:
-        """Ask the directory, because a response can be lost or come from any web server. Withdraw an unused invite."""
-        admin = self.client.admin
-        if expected:  # a needless withdrawal would be audited as a refused request
-            with suppress(TimeoutError, AccessError):
-                return bool(await asyncio.wait_for(admin.wait_for_join(token), _JOIN_TIMEOUT))
-        with suppress(AccessError):  # either this fails, or a join that is still under way does
-            await admin.withdraw_invite(token)
-        with suppress(AccessError):
-            return bool(await admin.wait_for_join(token))
-        return False
+
+async def _has_joined(admin: Admin, token: InviteToken, *, expected: bool) -> bool:
+    """Ask the directory, because a response can be lost or come from any web server. Withdraw an unused invite."""
+    if expected:  # a needless withdrawal would be audited as a refused request
+        with suppress(TimeoutError, AccessError):
+            return bool(await asyncio.wait_for(admin.wait_for_join(token), _JOIN_TIMEOUT))
+    with suppress(AccessError):  # either this fails, or a join that is still under way does
+        await admin.withdraw_invite(token)
+    with suppress(AccessError):
+        return bool(await admin.wait_for_join(token))
+    return False
 
 
 async def _send_token(host: str, token: InviteToken) -> str | None:
@@ -113,7 +93,7 @@ async def _send_token(host: str, token: InviteToken) -> str | None:
             if response.status == 200:
                 return None
             if response.status in {401, 404, 405}:  # 0.1.0 takes this for a browser that is not paired
-                return "it hosts nobody, so ask its operator to upgrade unibus and to set --host-users"
+                return "it hosts nobody, so ask its operator to upgrade unibus and turn hosting on"
             with suppress(ValueError, LookupError, TypeError, RecursionError):
                 return str(json.loads(await response.content.read(_MAX_RESPONSE_BYTES))["message"])
             return f"it answered with HTTP status {response.status}, so check that unibus ui runs there"

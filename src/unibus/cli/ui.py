@@ -18,8 +18,6 @@ from unibus.cli.output import examples, format_time, print_note, print_qr, sanit
 from unibus.errors import ConstraintError, InvalidInputError, UnavailableError
 
 if TYPE_CHECKING:
-    from yarl import URL
-
     from unibus import Client
     from unibus.apps.ui.phones.pairing import Pairings
     from unibus.apps.ui.public import PublicOptions
@@ -80,6 +78,7 @@ def command(
     """
     if click.get_current_context().invoked_subcommand is not None:
         return
+    from unibus.apps._invite_links import parse_origin
     from unibus.apps.ui.public import PublicOptions
 
     if background + stop + demo > 1:
@@ -88,7 +87,7 @@ def command(
     if public_url:
         if stop or demo:
             raise click.UsageError("--public-url cannot be used with --stop or --demo")
-        services = [_parse_origin(url) for url in push_service]
+        services = [parse_origin(url) for url in push_service]
         public = PublicOptions(check_public_url(cli, public_url, on_bus_host=on_bus_host), public_port, services)
     if stop:
         run(_stop(cli))
@@ -155,7 +154,9 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
 
     On the bus's host it asks for a confirmation, unless `on_bus_host` gives it.
     """
-    origin = str(_parse_origin(text))
+    from unibus.apps._invite_links import parse_origin
+
+    origin = str(parse_origin(text))
 
     async def check_recovery_code(client: "Client") -> None:
         if client.devices.recovery_key is None:
@@ -168,12 +169,6 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
         if not (sys.stdin.isatty() and click.confirm("Serve phones from it anyway?", err=True)):
             raise InvalidInputError("nothing was started: use another machine, or pass --on-bus-host")
     return origin
-
-
-def _parse_origin(text: str) -> "URL":
-    from unibus.apps._invite_links import parse_origin
-
-    return parse_origin(text)
 
 
 def _is_this_machine(host: str) -> bool:

@@ -154,15 +154,15 @@ class Room:
     def hosts(self) -> dict[str, str]:
         """The `User.host` of each hosted member or invitee, by handle. They can read this room. Provisional."""
         directory = self._context.directory
-        return dict(
-            sorted((directory.handle_of(user), host) for user, host in self._log.state.hosts(directory).items())
-        )
+        users = sorted(self._log.state.participants(directory), key=directory.handle_of)
+        return {directory.handle_of(user): host for user in users if (host := directory.host_of(user))}
 
     @property
     def former_hosts(self) -> dict[str, str]:
         """Like `hosts`, for users who have left the room or their host. It keeps the earlier keys. Provisional."""
-        directory = self._context.directory
-        return {directory.handle_of(user): host for user, host in self._log.state.former_hosts(directory).items()}
+        directory, current = self._context.directory, self.hosts
+        past = {directory.handle_of(user): host for user, host in self._log.state.past_hosts(directory).items()}
+        return {handle: host for handle, host in past.items() if handle not in current}
 
     def may_read(self, user_id: str) -> bool:
         """Return whether the user with this id is in `members`, as of the last sync or announcement. Provisional."""
@@ -746,13 +746,9 @@ class Room:
         Raises:
             ConstraintError: The room would be left without an owner, or the successor is hosted.
         """
-
-        def leave() -> RoomLeave:
-            if successor is None:
-                return RoomLeave(successor=None)
-            return RoomLeave(successor=self._check_role(self._find_participant(successor), "owner"))
-
-        await self._log.append(leave)
+        await self._log.append(
+            lambda: RoomLeave(successor=None if successor is None else self._find_participant(successor, "owner"))
+        )
 
     async def set_role(self, handle: str, role: RoomRole) -> None:
         """Change a member's role, with immediate effect. Requires the owner role.
@@ -766,18 +762,17 @@ class Room:
             ForbiddenError: This identity is not an owner.
             ConstraintError: The change is not allowed, such as demoting the last owner or making a hosted user one.
         """
-        await self._log.append(
-            lambda: RoomSetRole(user=self._check_role(self._find_participant(handle), role), role=role)
-        )
+        await self._log.append(lambda: RoomSetRole(user=self._find_participant(handle, role), role=role))
 
-    def _check_role(self, user: str, role: RoomRole) -> str:
+    def _check_role(self, user: str, role: RoomRole | None) -> str:
         if role == "owner" and not self.is_direct:  # both users own a direct room, but neither can add anyone
             require_unhosted(self._context.directory, user, "a room's owner")
         return user
 
-    def _find_participant(self, handle: str) -> str:
+    def _find_participant(self, handle: str, new_role: RoomRole | None = None) -> str:
         directory = self._context.directory
-        return find_user(directory, handle, among=self._log.state.participants(directory)).user
+        user = find_user(directory, handle, among=self._log.state.participants(directory)).user
+        return self._check_role(user, new_role)
 
     async def topic(self) -> str:
         """Decrypt the topic.

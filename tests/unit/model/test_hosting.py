@@ -78,19 +78,17 @@ def test_host_keeps_only_the_keys_that_it_was_given() -> None:
     rooms = {name: world.create_room(name) for name in ("stays", "removed", "later", "never")}
     rooms["invited"] = world.create_room("invited", by="bob")
 
-    def marked() -> tuple[list[str], list[str]]:
-        states = [world.rooms[room] for room in rooms.values()]
-        return (
-            [state.name for state in states if state.hosts(world.directory) == {GRAN: HOST}],
-            [state.name for state in states if state.former_hosts(world.directory) == {GRAN: HOST}],
-        )
+    def marked() -> list[str]:
+        return [name for name, room in rooms.items() if world.rooms[room].past_hosts(world.directory) == {GRAN: HOST}]
 
     world.add(rooms["stays"], "gran")
     world.add(rooms["removed"], "gran")
     world.add(rooms["invited"], "gran", by="bob")
     world.remove(rooms["removed"], "gran")
     laptop = gran.add("laptop")
-    assert marked() == (["stays", "invited"], ["removed"])
+    assert marked() == ["stays", "removed", "invited"]
+    assert world.directory.host_of(GRAN) == HOST
     laptop.revoke(gran)
     world.add(rooms["later"], "gran")
-    assert marked() == ([], ["stays", "removed", "invited"])
+    assert marked() == ["stays", "removed", "invited"]
+    assert world.directory.host_of(GRAN) is None

@@ -24,7 +24,7 @@ from unibus.cli.output import (
     with_global_options,
 )
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
-from unibus.errors import InvalidInputError, UnibusError
+from unibus.errors import ConstraintError, InvalidInputError, UnibusError
 
 if TYPE_CHECKING:
     from unibus import Client, Role, Room
@@ -148,29 +148,26 @@ def invite(
 
 
 def _invite_by_link(
-    cli: CliContext, handle: str, via: str, rooms: tuple[str, ...], seconds: int, yes: bool, qr: bool
+    cli: CliContext, handle: str, via: str, names: tuple[str, ...], seconds: int, yes: bool, qr: bool
 ) -> None:
-    from unibus.apps._invite_links import LinkInvite
+    from unibus.apps._invite_links import create_link, describe_link, open_own_rooms, parse_origin
 
-    plan = cli.run_with_client(lambda client: LinkInvite.prepare(client, handle, via, rooms))
-    for line in plan.describe():
+    host, rooms = parse_origin(via), cli.run_with_client(lambda client: open_own_rooms(client, names))
+    for line in describe_link(handle, host, rooms):
         print_note(sanitize(line))
     if not (yes or (sys.stdin.isatty() and click.confirm("Create the link?", err=True))):
         raise InvalidInputError("nobody was invited: confirm on a terminal, or pass --yes")
 
-    async def create(client: "Client") -> "tuple[InviteToken, str, list[str]]":
-        confirmed = [room.id for room in plan.rooms]
-        return await (await LinkInvite.prepare(client, handle, via, confirmed)).create(seconds)
+    async def create(client: "Client") -> tuple[str, list[str]]:
+        return await create_link(client, handle, host, [await client.room(room.id) for room in rooms], seconds)
 
-    token, link, problems = cli.run_with_client(create)
-    cli.print_result({"link": link, "invite": token.id, "host": plan.host, "seconds": seconds}, link)
+    link, problems = cli.run_with_client(create)
+    cli.print_result({"link": link, "seconds": seconds}, link)
     if not cli.json and (qr or sys.stdout.isatty()):
         print_qr(link)
     print_note(f"send this link privately: whoever opens it first becomes {handle}")
-    for problem in problems:
-        print_note(sanitize(problem))
     if problems:
-        raise click.exceptions.Exit(1)
+        raise ConstraintError("; ".join(problems))
 
 
 async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[Room]") -> bool:

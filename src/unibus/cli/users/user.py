@@ -14,7 +14,7 @@ from unibus.cli.users.revocation import exit_if_incomplete, format_changes, form
 from unibus.errors import InvalidInputError
 
 if TYPE_CHECKING:
-    from unibus import Client, Role
+    from unibus import Client, Role, User
 
 
 @click.group("user")
@@ -69,24 +69,16 @@ def list_users(cli: CliContext) -> None:
     reading what is sent to their rooms. A hosted user's keys are on a web host, which can read their rooms.
     """
 
-    async def fetch_users(client: "Client") -> list[dict[str, object]]:
-        return [
-            {
-                "handle": u.handle,
-                "role": u.role,
-                "user": u.id,
-                "exposed": client.devices.is_locked(u.id),
-                "host": u.host,
-            }
-            for u in await client.users()
-        ]
+    async def fetch_users(client: "Client") -> "list[tuple[User, bool]]":
+        return [(user, client.devices.is_locked(user.id)) for user in await client.users()]
 
-    def remark(user: dict[str, object]) -> str:
-        return f"hosted by {user['host']}" if user["host"] else "locked, key exposed" if user["exposed"] else ""
-
-    users, header = cli.run_with_client(fetch_users), ["handle", "role", "user"]
-    rows = ([*(str(user[key]) for key in header), remark(user)] for user in users)
-    cli.print_table(users, [*header, ""], rows)
+    values, rows = [], []
+    for user, exposed in cli.run_with_client(fetch_users):
+        value = {"handle": user.handle, "role": user.role, "user": user.id, "exposed": exposed, "host": user.host}
+        values.append(value)
+        remark = f"hosted by {user.host}" if user.host else "locked, key exposed" if exposed else ""
+        rows.append([user.handle, user.role, user.id, remark])
+    cli.print_table(values, ["handle", "role", "user", ""], rows)
 
 
 @command.command("revoke")
@@ -142,9 +134,8 @@ def show(cli: CliContext, handle: str) -> None:
 
     async def fetch_user(client: "Client") -> dict[str, str]:
         entry = client.find_user(handle)
-        return {"handle": entry.handle, "role": entry.role, "user": entry.id} | (
-            {"host": entry.host} if entry.host else {}
-        )
+        host = {"host": entry.host} if entry.host else {}
+        return {"handle": entry.handle, "role": entry.role, "user": entry.id, **host}
 
     info = cli.run_with_client(fetch_user)
     cli.print_result(info, *(f"{key:6}  {value}" for key, value in info.items()))

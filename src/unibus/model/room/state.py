@@ -198,21 +198,17 @@ class RoomState:
         """Return the users who hold the key of epoch `number`, by default the current one."""
         return self._holders if number is None else {user for user in self._key_intervals if self.has_key(user, number)}
 
-    def hosts(self, directory: DirectoryState) -> dict[str, str]:
-        """Return the origin of the web host of each hosted user in `participants`."""
-        return {user: host for user in self.participants(directory) if (host := directory.host_of(user))}
-
-    def former_hosts(self, directory: DirectoryState) -> dict[str, str]:
-        """Return the origin of the web host of each user who was given a key while hosted, and is not in `hosts`."""
-        current, former = self.hosts(directory), {}
+    def past_hosts(self, directory: DirectoryState) -> dict[str, str]:
+        """Return the origin of the web host of each user who has been given a key while hosted."""
+        hosts = {}
         for user, intervals in self._key_intervals.items():
-            if (host := directory.users[user].first_host) and user not in current:
+            if host := directory.users[user].first_host:
                 # Someone who has moved out is added with a new epoch, whose key the host cannot open.
                 first_epoch = self.epochs[self.epoch_at(intervals[0])]
                 moved = directory.devices[DeviceId(user)].revoked
                 if moved is None or first_epoch.directory_sequence < moved:
-                    former[user] = host
-        return former
+                    hosts[user] = host
+        return hosts
 
     def holder_revocations(self, directory: DirectoryState) -> list[tuple[int, int | None]]:
         """List the points in the room's log at which a revoked user or device gained or lost the current key.

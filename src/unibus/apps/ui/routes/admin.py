@@ -6,7 +6,7 @@ import segno
 
 from unibus import Role
 from unibus.admin import Revocation
-from unibus.apps._invite_links import LinkInvite
+from unibus.apps._invite_links import create_link, describe_link, open_own_rooms, parse_origin
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.devices import DeviceTokenView, device_token_view
 from unibus.apps.ui.views.operations import AuditEntryView, AuditView, NodeView, RoomStorageView
@@ -75,13 +75,13 @@ class _NewLink(Params, str_strip_whitespace=True):
 
 @routes.post("/api/invites/describe_link")
 async def _describe_link(call: Call, params: _NewLink) -> list[str]:
-    return (await LinkInvite.prepare(call.client, params.handle, params.via, params.rooms)).describe()
+    return describe_link(params.handle, parse_origin(params.via), await open_own_rooms(call.client, params.rooms))
 
 
 @routes.post("/api/invites/create_link")
 async def _create_link(call: Call, params: _NewLink) -> dict[str, object]:
-    invite = await LinkInvite.prepare(call.client, params.handle, params.via, params.rooms)
-    _, link, problems = await invite.create()
+    rooms = await open_own_rooms(call.client, params.rooms)
+    link, problems = await create_link(call.client, params.handle, parse_origin(params.via), rooms)
     qr_code = segno.make_qr(link).svg_data_uri(light="white", omitsize=True)
     return {"link": link, "qr_code": qr_code, "problems": problems}
 

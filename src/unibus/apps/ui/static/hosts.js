@@ -9,12 +9,12 @@ export const HostBadge = ({ host }) => host && html`<${Badge} tone="warn hosted"
 /** `reads` says what the host of `user` can read, if they have one. */
 export const HostNotice = ({ user, reads }) =>
   user?.host &&
-  html`<p class="notice warn">${hostNames(user.host)} holds the keys of ${user.handle}. It can read ${reads}, and write and answer as them.</p>`;
+  html`<p class="notice warn">${hostNames(user.host)} hosts ${user.handle}. It can read ${reads}, and write and answer as them.</p>`;
 
 /** Say who can read a room. A host that has lost its user still has the earlier keys. */
 export function describeReaders({ hosts, former_hosts }) {
   const now = hosts.length
-    ? `The members of this room can read its messages and files. So can ${hostNames(...hosts)}, where the keys of some of them are kept.`
+    ? `The members of this room can read its messages and files. So can ${hostNames(...hosts)}, which hosts some of them.`
     : `Only the members of this room can read its ${former_hosts.length ? "new " : ""}messages and files.`;
   return former_hosts.length ? `${now} Earlier ones are readable by ${hostNames(...former_hosts)}.` : now;
 }

@@ -19,7 +19,7 @@ _CHANGES = {
     "delete": "{0.actor} deleted a message",
     "archive": "{0.actor} archived the room",
 }
-_MOVED = "{0} no longer uses {1}, which keeps the keys to earlier messages. Ask {0} in person whether this was them"
+_MOVED = "{0} no longer uses {1}, which can still read earlier messages. Ask {0} in person whether this was them"
 
 
 class RetentionView(View):

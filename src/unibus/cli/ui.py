@@ -19,8 +19,6 @@ from unibus.cli.output import examples, format_time, print_note, print_qr, sanit
 from unibus.errors import ConstraintError, InvalidInputError, UnavailableError
 
 if TYPE_CHECKING:
-    from yarl import URL
-
     from unibus import Client
     from unibus.apps.ui.phones.pairing import Pairings
     from unibus.apps.ui.public import PublicOptions
@@ -90,6 +88,7 @@ def command(
     """
     if click.get_current_context().invoked_subcommand is not None:
         return
+    from unibus.apps._invite_links import parse_origin
     from unibus.apps.ui.public import PublicOptions
 
     if background + stop + demo > 1:
@@ -100,7 +99,7 @@ def command(
     if public_url:
         if stop or demo:
             raise click.UsageError("--public-url cannot be used with --stop or --demo")
-        services = [_parse_origin(url) for url in push_service]
+        services = [parse_origin(url) for url in push_service]
         origin = check_public_url(cli, public_url, on_bus_host=on_bus_host)
         public = PublicOptions(origin, public_port, services, host_users or 0)
     if stop:
@@ -171,7 +170,9 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
 
     On the bus's host it asks for a confirmation, unless `on_bus_host` gives it.
     """
-    origin = str(_parse_origin(text))
+    from unibus.apps._invite_links import parse_origin
+
+    origin = str(parse_origin(text))
 
     async def check_recovery_code(client: "Client") -> None:
         if client.devices.recovery_key is None:
@@ -184,15 +185,6 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
         if not (sys.stdin.isatty() and click.confirm("Serve phones from it anyway?", err=True)):
             raise InvalidInputError("nothing was started: use another machine, or pass --on-bus-host")
     return origin
-
-
-def _parse_origin(text: str) -> "URL":
-    from yarl import URL
-
-    with suppress(ValueError):
-        if (url := URL(text)).scheme == "https" and url.path_qs == "/" and not (url.user or url.fragment):
-            return url.origin()
-    raise InvalidInputError(f"invalid URL {text!r}: expected https://NAME or https://NAME:PORT, with no path")
 
 
 def _is_this_machine(host: str) -> bool:

@@ -64,7 +64,7 @@ async def _visit(call: Call, params: _Visit) -> None:
 
 @routes.get("/api/rooms/{room}/changes")
 async def _list_changes(call: Call) -> list[ChangeView]:
-    views = change_views(call.room, await call.feed.changes())
+    views = change_views(call.room, await call.feed.changes(), call.client.admin.directory)
     return without_keys(views) if call.session.hosted else views
 
 

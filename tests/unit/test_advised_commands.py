@@ -27,6 +27,7 @@ FOLLOWED_BY = {
     "test_reserved_handle": ["user invites", "user withdraw"],
     "test_gateway_setup": ["gateway token add", "gateway token list"],
     "test_commands_refuse_what_is_unsafe": ["ui phones"],
+    "test_reset_cuts_off_a_thief": ["ui hosted list"],
     "test_sqlite_node_is_converted_for_the_kv_store": ["migrate-to-kv"],
     "test_suggested_command_keeps_identity_option": ["identity new"],
     "test_work_show_and_retry": ["blob put", "queue retry", "queue show"],

@@ -9,7 +9,7 @@ const inSafari = navigator.standalone === false; // an iPhone notifies only from
 
 function showCode(code) {
   const where = inSafari
-    ? "Tap Share, then Add to Home Screen. Open unibus from the Home Screen"
+    ? "Tap Share, then Add to Home Screen. Open it from there"
     : `Open ${location.host} in the other browser`;
   openDialog({
     title: "Add a browser",

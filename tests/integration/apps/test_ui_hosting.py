@@ -189,7 +189,8 @@ async def test_reset_cuts_off_a_thief(site: Site) -> None:
     operator = CliUser(site.profile.identity.parent, site.bus.url)
     operator.environment["UNIBUS_IDENTITY"] = str(site.profile.identity)
     advice = operator.run_error("ui", "hosted", "reset", "bob")
-    assert re.search(r"aunt +4 ", operator.run_ok(*advised(advice, "ui hosted list")))
+    listing = operator.run_ok(*advised(advice, "ui hosted list"))
+    assert re.search(r"aunt +4 ", listing)
     async with thieves[0].get("/api/events") as stream:
         (link,) = await asyncio.to_thread(operator.run_json, "ui", "hosted", "reset", "aunt")
         with pytest.raises(ClientError):

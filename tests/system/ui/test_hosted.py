@@ -36,12 +36,12 @@ async def invite(story: Story, node: RunningBus) -> str:  # noqa: F811
         return f"{story.origin}/#invite={(await ada.admin.invite_user(handle='gran', host=story.origin)).text}"
 
 
-async def tap_until_taken(page: Page, name: str) -> None:
+async def tap_until(page: Page, button: str, text: str) -> None:
     """A card ignores a tap if it has just moved."""
-    await (button := page.get_by_role("button", name=name, exact=True)).wait_for()
-    while await button.count():
-        with suppress(BrowserTimeoutError):
-            await button.tap(timeout=3000)
+    async with asyncio.timeout(TIMEOUT_MS / 1000):
+        while not await page.get_by_text(text).count():
+            with suppress(BrowserTimeoutError):
+                await page.get_by_role("button", name=button, exact=True).tap(timeout=2000)
 
 
 async def send(page: Page, text: str) -> None:
@@ -99,9 +99,9 @@ async def test_story_in_chromium(story: Story, node: RunningBus, tmp_path: Path)
             await expect(page.get_by_alt_text("Preview of photo.png")).to_be_visible()
             await room.rotate()
             await room.send("the cellar is wet", headers={"priority": "5"})
-            await tap_until_taken(page, "Acknowledge")
+            await tap_until(page, "Acknowledge", "Closed by gran")
             approval = asyncio.create_task(room.ask("Dinner at six?", ["gran"], timeout=STORY_TIMEOUT))
-            await tap_until_taken(page, "approve")
+            await tap_until(page, "approve", "gran decided")
             assert await approval
             await check_plain(page, "chat", "gran decided: approve")
             await tap(page, "Room details")

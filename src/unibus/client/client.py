@@ -30,6 +30,7 @@ from unibus.client.values import User, to_user
 from unibus.crypto.identity import Identity, IdentityKeys
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import History
+from unibus.model.directory.hosting import require_unhosted
 from unibus.model.names import check_room_name
 
 if TYPE_CHECKING:  # imported on first use, so that a program that only sends starts quickly
@@ -84,7 +85,7 @@ class Client:
     @property
     def user(self) -> User:
         """The user that this client acts as, from the local copy of the directory."""
-        return to_user(self._context.directory.users[self.user_id])
+        return to_user(self._context.directory, self._context.directory.users[self.user_id])
 
     @property
     def connection_error(self) -> str | None:
@@ -103,7 +104,7 @@ class Client:
         Raises:
             NotFoundError: There is no such active user.
         """
-        return to_user(find_user(self._context.directory, handle))
+        return to_user(self._context.directory, find_user(self._context.directory, handle))
 
     async def users(self) -> list[User]:
         """Fetch the directory.
@@ -112,9 +113,8 @@ class Client:
             All active users, sorted by handle.
         """
         directory = await self._context.recent_directory()
-        return sorted(
-            (to_user(user) for user in directory.users.values() if user.revoked is None), key=lambda user: user.handle
-        )
+        users = (to_user(directory, user) for user in directory.users.values() if user.revoked is None)
+        return sorted(users, key=lambda user: user.handle)
 
     async def create_room(self, name: str, history: History = "shared") -> Room:
         """Create a room that this identity owns.
@@ -128,7 +128,9 @@ class Client:
 
         Raises:
             InvalidInputError: The name is invalid, or one of this identity's rooms has it.
+            ConstraintError: This user is hosted.
         """
+        require_unhosted(self._context.directory, self.user_id, "a room's owner")
         await self._context.resolver.check_unused(check_room_name(name))
         return self._open_room(await self._context.writer.create_room(name, history))
 

@@ -8,8 +8,10 @@ import { Empty, Header, html, Icon, isTouch, useWindowEvent, Waiting } from "./c
 import { useServerState } from "./connection.js";
 import { DeviceNotice, RevokedDevicesProvider } from "./devices/notices.js";
 import { capitalize } from "./format.js";
+import { hostNames } from "./hosts.js";
 import { Invitation } from "./invitation.js";
 import { useNotifications } from "./notifications/notifier.js";
+import { BrowserOffer, NoRoomYet } from "./phone/hosted.js";
 import { PushBanner, useClosingRead } from "./phone/push.js";
 import { createRoom } from "./room.js";
 import { openSwitcher, PAGES, Sidebar } from "./sidebar.js";
@@ -25,12 +27,13 @@ const Banners = ({ state }) => html`
     (warning) => html`
     <div class="banner bad" role="alert" key=${warning.id}>
       <${Icon} icon="shield-alert" />
-      <div class="grow"><strong>${warning.title}</strong><p>${warning.advice}</p><small>${capitalize(warning.detail)}</small></div>
-      ${!paired && html`<button class="quiet" onClick=${() => post("warnings/dismiss", { warning: warning.id })}>Dismiss</button>`}
+      <div class="grow"><strong>${warning.title}</strong><p>${warning.advice}</p>${warning.detail && html`<small>${capitalize(warning.detail)}</small>`}</div>
+      ${(!paired || state.session.hosted) && html`<button class="quiet" onClick=${() => post("warnings/dismiss", { warning: warning.id })}>Dismiss</button>`}
     </div>`,
   )}
     ${state.new_devices?.map((device) => html`<${DeviceNotice} key=${device.id} device=${device} />`)}
     ${state.session && html`<${PushBanner} session=${state.session} />`}
+    ${state.session?.hosted && html`<${BrowserOffer} />`}
   </div>
   ${
     ((state.stopped && !paired) || (state.error && state.phase === "ready")) &&
@@ -41,16 +44,22 @@ const Banners = ({ state }) => html`
     </div>`
   }`;
 
-const NoRoom = () => html`
-  <${Header} title="Welcome" subtitle="Everything in a room is end-to-end encrypted" />
+function describePrivacy({ hosts, me }) {
+  if (hosts[me.handle]) return `Your rooms are readable by ${hostNames(hosts[me.handle])}`;
+  if (Object.keys(hosts).length) return "Rooms are end-to-end encrypted, unless they say otherwise";
+  return "Everything in a room is end-to-end encrypted";
+}
+
+const NoRoom = ({ state }) => html`
+  <${Header} title="Welcome" subtitle=${describePrivacy(state)} />
   <${Empty} icon="messages-square" title="Start a conversation">
-    <p>Create a room, or ask a room’s owner to add you. Only its members can read it. The server cannot.</p>
+    <p>Create a room, or ask a room’s owner to add you. ${Object.keys(state.hosts).length ? "A member’s web host can read it too." : "Only its members can read it. The server cannot."}</p>
     <button onClick=${createRoom}>Create a room</button>
   <//>`;
 
 /** A notification can lead to an invitation or a device, which a paired browser cannot answer for. */
-const NotHere = () => html`
-  <${Header} title="unibus" subtitle="Everything in a room is end-to-end encrypted" />
+const NotHere = ({ state }) => html`
+  <${Header} title="unibus" subtitle=${describePrivacy(state)} />
   <${Empty} icon="laptop" title="Use your computer for this">
     <p>Here you can chat. To create or join a room, or to check your devices, run <code>unibus ui</code> there.</p>
     <a role="button" href="#/menu">Show your rooms</a>
@@ -63,7 +72,8 @@ function Workspace({ state }) {
   const index = rooms.findIndex((room) => room.id === route);
   const invitation = !rooms[index]?.role && state.invitations.find((item) => item.id === route);
   const page = route === "attention" ? NeedsAttention : PAGES[route]?.view;
-  const View = invitation ? Invitation : index >= 0 ? Chat : (page ?? (paired ? NotHere : NoRoom));
+  const Elsewhere = state.session?.hosted ? NoRoomYet : paired ? NotHere : NoRoom;
+  const View = invitation ? Invitation : index >= 0 ? Chat : (page ?? Elsewhere);
   const main = useRef();
   const online = !state.error && !state.stopped;
   useWindowEvent("hashchange", () => setPath(location.hash.slice(2)));
@@ -77,7 +87,9 @@ function Workspace({ state }) {
   });
   useLayoutEffect(() => {
     const room = rooms.find(({ id }) => id === state.last_room) ?? rooms[0];
-    if (!route && state.waiting && isTouch()) location.replace("#/attention");
+    if (/^#(invite|code)=/.test(location.hash))
+      location.replace("#/"); // people return through their link
+    else if (!route && state.waiting && isTouch()) location.replace("#/attention");
     else if (!route && room) location.replace(`#/${room.id}`);
   }, [route, rooms.length]);
   useEffect(() => setOnline(online), [online]);

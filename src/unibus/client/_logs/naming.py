@@ -7,6 +7,8 @@ needed, but with a state file the rooms known under a name are checked too, so h
 import logging
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from functools import partial
+from math import inf
 
 from unibus._util.tasks import for_each
 from unibus.client._http.api import ControlApi
@@ -50,20 +52,22 @@ class RoomResolver:
         self._trust_store = trust_store
         self.has_listed = False
 
-    async def fetch(self, room_id: str) -> VerifiedRoom:
-        """Sync a room's log and check that this identity is a member."""
-        room = await self._replica.sync_room(room_id)
+    async def fetch(self, room_id: str, since: float = inf) -> VerifiedRoom:
+        """Sync a room's log, unless it was synced `since`, and check that this identity is a member."""
+        room = await self._replica.sync_room(room_id, since=since)
         if room.role(self._replica.user, self._replica.directory) is None:
             raise VerificationError(f"the server returned room {room.id}, of which you are not a member")
         return room
 
     async def fetch_all(
-        self, on_missing: MissingRoomHandler | None = None, on_invalid: InvalidRoomHandler | None = None
+        self,
+        on_missing: MissingRoomHandler | None = None,
+        on_invalid: InvalidRoomHandler | None = None,
+        since: float = inf,
     ) -> list[VerifiedRoom]:
         """Return all rooms of this identity, sorted by name. Missing rooms are logged by default."""
-        rooms = await list_rooms(
-            self._api.list_rooms, self._trust_store, self.fetch, on_missing or _log_missing, on_invalid
-        )
+        fetch = partial(self.fetch, since=since)
+        rooms = await list_rooms(self._api.list_rooms, self._trust_store, fetch, on_missing or _log_missing, on_invalid)
         self.has_listed = True
         return rooms
 

@@ -1,6 +1,7 @@
 """Turns verified records into membership events. An announcement only says which log to fetch."""
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
 from contextlib import suppress
@@ -98,6 +99,7 @@ class EventStream:
         self._invitations: set[RoomInvitation] | None = set() if invitations else None
         self._events: deque[Event] = deque()
         self._to_fetch: set[str | None] = {None}  # room ids; None stands for all rooms
+        self._requested_at = time.monotonic()
         self._wake = asyncio.Event()
 
     async def events(self) -> AsyncGenerator[Event, None]:
@@ -121,6 +123,7 @@ class EventStream:
 
     def _request_fetch(self, room_id: str | None) -> None:
         self._to_fetch.add(room_id if len(self._to_fetch) < MAX_ANNOUNCED_ROOMS else None)
+        self._requested_at = time.monotonic()
         self._wake.set()
 
     async def _fetch_with_retry(self) -> None:
@@ -136,7 +139,9 @@ class EventStream:
         replica = self._context.replica
         if None in room_ids:
             await replica.sync_directory()
-            listed = {room.id for room in await self._context.resolver.fetch_all(on_invalid=self._on_invalid)}
+            # After connecting, the follower fetches the logs of the rooms in use too. Once is enough.
+            rooms = await self._context.resolver.fetch_all(on_invalid=self._on_invalid, since=self._requested_at)
+            listed = {room.id for room in rooms}
             # Another process that shares the state file may have seen a removal first.
             room_ids = {room.id for room in replica.rooms.values() if replica.user in room.roles} - listed
         else:

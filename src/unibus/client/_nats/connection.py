@@ -34,6 +34,8 @@ PING_INTERVAL = 3  # a dead peer is detected after three intervals
 MAX_REPLY_BYTES = 4096
 MAX_ANNOUNCEMENT_BYTES = 8192
 MAX_BUFFERED_BYTES = 256 * 1024
+MAX_OPENING_DELIVERIES = 16
+"""A node handles a user's requests largely one by one, so more would time out in its queue, or be refused."""
 _PERMISSION_VIOLATION = re.compile(r'permissions violation for [a-z]+ to "room\.([a-z2-7]{26})\.')
 
 T = TypeVar("T")
@@ -121,6 +123,7 @@ class BrokerConnection:
         lame_duck: Set when the server announces its shutdown.
         replacement_needed: Set when a task is waiting for a room that this connection does not cover.
         used_rooms: Rooms that have used this connection.
+        opening_slots: Limits the delivery requests in flight.
         closed_locally: Whether the client closed it on purpose.
         socket_error: The last network error.
     """
@@ -134,6 +137,7 @@ class BrokerConnection:
         self.lame_duck = asyncio.Event()
         self.replacement_needed = asyncio.Event()
         self.used_rooms: set[str] = set()
+        self.opening_slots = asyncio.Semaphore(MAX_OPENING_DELIVERIES)
         self.closed_locally = False
         self.socket_error: OSError | None = None
         self._first_timeout_at: float | None = None

@@ -164,7 +164,12 @@ class RoomReader:
                 raise copy(self._failure)
             try:
                 async with AsyncExitStack() as stack:
-                    opening, state = await self._open_delivery(connection, self._inbox, stack)
+                    async with asyncio.timeout_at(deadline):
+                        await connection.opening_slots.acquire()
+                    try:
+                        opening, state = await self._open_delivery(connection, self._inbox, stack)
+                    finally:
+                        connection.opening_slots.release()
                     lagging_nodes, self._denials, deadline = 0, 0, None
                     backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
                     connection.record_reply()

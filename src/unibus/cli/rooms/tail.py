@@ -1,10 +1,10 @@
-"""`unibus tail`: read and follow a room's messages."""
+"""`unibus tail`: read and follow the messages of rooms."""
 
 import asyncio
 import sys
-from collections import deque
-from collections.abc import AsyncGenerator
-from contextlib import AsyncExitStack, aclosing, suppress
+from collections import Counter, defaultdict, deque
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
 from dataclasses import asdict
 from datetime import UTC, datetime
 from functools import partial
@@ -15,7 +15,7 @@ import click
 import unibus
 from unibus import _facade
 from unibus._util.files import shell_quote
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks, for_each
 from unibus._util.text import join
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
 from unibus.cli.output import (
@@ -31,10 +31,18 @@ from unibus.cli.output import (
 )
 from unibus.cli.rooms.terminal import print_columns
 from unibus.cli.users.invite import parse_time
-from unibus.errors import BusRestoredError, InvalidInputError
+from unibus.errors import (
+    BusRestoredError,
+    InvalidInputError,
+    NotFoundError,
+    RollbackError,
+    UnavailableError,
+    UnibusError,
+    UnknownUserError,
+)
 
 if TYPE_CHECKING:
-    from unibus import Client, Message, Position, RejectedFrame, Room, Signal, UnibusError
+    from unibus import Client, Message, Position, RejectedFrame, Room, Signal
     from unibus._facade import StartPosition
 
 DEFAULT_LAST = 10
@@ -48,12 +56,14 @@ _WATCH_INTERVAL = 0.5  # seconds
     epilog=examples(
         "unibus tail ops",
         "unibus tail ops -n 20 --no-follow",
-        "unibus tail ops --since 1h",
+        "unibus tail ops alerts --since 1h",
+        "unibus tail --all",
         "unibus tail ops --durable archiver >> ops.log",
         "unibus --json tail ops --since 17.0 --limit 100",
     ),
 )
-@click.argument("room")
+@click.argument("room", nargs=-1)
+@click.option("--all", "all_rooms", is_flag=True, help="Read every room that you are in when the command starts.")
 @click.option("-n", "--last", type=click.IntRange(min=0), metavar="N", help="Begin with the last N messages.")
 @click.option(
     "--since",
@@ -72,8 +82,9 @@ _WATCH_INTERVAL = 0.5  # seconds
 @pass_cli
 def command(
     cli: CliContext,
-    room: str,
+    room: tuple[str, ...],
     *,
+    all_rooms: bool,
     last: int | None,
     since: str | None,
     durable: str | None,
@@ -91,48 +102,49 @@ def command(
     turn off colours. A pipe gets one line per message.
 
     A message is marked if the device that sent it has been revoked since, because a thief may have written it.
+
+    With several rooms or --all, each message names its room, the options apply to each room, and only a room's own
+    messages are in order. If a room cannot be read, the others continue, and the exit status is not 0.
     """
     _check_options(last, since, durable, limit, no_follow=no_follow, signals=signals)
-    if (last, since, durable, limit) == (None,) * 4 and (no_follow or sys.stdout.isatty()):
+    if bool(room) == all_rooms:
+        raise click.UsageError("--all cannot be combined with a room" if room else "name a ROOM, or use --all")
+    selection = _RoomSelection(room)
+    if selection.is_several and limit:
+        raise click.UsageError("--limit needs a single room; for the last messages of each, use -n")
+    is_default = (last, since, durable, limit) == (None,) * 4
+    if is_default and (no_follow or sys.stdout.isatty()):
         last = DEFAULT_LAST
+    printer = _Printer(selection, as_json=cli.json, with_position=positions and not signals)
 
-    async def print_messages() -> None:
-        started = datetime.now(UTC)
-        start = "now" if since is None else parse_since(since, started)
-        printed_count, day, watcher = 0, datetime.now().astimezone().date(), _DeletionWatcher()
-        async with AsyncExitStack() as stack:
-            client, target, waited = await _open_room(cli, stack, room, wait=not no_follow)
-            start = started if waited and start == "now" else start  # others may have reached the bus first
-            stack.push_async_callback(cancel_tasks, asyncio.create_task(watcher.run(target)))
-            stream: AsyncGenerator[Message | Signal, None]
-            if signals:
-                stream = target.signals(on_rejected=_report_rejected, on_rollback=_report_rollback)
-            elif last:
-                stream = _read_from_last(target, last, follow=not no_follow)
-            else:
-                stream = target.messages(
-                    start,
-                    follow=not no_follow,
-                    durable=durable,
-                    limit=limit,
-                    on_rejected=_report_rejected,
-                    on_rollback=None if no_follow else _report_rollback,
-                )
-            async with aclosing(stream) as messages:
-                async for message in messages:
-                    if not cli.json and (sent_day := local_time(message.sent_at.timestamp()).date()) != day:
-                        print_line(str(day := sent_day))
-                    revoked = isinstance(message, unibus.Message) and message.device_revoked
-                    print_message(message, as_json=cli.json, with_position=positions and not signals, revoked=revoked)
-                    if not cli.json and isinstance(message, unibus.Message):
-                        _explain_question(message, client, room)
-                    watcher.add(message)
-                    printed_count += 1
-                    # A durable cursor records a message only when the iterator resumes, so it must not be abandoned.
-                    if printed_count == limit and durable is None:
-                        return
+    async def print_room(client: "Client", start: "StartPosition", target: "Room") -> None:
+        prefix, printed_count = selection.prefix(target), 0
+        on_rejected, on_rollback = partial(_report_rejected, prefix), None if no_follow else _report_rollback
+        stream: AsyncGenerator[Message | Signal, None]
+        if signals:
+            stream = target.signals(on_rejected=on_rejected, on_rollback=on_rollback)
+        elif last:
+            stream = _read_from_last(target, last, prefix, follow=not no_follow)
+        else:
+            stream = target.messages(
+                start,
+                follow=not no_follow,
+                durable=durable,
+                limit=limit,
+                on_rejected=on_rejected,
+                on_rollback=on_rollback,
+            )
+        async with aclosing(stream) as messages:
+            async for message in messages:
+                printer.print(client, target, message)
+                printed_count += 1
+                # A durable cursor records a message only when the iterator resumes, so it must not be abandoned.
+                if printed_count == limit and durable is None:
+                    return
+        if is_default and printed_count == last and not sys.stdout.isatty():
+            print_note(f"{prefix}these are only the last {last} messages; for any earlier ones, use --since start")
 
-    run(run_until_stdout_closes(print_messages))
+    run(run_until_stdout_closes(partial(_read_rooms, cli, selection, printer, since, print_room, follow=not no_follow)))
 
 
 def _check_options(
@@ -148,19 +160,83 @@ def _check_options(
         raise click.UsageError(f"use -n {limit} for the last messages, or --since start --limit {limit} for the first")
 
 
-async def _open_room(cli: CliContext, stack: AsyncExitStack, name: str, *, wait: bool) -> "tuple[Client, Room, bool]":
-    """Return a client and a room, which stay connected until `stack` closes, and whether there was an outage."""
-    attempts = 0
+class _RoomSelection:
+    """The rooms to read: those that were `requested`, or else all. `names` says how each one is shown."""
 
-    async def attempt() -> "tuple[Client, Room]":
+    def __init__(self, requested: Sequence[str]) -> None:
+        self._requested = requested
+        self.is_several = len(requested) != 1
+        self.names: dict[Room, str] = {}
+        self.width = 0
+        self.failed: set[str] = set()
+
+    async def open(self, client: "Client") -> None:
+        self.names, self.failed = {}, set()
+        for name in self._requested:
+            with self.isolate(name):
+                self.names[await client.room(name)] = name
+        if not self._requested:
+            rooms = await client.rooms(on_missing=partial(self._report, "a missing room"), on_invalid=self._report)
+            if not (rooms or self.failed):
+                raise NotFoundError("you are in no room: see `unibus room list`")
+            counts = Counter(room.name for room in rooms)
+            self.names = {room: room.name if counts[room.name] == 1 else room.id for room in rooms}
+        self.width = max((len(shell_quote(name)) for name in self.names.values()), default=0)
+
+    def prefix(self, room: "Room") -> str:
+        """Return how a note about `room` begins."""
+        return f"{shell_quote(self.names[room])}: " if self.is_several else ""
+
+    @contextmanager
+    def isolate(self, name: str) -> Iterator[None]:
+        """Report an error instead of raising it, if it concerns only one of several rooms."""
+        try:
+            yield
+        except UnibusError as error:
+            is_general = isinstance(error, UnavailableError | RollbackError | UnknownUserError)
+            if not self.is_several or (is_general and "room" not in error.extra):
+                raise
+            self._report(name, error)
+
+    def _report(self, name: str, error: UnibusError) -> None:
+        self.failed.add(name)
+        print_note(with_global_options(sanitize(f"cannot read {name}: {error.message} ({error.code})")))
+
+
+async def _read_rooms(
+    cli: CliContext,
+    selection: _RoomSelection,
+    printer: "_Printer",
+    since: str | None,
+    print_room: "Callable[[Client, StartPosition, Room], Awaitable[None]]",
+    *,
+    follow: bool,
+) -> None:
+    """Connect, and run `print_room` for each room: all at once if following, and otherwise in turn."""
+    started, attempts = datetime.now(UTC), 0
+    start = "now" if since is None else parse_since(since, started)
+    if selection.is_several and isinstance(start, unibus.Position):
+        raise click.UsageError("a position belongs to one room: give --since a time, or use --durable")
+
+    async def connect() -> "Client":
         nonlocal attempts
         attempts += 1
         await stack.aclose()  # the previous attempt's client
         client = await stack.enter_async_context(cli.connect())
-        return client, await client.room(name)
+        await selection.open(client)
+        return client
 
-    client, room = await (unibus.retry_outages(attempt) if wait else attempt())
-    return client, room, attempts > 1
+    async def read(room: "Room") -> None:
+        with selection.isolate(selection.names[room]):
+            await print_room(client, start, room)
+
+    async with AsyncExitStack() as stack:
+        client = await (unibus.retry_outages(connect) if follow else connect())
+        start = started if attempts > 1 and start == "now" else start  # others may have reached the bus first
+        stack.push_async_callback(cancel_tasks, asyncio.create_task(printer.watch_deletions()))
+        await for_each(read, selection.names, len(selection.names) if follow else 1)
+    if selection.failed:
+        raise UnibusError(f"could not read {', '.join(sorted(selection.failed))}: see the reasons above")
 
 
 def parse_since(text: str, now: datetime) -> "StartPosition":
@@ -178,17 +254,17 @@ def parse_since(text: str, now: datetime) -> "StartPosition":
     raise InvalidInputError(f"invalid position or time {text!r}: use start, now, 17.0, 30m, 1h, 7d or 2026-01-31")
 
 
-async def _read_from_last(room: "Room", last: int, *, follow: bool) -> "AsyncGenerator[Message, None]":
+async def _read_from_last(room: "Room", last: int, prefix: str, *, follow: bool) -> "AsyncGenerator[Message, None]":
     reported_through = 0
 
     def report(rejection: "RejectedFrame") -> None:
         nonlocal reported_through
         reported_through = rejection.sequence
-        _report_rejected(rejection)
+        _report_rejected(prefix, rejection)
 
     def report_new(rejection: "RejectedFrame") -> None:
         if rejection.sequence > reported_through or isinstance(rejection.error, BusRestoredError):
-            _report_rejected(rejection)
+            _report_rejected(prefix, rejection)
 
     fetch = partial(room.history, last, on_rejected=report)
     page = await (unibus.retry_outages(fetch) if follow else fetch())
@@ -201,34 +277,53 @@ async def _read_from_last(room: "Room", last: int, *, follow: bool) -> "AsyncGen
                 yield message
 
 
-class _DeletionWatcher:
-    """Prints a notice when a printed message is deleted."""
+class _Printer:
+    """Prints messages, and a notice when a printed one is deleted."""
 
-    def __init__(self) -> None:
-        self._printed: deque[tuple[str, str, Position]] = deque(maxlen=WATCHED_MESSAGES)
+    def __init__(self, selection: _RoomSelection, *, as_json: bool, with_position: bool) -> None:
+        self._selection, self._as_json, self._with_position = selection, as_json, with_position
+        self._day = datetime.now().astimezone().date()
+        new_queue = partial(deque, maxlen=WATCHED_MESSAGES)
+        self._printed: dict[Room, deque[tuple[str, str, Position]]] = defaultdict(new_queue)
 
-    def add(self, message: "Message | Signal") -> None:
+    def print(self, client: "Client", room: "Room", message: "Message | Signal") -> None:
+        if not self._as_json and (day := local_time(message.sent_at.timestamp()).date()) != self._day:
+            self._day = day
+            print_line(str(day))
+        name = self._selection.names[room]
+        # Unquoted, a name with spaces could pass for another room and a sender.
+        origin = (room, shell_quote(name).ljust(self._selection.width)) if self._selection.is_several else None
+        revoked = isinstance(message, unibus.Message) and message.device_revoked
+        print_message(message, as_json=self._as_json, with_position=self._with_position, revoked=revoked, room=origin)
         if isinstance(message, unibus.Message):
-            self._printed.append((message.sender_id, message.id, message.position))
+            self._printed[room].append((message.sender_id, message.id, message.position))
+            if not self._as_json:
+                _explain_question(message, client, name)
 
-    async def run(self, room: "Room") -> None:
+    async def watch_deletions(self) -> None:
         """Poll the local state, which announcements keep current. `Client.events` would fetch every room's log."""
-        seen = room.change_count
+        seen: dict[Room, int] = {}
         while True:
             await asyncio.sleep(_WATCH_INTERVAL)
-            if seen == room.change_count:
-                continue
-            seen, hides = room.change_count, partial(_facade.is_deleted, room)
-            for sender, message_id, position in self._printed:
-                if hides(sender, message_id):
-                    print_note(f"message {position} was deleted")
-            self._printed = deque((item for item in self._printed if not hides(*item[:2])), WATCHED_MESSAGES)
+            for room, printed in self._printed.items():
+                if seen.get(room) == room.change_count:
+                    continue
+                seen[room], hides = room.change_count, partial(_facade.is_deleted, room)
+                for sender, message_id, position in printed:
+                    if hides(sender, message_id):
+                        print_note(f"{self._selection.prefix(room)}message {position} was deleted")
+                self._printed[room] = deque((item for item in printed if not hides(*item[:2])), WATCHED_MESSAGES)
 
 
 def print_message(
-    message: "Message | Signal", *, as_json: bool, with_position: bool = False, revoked: bool = False
+    message: "Message | Signal",
+    *,
+    as_json: bool,
+    with_position: bool = False,
+    revoked: bool = False,
+    room: "tuple[Room, str] | None" = None,
 ) -> None:
-    """Print a message or signal. `revoked` means that the device that signed it is revoked now."""
+    """Print a message or signal. `revoked` means that its device is revoked now. `room` comes with its column."""
     position, content_type, reply_to, attachment, headers, source, question = (  # signals have none of these
         getattr(message, name, None)
         for name in ("position", "content_type", "reply_to", "attachment", "headers", "source", "question")
@@ -238,6 +333,7 @@ def print_message(
         title, link, priority = (alert.title, alert.link, alert.priority) if alert else ("", "", 3)
         time = f"{position!s:<8}  " if with_position else ""
         time += f"{local_time(message.sent_at.timestamp()):%H:%M:%S}"
+        time += f"  {room[1]}" if room else ""
         sender = f"{message.handle} (revoked device)" if revoked else message.handle
         parts = [
             message.text,
@@ -269,6 +365,7 @@ def print_message(
     }
     print_json(
         {
+            **({"room": room[0].name, "room_id": room[0].id} if room else {}),
             "position": position and str(position),
             "sent_at": message.sent_at.isoformat(),
             "handle": message.handle,
@@ -293,10 +390,10 @@ def _explain_question(message: "Message", client: "Client", room: str) -> None:
         print_note(f"waiting until {until} for {handles}")
 
 
-def _report_rollback(error: "UnibusError") -> None:
+def _report_rollback(error: UnibusError) -> None:
     print_note(with_global_options(f"{sanitize(error.message)}; waiting for that"))
 
 
-def _report_rejected(rejection: "RejectedFrame") -> None:
+def _report_rejected(prefix: str, rejection: "RejectedFrame") -> None:
     summary = rejection.summary if rejection.sequence else "rejected a signal"
-    print_note(f"{summary}: {sanitize(rejection.error.message)} ({rejection.error.code})")
+    print_note(f"{prefix}{summary}: {sanitize(rejection.error.message)} ({rejection.error.code})")

@@ -17,12 +17,48 @@ def read_texts(user: CliUser, room: str, *options: str) -> list[str]:
 
 def test_starting_points(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin="\n".join(LINES).encode())
-    assert read_texts(ada, room) == LINES[-10:]
+    result = ada.run("--json", "tail", room, "--no-follow")
+    assert [message["text"] for message in result.json] == LINES[-10:]
+    assert "room" not in result.json[0]
+    assert "only the last 10 messages; for any earlier ones, use --since start" in result.err
     assert read_texts(ada, room, "-n", "3") == LINES[-3:]
     assert read_texts(ada, room, "--since", "start", "--limit", "3") == LINES[:3]
     assert "use -n 3 for the last" in ada.run_error("tail", room, "--no-follow", "--limit", "3", status=2)
     assert read_texts(ada, room, "--since", "1h") == LINES
     assert read_texts(ada, room, "--since", "2200-01-31") == []
+
+
+def test_several_rooms_outlive_one_that_fails(ada: CliUser, room: str) -> None:
+    forged = f"{room}  ada"
+    ada.run_ok("room", "create", forged)
+    ada.run_ok("send", forged, "old")
+    process = ada.start("tail", room, "no-such-room", forged, "--since", "start")
+    assert process.stdout is not None
+    assert process.stderr is not None
+    try:
+        assert any(b"cannot read no-such-room" in line for line in process.stderr)
+        assert process.stdout.readline().decode().endswith(f"  '{forged}'  ada  old\n")
+        ada.run_ok("room", "archive", forged)
+        ada.run_ok("room", "leave", forged)
+        assert f"cannot read {forged}" in process.stderr.readline().decode()
+        ada.run_ok("send", room, "live")
+        assert process.stdout.readline().decode().split()[1:] == [room, "ada", "live"]
+    finally:
+        process.kill()
+        ada.finish(process)
+    result = ada.run("--json", "tail", "no-such-room", room, "--no-follow")
+    assert (result.status, [(message["room"], message["text"]) for message in result.json]) == (1, [(room, "live")])
+
+
+@pytest.mark.system
+def test_all_rooms(ada: CliUser, room: str) -> None:
+    ada.run_ok("send", room, stdin=b"one\ntwo\n")
+    messages = ada.run("--json", "tail", "--all", "-n", "1", "--no-follow").json
+    assert [message["text"] for message in messages if message["room"] == room] == ["two"]
+    assert "name a ROOM" in ada.run_error("tail", status=2)
+    assert "--all cannot" in ada.run_error("tail", "--all", room, status=2)
+    assert "single room" in ada.run_error("tail", "--all", "--limit", "1", status=2)
+    assert "belongs to one room" in ada.run_error("tail", "--all", "--since", "17.0", status=2)
 
 
 def test_terminal_shows_last_ten_and_follows(ada: CliUser, room: str) -> None:

@@ -79,6 +79,34 @@ async def test_only_what_was_seen_is_read(node: RunningBus, open_page: OpenPage,
 
 
 @pytest.mark.slow
+async def test_search_continues_through_all_rooms(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bootstrap()
+    async with node.connect_as("ada") as ada:
+        first, second, third = [await ada.create_room(name) for name in ("alpha", "broken", "ops")]
+        for room in (first, third):
+            await room.send(f"a needle in {room.name}")
+        await fill(first, "hay", 5100)
+    page = await open_page(account_of("ada", node.url, tmp_path))
+    await press(page, "Search")
+    await page.get_by_label("Search for").press_sequentially("needle\n")
+    await see(page, "1 result in 5,101 messages")
+
+    await page.route(f"**/{second.id}/search?*", lambda _: None, times=1)  # never answered
+    await page.get_by_label("All rooms").check()
+    await check_screen(page, "search-running", "1 of 3 rooms")
+    await expect(page.get_by_role("button", name="Stop")).to_be_in_viewport(ratio=1)
+    await press(page, "Stop")
+    await page.route(f"**/{second.id}/search?*", lambda route: route.abort(), times=1)
+    await press(page, "Continue")
+    await see(page, "Cannot search broken")
+    await check_screen(page, "search-all-rooms", "2 results in 5,102 messages so far")
+    await press(page, "Try again")
+    await see(page, "3 of 3 rooms")
+    await press(page, "Show in ops")
+    await expect(page.locator(".revealed .prose")).to_have_text("a needle in ops")
+
+
+@pytest.mark.slow
 async def test_quotes_and_results_jump_to_old_messages(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bootstrap()
     async with node.connect_as("ada") as ada:

@@ -15,6 +15,11 @@ const isImportant = (message) => message.mentions_me || message.question?.for_me
 export const opensSeries = ({ alert }) => (alert?.status ? alert.status === "firing" : alert?.priority === 5);
 const latestOf = (position, other) => (isAfter(position, other) ? position : other);
 
+export function isDeletedIn(room, message) {
+  const ids = [message.id, message.id.split("-")[0]];
+  return room.deleted.some(({ sender, id }) => sender === message.sender && ids.includes(id));
+}
+
 /**
  * Messages are `MessageView`s and the room is a `RoomView`: see the package `views`.
  *
@@ -95,8 +100,7 @@ export class MessageStore {
 
   /** An id without an offset stands for a whole frame. */
   isDeleted(message) {
-    const ids = [message.id, message.id.split("-")[0]];
-    return this.#room.deleted.some(({ sender, id }) => sender === message.sender && ids.includes(id));
+    return isDeletedIn(this.#room, message);
   }
 
   // Moving the window
@@ -190,12 +194,12 @@ export class MessageStore {
     return message;
   }
 
-  /** Start a search, or continue it `before` a position. Returns the matches' `ids`, `searched` and `next`. */
+  /** Start a search, or continue it `before` a position. Returns the matching `messages`, `searched` and `next`. */
   async search(query, before, signal) {
     const { messages, ...progress } = await this.#fetch("search", before ? { query, before } : { query }, signal);
     const ids = this.#add(messages);
     this.#results = new Set(before ? [...this.#results, ...ids] : ids);
-    return { ids, ...progress };
+    return { messages, ...progress };
   }
 
   // Reading

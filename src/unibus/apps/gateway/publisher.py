@@ -66,6 +66,11 @@ class _Attempt:
     failed_at: float = 0.0
 
 
+def _hash_draft(draft: Draft) -> str:
+    """Identify a request for its retries. This is slow enough to be worth avoiding while nothing has failed."""
+    return hash_values(replace(draft, upload=None), draft.upload and (draft.upload.name, draft.upload.digest))
+
+
 class Publisher:
     """Sends drafts with an idempotency key: one that is derived from the caller's, or else a random one."""
 
@@ -98,12 +103,12 @@ class Publisher:
 
     async def _publish(self, room: Room, draft: Draft, key: str, check_access: Callable[[], object]) -> PublishResult:
         sender, upload = room.idempotent_sender(), draft.upload
-        request = hash_values(replace(draft, upload=None), upload and (upload.name, upload.digest))
-        attempt = self._failed.get(request)
+        attempt = self._failed.get(_hash_draft(draft)) if self._failed else None
         if attempt is None or time.time() - attempt.failed_at > RETRY_WINDOW:
             attempt = _Attempt(key)
         try:
-            if position := await self._bus.call(sender.find(attempt.key)):
+            may_be_stored = draft.key or attempt.failed_at  # otherwise the key is new
+            if may_be_stored and (position := await self._bus.call(sender.find(attempt.key))):
                 attachment = await self._compare(room, draft, position) if draft.key else attempt.attachment
             else:
                 if upload is not None and attempt.attachment is None:
@@ -123,9 +128,9 @@ class Publisher:
                     )
                 )
         except (UnreachableError, asyncio.CancelledError):  # the latter if the HTTP client disconnects
-            attempt.failed_at, self._failed[request] = time.time(), attempt
+            attempt.failed_at, self._failed[_hash_draft(draft)] = time.time(), attempt
             raise
-        if self._failed.get(request) is attempt:
+        if attempt.failed_at and self._failed.get(request := _hash_draft(draft)) is attempt:
             del self._failed[request]  # without a key, the next identical request is a new alert
         elif not (draft.key or attempt.failed_at):
             sender.forget(key)  # no other request knows it

@@ -5,7 +5,7 @@ import os
 import signal
 import stat
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import cache, cached_property, partial
 from importlib import import_module
 from pathlib import Path
@@ -177,8 +177,8 @@ def _report_first_contact(bus_id: str) -> None:
     print_note(f"first contact with bus {bus_id}: compare this id with an admin's output of unibus identity show")
 
 
-def run(operation: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine in a new event loop and return its result."""
+def run(operation: Coroutine[Any, Any, T], *, use_uvloop: bool = False) -> T:
+    """Run a coroutine in a new event loop and return its result. uvloop is used only where it is installed."""
     with closing(operation), ExitStack() as stack:  # closing avoids a "never awaited" warning after an early Ctrl-C
         with defer_interrupt():  # the caller may have to undo an earlier step
             import asyncio  # importing it at the top would double the time of --help
@@ -186,7 +186,11 @@ def run(operation: Coroutine[Any, Any, T]) -> T:
             from unibus.cli.log_handler import configure_logging
 
             configure_logging()
-            runner = stack.enter_context(asyncio.Runner())
+            loop_factory = None
+            if use_uvloop:
+                with suppress(ImportError):
+                    from uvloop import new_event_loop as loop_factory
+            runner = stack.enter_context(asyncio.Runner(loop_factory=loop_factory))
         return runner.run(operation)
 
 

@@ -108,7 +108,7 @@ def command(
             _url_path(cli).write_text(public_url or url)
         cli.print_result({"url": url}, f"listening on {url}")
 
-    run(run_gateway(options, host, port, lambda: _load_tls(tls_cert, tls_key), on_ready))
+    run(run_gateway(options, host, port, lambda: _load_tls(tls_cert, tls_key), on_ready), use_uvloop=True)
 
 
 @command.command("init", epilog=examples("unibus gateway init --room ops"))

@@ -22,6 +22,8 @@ class Plan:
     revocations: int = 30  # of each kind
     members: int = 500
     linking_rooms: int = 200
+    bot_rooms: int = 300
+    bot_window: float = 20.0  # seconds
     rooms: int = 100000
     idle_seconds: float = 2.0
     requests: int = 5000
@@ -54,6 +56,7 @@ QUICK = Plan(
     users=50,
     revocations=3,
     members=50,
+    bot_window=6.0,
     rooms=500,
     idle_seconds=0.1,
     requests=500,

@@ -38,7 +38,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     async def reference() -> Sample:
         return baseline
 
-    variants = Variant("unibus", many), Variant("one room", reference, (REPORTED,))
+    variants = Variant("unibus", many), Variant("one room", reference, (REPORTED,) * len(metrics))
     yield Case(metrics, variants, rounds=1, timeout=300)
 
 

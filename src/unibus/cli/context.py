@@ -189,7 +189,9 @@ def run(operation: Coroutine[Any, Any, T], *, use_uvloop: bool = False) -> T:
             loop_factory = None
             if use_uvloop:
                 with suppress(ImportError):
-                    from uvloop import new_event_loop as loop_factory
+                    import uvloop
+
+                    loop_factory = uvloop.new_event_loop
             runner = stack.enter_context(asyncio.Runner(loop_factory=loop_factory))
         return runner.run(operation)
 

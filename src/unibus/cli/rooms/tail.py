@@ -283,8 +283,8 @@ class _Printer:
     def __init__(self, selection: _RoomSelection, *, as_json: bool, with_position: bool) -> None:
         self._selection, self._as_json, self._with_position = selection, as_json, with_position
         self._day = datetime.now().astimezone().date()
-        new_queue = partial(deque, maxlen=WATCHED_MESSAGES)
-        self._printed: dict[Room, deque[tuple[str, str, Position]]] = defaultdict(new_queue)
+        self._printed: dict[Room, deque[tuple[str, str, Position]]]
+        self._printed = defaultdict(lambda: deque(maxlen=WATCHED_MESSAGES))
 
     def print(self, client: "Client", room: "Room", message: "Message | Signal") -> None:
         if not self._as_json and (day := local_time(message.sent_at.timestamp()).date()) != self._day:

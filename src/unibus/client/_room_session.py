@@ -1,8 +1,9 @@
 """The running parts of one open room: its outbox, readers and signal subscriptions."""
 
+import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
@@ -25,6 +26,7 @@ class RoomSession:
         self._context = context
         self.log = context.room_log(room_id)
         self.readers: set[RoomReader] = set()
+        self.result_readers: dict[asyncio.Task[None], Any] = {}  # by task; their class is in a higher layer
         self.sealer = FrameSealer(context, self.log)
         self.outbox = Outbox(context.connections, room_id, context.user, self.sealer, timeout=send_timeout)
         # Queue events get frames of their own, so they neither wait behind messages nor get deleted with them.
@@ -81,7 +83,7 @@ class RoomSession:
         """Stop permanently. Queued messages that are not yet stored fail."""
         for reader in self.readers:
             reader.fail(BrokerUnavailableError(CLOSED_MESSAGE))
-        await cancel_tasks(self.sent_keys.loader)
+        await cancel_tasks(self.sent_keys.loader, *self.result_readers)
         await self.outbox.close()
         await self.queue_outbox.close()
         if self._signals is not None:

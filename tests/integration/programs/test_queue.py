@@ -386,9 +386,12 @@ async def test_revocation_voids_a_checkpoint_and_those_built_on_it(
                 await room.send(text)
             await stack.enter_async_context(working(other.queue("q"), handler))
             assert handler.texts == ["done"]
+            with pytest.raises(ReplyTimeoutError):  # its reader has loaded the forged state too
+                await room.queue("q").submit("early", timeout=0)
         await handler.wait_for(texts[-1])
+        await room.queue("q").submit("late")
         await wait_for_jobs(room.queue("q"))
-    assert sorted(handler.texts) == [*texts, "done", "skipped"]
+    assert sorted(handler.texts) == [*texts, "done", "early", "late", "skipped"]
 
 
 async def test_queue_without_claims_is_new_once_its_creator_is_revoked(
@@ -574,6 +577,55 @@ async def test_submit_returns_the_workers_result_or_failure(open_as: Open, handl
     assert await alice.queues() == {"q": sorted([handle, "bob"]), "r": [handle]}
     with pytest.raises(NotFoundError, match=f"name {handle} as a worker"):
         await alice.queue("r").submit("to nobody")
+
+
+@pytest.mark.parametrize("count", [400, pytest.param(10_000, marks=[pytest.mark.slow, pytest.mark.timeout(600)])])
+async def test_concurrent_submits_share_a_reader_that_ends_when_unused(
+    open_as: Open, handle: str, count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("unibus.client._queues.results.IDLE_TIMEOUT", 0.05)
+    alice, room = await open_as("alice"), await open_as(handle)
+    session = alice._session  # noqa: SLF001 - readers are not public
+
+    async def handler(message: Message) -> str:
+        assert len(session.readers) <= 1
+        return f"did {message.text}"
+
+    async with working(room.queue("q"), handler, concurrency=100, attempts=1):
+        calls = [asyncio.create_task(alice.queue("q", workers=[handle]).submit(str(n))) for n in range(count + 1)]
+        await asyncio.sleep(0)
+        calls[0].cancel()  # the call that started the reader
+        replies = await asyncio.gather(*calls[1:])
+    assert [reply and reply.text for reply in replies] == [f"did {n + 1}" for n in range(count)]
+    await asyncio.wait_for(asyncio.gather(*session.result_readers), TIMEOUT)
+    assert (session.readers, session.result_readers) == (set(), {})
+
+
+async def test_result_that_arrives_before_the_jobs_acknowledgement(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    alice, room, handler = await open_as("alice"), await open_as(handle), Recorder()
+    send = alice.send
+
+    async def send_slowly(data: str) -> Receipt:
+        receipt = await send(data)
+        await wait_for_jobs(alice.queue("q", workers=[handle]))
+        return receipt
+
+    monkeypatch.setattr(alice, "send", send_slowly)
+    async with working(room.queue("q"), handler):
+        assert await alice.queue("q", workers=[handle]).submit("job", timeout=10) is None
+
+
+async def test_every_submit_learns_that_the_reader_has_ended(bus: TemporaryBus, open_as: Open, handle: str) -> None:
+    alice, bob = await open_as("alice"), await open_as("bob")
+    async with connect(profile=bus.profile(handle)) as client:
+        queues = [room.queue("q", workers=["alice"]) for room in (bob, await client.room(alice.id))]
+        calls = [asyncio.create_task(queue.submit("job")) for queue in queues for _ in range(2)]
+        assert len([message async for message in alice.messages("start", limit=4)]) == 4
+        await alice.remove("bob")
+    errors = await asyncio.gather(*calls, return_exceptions=True)
+    assert list(map(type, errors)) == [NotFoundError] * 2 + [BrokerUnavailableError] * 2
 
 
 async def test_cancel_and_purge(open_as: Open, handle: str) -> None:

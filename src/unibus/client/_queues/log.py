@@ -34,7 +34,7 @@ from unibus.client.messages import (
     queue_of,
 )
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import BusRestoredError, InvalidInputError
+from unibus.errors import BusRestoredError, InvalidInputError, NotFoundError
 from unibus.model.names import HANDLE
 from unibus.model.numbering import MAX_NUMBER
 
@@ -190,13 +190,13 @@ class QueueLog:
     def _is_revoked(self, device_id: str) -> bool:
         return self.context.directory.active_user_of(DeviceId(device_id)) is None
 
-    def _any_revoked(self, nkeys: Iterable[str]) -> bool:
+    def any_revoked(self, nkeys: Iterable[str]) -> bool:
         return any(self._is_revoked(nkey) for nkey in nkeys)
 
     def _verify_checkpoint(self, message: Message, snapshot: Snapshot) -> Snapshot | None:
         """Return the checkpoint with its sender among its devices, or None if any of them is revoked."""
         devices = (*snapshot.devices, message.device_id)
-        return None if self._any_revoked(devices) else snapshot.model_copy(update={"devices": devices})
+        return None if self.any_revoked(devices) else snapshot.model_copy(update={"devices": devices})
 
     def _report_revoked(self, message: Message) -> None:
         if message.device_id not in self._reported_devices:
@@ -213,7 +213,7 @@ class QueueLog:
 
     async def wait_for_revocation(self, state: QueueState) -> None:
         """Return once a device that `state` trusts is revoked."""
-        await self.wait_until(lambda: self._any_revoked(state.devices))
+        await self.wait_until(lambda: self.any_revoked(state.devices))
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Return once a condition on the directory or the room's log holds."""
@@ -256,6 +256,14 @@ class QueueLog:
         if evicted and snapshot.has_evicted:
             snapshot = Snapshot(through=snapshot.start, start=snapshot.start, start_time=snapshot.start_time)
         return await self._replay(snapshot, keep_evicted=True)
+
+    def not_found(self) -> NotFoundError:
+        """Return the error for a queue that `load` did not find."""
+        strangers, workers = (" or ".join(sorted(handles)) for handles in (self.strangers, self.workers))
+        hint = f"name {strangers} as a worker" if strangers else "start a worker first"
+        if not strangers and (erased := self.find_erased(range(MAX_NUMBER))):
+            hint += f"; {erased[1]} deleted frame {erased[0]}, which may have held its events"
+        return NotFoundError(f"{self.session.log.name} has no queue {self.name!r} that is run by {workers}: {hint}")
 
     async def find_queues(self) -> dict[str, list[str]]:
         """Return the names of all the room's queues, each with the handles that have worked on it."""

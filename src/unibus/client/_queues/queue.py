@@ -2,35 +2,32 @@
 
 import asyncio
 import secrets
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from typing import Literal, Protocol, Unpack
 
-from unibus._util.tasks import wait_first
 from unibus.client._bots.chains import handling
 from unibus.client._bots.handlers import call_with_timeout
 from unibus.client._bots.policy import AllowList, explain_command_age, explain_refusal
 from unibus.client._context import ClientContext
-from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry, Snapshot, Update
-from unibus.client._queues.log import QueueLog, log
+from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry
+from unibus.client._queues.log import QueueLog
 from unibus.client._queues.requests import claim_requests
+from unibus.client._queues.results import QUEUE_HEADER, open_results
 from unibus.client._queues.state import MAX_ACTIVE, QueueState, may_retry
 from unibus.client._queues.worker import Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.idempotency import IdempotentSender
 from unibus.client._signals.requests import Request
-from unibus.client.messages import Message, MessageRoom, Payload, Receipt, SendOptions, StartPosition, parse_start
+from unibus.client.messages import Message, MessageRoom, Payload, SendOptions, StartPosition, parse_start
 from unibus.client.outages import retry_outages
-from unibus.errors import ForbiddenError, InvalidInputError, JobError, NotFoundError, ReplyTimeoutError
+from unibus.errors import ForbiddenError, InvalidInputError, JobError
 from unibus.model.names import HANDLE
-from unibus.model.numbering import MAX_NUMBER
 
 MIN_LEASE = 1.0  # seconds
-QUEUE_HEADER = "queue"
-"""Names the queue in a worker's reply, because one user can run several queues in a room."""
 _Handler = Callable[[Message], Awaitable[Payload | None]]
 
 
@@ -199,18 +196,7 @@ class Queue:
         """
         if options.get("reply_to") is not None and self._handle in self._log.workers:
             raise InvalidInputError(f"a reply from {self._handle}, who is a worker, is never a job: omit reply_to")
-        if (state := await self._log.load(evicted=False)) is None:
-            if self._log.strangers:
-                raise self._not_found()
-            log.warning("no worker has worked on queue %s in %s yet: waiting for one", self.name, self._room_log.name)
-            now = await self._log.locate(None)
-            state = QueueState(Snapshot(through=(now.sequence, now.offset)), 0)
-        job = await self._sender.send(data, **options)
-        try:
-            async with asyncio.timeout(timeout):
-                return await wait_for_result(self._log, state, job)
-        except TimeoutError:
-            raise ReplyTimeoutError(f"job {job} has not ended after {timeout:g} s, and stays in the queue") from None
+        return await open_results(self._log).submit(partial(self._sender.send, data, **options), timeout)
 
     def _check_is_worker(self) -> None:
         if self._handle not in self._log.workers:
@@ -328,27 +314,15 @@ class Queue:
 
     async def _load(self) -> QueueState:
         if (state := await self._log.load()) is None:
-            raise self._not_found()
+            raise self._log.not_found()
         for purge in list(state.requested_purges):  # the next worker will repeat them
             state.purge(purge)
         return state
-
-    def _not_found(self) -> NotFoundError:
-        hint = f"name {_join(self._log.strangers)} as a worker" if self._log.strangers else "start a worker first"
-        if not self._log.strangers and (erased := self._log.find_erased(range(MAX_NUMBER))):
-            hint += f"; {erased[1]} deleted frame {erased[0]}, which may have held its events"
-        return NotFoundError(
-            f"{self._room_log.name} has no queue {self.name!r} that is run by {_join(self._log.workers)}: {hint}"
-        )
 
 
 def screen_jobs(queue: Queue, screen: Callable[[Message], str | None]) -> None:
     """Have `queue.work` refuse more jobs in batches. `screen` is like the `check` of a `Worker`."""
     queue._screen = screen  # noqa: SLF001 - a method would be public API
-
-
-def _join(handles: Iterable[str]) -> str:
-    return " or ".join(sorted(handles))
 
 
 def check_queue_name(name: str) -> str:
@@ -367,31 +341,3 @@ def _check_limits(limits: Limits, **durations: float | None) -> None:
     for name, seconds in durations.items():
         if seconds is not None and not seconds > 0:
             raise InvalidInputError(f"{name} must be positive, got {seconds}")
-
-
-async def wait_for_result(queue: QueueLog, state: QueueState, job: Receipt) -> Message | None:
-    """Return the reply to this user's `job` once it is done, or raise `JobError`. `state` must precede the job."""
-    replies: dict[str | None, Message] = {}
-
-    def is_deleted() -> bool:
-        return queue.session.log.state.deletions.hides(queue.context.user, job.id)
-
-    async def follow() -> None:
-        async with aclosing(queue.follow(state)) as frames:
-            while True:
-                for message in await anext(frames):
-                    event = queue.apply(state, message)
-                    if message.reply_to == job.id and message.handle in queue.workers and not message.device_revoked:
-                        replies[message.headers.get(QUEUE_HEADER)] = message
-                    if is_deleted() or (isinstance(event, Update) and job.id in dict(event.done)):
-                        return
-                    if failed := state.failed.get(job.id):
-                        raise JobError(f"job {job} failed: {failed.error}", retry=False)
-                    passed = event.start if isinstance(event, Snapshot) else state.waiting_after
-                    if job <= passed and job.id not in state.active:
-                        raise JobError(f"job {job} was purged, skipped, or removed by retention", retry=False)
-
-    await wait_first(follow(), queue.wait_until(is_deleted))  # no message need follow a deletion
-    if is_deleted():
-        raise JobError(f"job {job} was cancelled or deleted", retry=False)
-    return replies.get(queue.name) or replies.get(None)  # a handler may also reply by itself

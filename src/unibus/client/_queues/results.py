@@ -1,0 +1,171 @@
+"""Waits for the results of submitted jobs. All of a client's calls for one queue share one reader."""
+
+import asyncio
+import time
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from copy import copy
+from dataclasses import dataclass, field
+from itertools import takewhile
+
+from unibus._errors import BrokerUnavailableError
+from unibus._util.tasks import resolve_future, wait_first
+from unibus.client._http.session import CLOSED_MESSAGE
+from unibus.client._queues.events import QueueEvent, Snapshot, Update
+from unibus.client._queues.log import QueueLog, log
+from unibus.client._queues.state import QueueState
+from unibus.client.messages import Message, Receipt
+from unibus.errors import JobError, ReplyTimeoutError, UnibusError
+
+IDLE_TIMEOUT = 5.0  # seconds for which an unused reader waits for the next job
+QUEUE_HEADER = "queue"
+"""Names the queue in a worker's reply, because one user can run several queues in a room."""
+
+
+@dataclass(slots=True)
+class _Waiter:
+    job: Receipt
+    error: asyncio.Future[str | None] = field(default_factory=asyncio.Future)
+    replies: dict[str | None, Message] = field(default_factory=dict)
+
+
+class ResultReader:
+    """Follows a queue for as long as anyone waits for a job. Get one from `open_results`."""
+
+    def __init__(self, queue: QueueLog) -> None:
+        self._queue = queue
+        self._state = QueueState(Snapshot(), 0)
+        self._has_worker = False
+        self._loaded = asyncio.Event()
+        self._failure: Exception | None = None
+        self._calls, self._last_used = 0, 0.0
+        self._sending: dict[asyncio.Event, None] = {}  # oldest first
+        self._waiters = OrderedDict[str, _Waiter]()  # in the room's order, in which the outbox acknowledges
+        task = asyncio.create_task(self._run(), name=f"results of {queue.name}")
+        task.add_done_callback(self._on_end)
+        queue.session.result_readers[task] = self
+
+    def serves(self, queue: QueueLog) -> bool:
+        """Return whether a new job of `queue` can use this reader. A revoked device may have forged its state."""
+        is_same = (queue.name, queue.workers) == (self._queue.name, self._queue.workers)
+        return is_same and self._failure is None and not queue.any_revoked(self._state.devices)
+
+    async def submit(self, send: Callable[[], Awaitable[Receipt]], timeout: float | None) -> Message | None:
+        """Implement `Queue.submit`."""
+        self._calls += 1
+        try:
+            await self._loaded.wait()  # the state must precede the job
+            self._check_running()
+            if self._queue.strangers and not self._has_worker:
+                raise self._queue.not_found()
+            sent = asyncio.Event()
+            self._sending[sent] = None
+            try:
+                job = await send()
+            finally:
+                del self._sending[sent]
+                sent.set()
+            return await self._wait(job, timeout)
+        finally:
+            self._calls, self._last_used = self._calls - 1, time.monotonic()
+
+    async def _wait(self, job: Receipt, timeout: float | None) -> Message | None:
+        self._check_running()
+        waiter = self._waiters[job.id] = _Waiter(job)
+        try:
+            async with asyncio.timeout(timeout):
+                error = None if self._is_deleted(job.id) else await waiter.error
+        except TimeoutError:
+            raise ReplyTimeoutError(f"job {job} has not ended after {timeout:g} s, and stays in the queue") from None
+        finally:
+            self._waiters.pop(job.id, None)
+        if error := "was cancelled or deleted" if self._is_deleted(job.id) else error:
+            raise JobError(f"job {job} {error}", retry=False)
+        return waiter.replies.get(self._queue.name) or waiter.replies.get(None)  # a handler may also reply by itself
+
+    def _check_running(self) -> None:
+        if self._failure is not None:
+            raise _copy(self._failure)
+
+    async def _run(self) -> None:
+        await wait_first(self._follow(), self._watch_deletions(), self._wait_until_unused())
+
+    def _on_end(self, task: asyncio.Task[None]) -> None:
+        del self._queue.session.result_readers[task]
+        error = None if task.cancelled() else task.exception()
+        self._failure = error if isinstance(error, Exception) else BrokerUnavailableError(CLOSED_MESSAGE)
+        self._loaded.set()
+        for waiter in self._waiters.values():
+            resolve_future(waiter.error, _copy(self._failure))
+
+    async def _wait_until_unused(self) -> None:
+        while self._calls or time.monotonic() < self._last_used + IDLE_TIMEOUT:  # noqa: ASYNC110 - cheaper than timers
+            await asyncio.sleep(IDLE_TIMEOUT)
+        self._failure = BrokerUnavailableError(CLOSED_MESSAGE)  # no job may join while the reader stops
+
+    def _is_deleted(self, job_id: str) -> bool:
+        return self._queue.session.log.state.deletions.hides(self._queue.context.user, job_id)
+
+    async def _watch_deletions(self) -> None:
+        """No message need follow a deletion."""
+        while True:
+            await self._queue.wait_until(lambda: any(map(self._is_deleted, self._waiters)))
+            for job_id in list(filter(self._is_deleted, self._waiters)):
+                self._finish(job_id, None)
+
+    async def _follow(self) -> None:
+        queue = self._queue
+        state = await queue.load(evicted=False)
+        self._has_worker = state is not None
+        if state is None:
+            if not queue.strangers:
+                room = queue.session.log.name
+                log.warning("no worker has worked on queue %s in %s yet: waiting for one", queue.name, room)
+            now = await queue.locate(None)
+            state = QueueState(Snapshot(through=(now.sequence, now.offset)), 0)
+        self._state = state
+        self._loaded.set()
+        async with aclosing(queue.follow(state)) as frames:
+            async for messages in frames:
+                for message in messages:
+                    if message.sender_id == queue.context.user and queue.is_job(message):
+                        await self._wait_for_receipt(message.id)
+                    self._apply(message, queue.apply(state, message))
+
+    async def _wait_for_receipt(self, job_id: str) -> None:
+        """A job, and even its result, can arrive before the acknowledgement that tells its sender the id."""
+        for sent in () if job_id in self._waiters else list(self._sending):
+            if job_id not in self._waiters:
+                await sent.wait()
+
+    def _apply(self, message: Message, event: QueueEvent | None) -> None:
+        state, waiter = self._state, self._waiters.get(message.reply_to or "")
+        if waiter is not None and message.handle in self._queue.workers and not message.device_revoked:
+            waiter.replies[message.headers.get(QUEUE_HEADER)] = message
+        if event is None:
+            return
+        self._has_worker |= isinstance(event, Snapshot | Update)
+        for job_id, _ in event.done if isinstance(event, Update) else ():
+            self._finish(job_id, None)
+        passed = event.start if isinstance(event, Snapshot) else state.waiting_after
+        for job_id in [it.job.id for it in takewhile(lambda it: it.job <= passed, self._waiters.values())]:
+            if failed := state.failed.get(job_id) or state.evicted.get(job_id):
+                self._finish(job_id, f"failed: {failed.error}")
+            elif job_id not in state.active:
+                self._finish(job_id, "was purged, skipped, or removed by retention")
+        state.evicted.clear()  # it would grow for as long as the reader is busy
+
+    def _finish(self, job_id: str, error: str | None) -> None:
+        if (waiter := self._waiters.pop(job_id, None)) is not None:
+            resolve_future(waiter.error, error)
+
+
+def _copy(error: Exception) -> Exception:
+    """A shared exception would accumulate every waiter's traceback. That of a bug is worth keeping."""
+    return copy(error) if isinstance(error, UnibusError) else error
+
+
+def open_results(queue: QueueLog) -> ResultReader:
+    """Return the client's reader for this queue, starting one if necessary."""
+    return next((it for it in queue.session.result_readers.values() if it.serves(queue)), None) or ResultReader(queue)

@@ -83,8 +83,11 @@ class SignatureInvalidError(AccessError):
     code, title = "signature-invalid", "Invalid Signature"
 
 
-class SignatureStaleError(AccessError):
-    """The signature's `created` time is too far from the server's clock, in either direction."""
+class SignatureStaleError(AccessError, UnavailableError):
+    """The signature's `created` time is too far from the server's clock, in either direction.
+
+    It counts as an outage, because a clock is often wrong only until it is synchronized after a boot.
+    """
 
     code, title = "signature-stale", "Stale Signature"
 

@@ -113,7 +113,8 @@ async def error_middleware(
             return web.Response(status=500)
         if isinstance(error, UnibusError):
             status = http_status(error)
-            if status == 500 and isinstance(error, UnavailableError):  # it arose here, so it has no status of its own
+            # An error that arose here has no status of its own, and a 401 would blame the caller's token for a clock.
+            if status in {401, 500} and isinstance(error, UnavailableError):
                 status = 503
             if isinstance(error, RollbackError):
                 _log.warning("%s", error.message)

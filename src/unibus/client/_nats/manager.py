@@ -18,7 +18,7 @@ from itertools import chain, islice
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
-from unibus._errors import BrokerUnavailableError, SignatureStaleError, TlsDowngradedError, http_status
+from unibus._errors import BrokerUnavailableError, TlsDowngradedError, http_status
 from unibus._util.tasks import backoff_delays, cancel_tasks, check_loop, running_loop
 from unibus.client._http.api import ControlApi
 from unibus.client._http.session import CLOSED_MESSAGE
@@ -351,8 +351,6 @@ class ConnectionManager:
             if isinstance(error, UnibusError):
                 raise error
             await self._access.check_login()
-        except SignatureStaleError:
-            return None  # clock skew can be corrected
         except UnibusError as reason:
             if isinstance(reason, VerificationError) or (
                 http_status(reason) < 500 and not isinstance(reason, UnavailableError)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from unibus.client._http.nodes import is_local, parse_urls
     from unibus.client.client import connect_early, reuse_logs
     from unibus.client.messages import StartPosition
-    from unibus.client.room import check_deletable, is_deleted
+    from unibus.client.room import check_deletable, ignore_requests, is_deleted
     from unibus.client.setup.bootstrap import create_bus
     from unibus.crypto.identity import IdentityKeys
     from unibus.crypto.invites import DecodedToken, read_token
@@ -36,7 +36,7 @@ else:
             "unibus.client._http.nodes": "is_local parse_urls",
             "unibus.client.client": "connect_early reuse_logs",
             "unibus.client.messages": "StartPosition",
-            "unibus.client.room": "check_deletable is_deleted",
+            "unibus.client.room": "check_deletable ignore_requests is_deleted",
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.client._config.identity_file": "load_identity new_identity",
             "unibus.client._config.profiles": (

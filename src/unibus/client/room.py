@@ -902,6 +902,11 @@ def check_deletable(room: Room, message: Message) -> None:
     check_may_delete(room._log.state, room._context.user, message.sender_id)  # noqa: SLF001 - not public API
 
 
+def ignore_requests(room: Room) -> None:
+    """Keep `room.signals` from declining requests, which another process with this identity may answer."""
+    room._session.signals.declines_requests = False  # noqa: SLF001 - not public API
+
+
 def is_deleted(room: Room, sender_id: str, message_id: str) -> bool:
     """Return `Message.deleted`, for a reader that does not keep the messages."""
     return room._is_deleted(sender_id, message_id)  # noqa: SLF001 - not public API

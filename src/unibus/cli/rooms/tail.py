@@ -106,6 +106,7 @@ def command(
             stack.push_async_callback(cancel_tasks, asyncio.create_task(watcher.run(target)))
             stream: AsyncGenerator[Message | Signal, None]
             if signals:
+                _facade.ignore_requests(target)
                 stream = target.signals(on_rejected=_report_rejected, on_rollback=_report_rollback)
             elif last:
                 stream = _read_from_last(target, last, follow=not no_follow)

@@ -69,6 +69,7 @@ class RoomSignals:
         self._context = context
         self._room = room
         self.sealer = sealer
+        self.declines_requests = True
         self._decryptor = FrameDecryptor(context, room.id)
         self._requests = RequestTracker()
         self._subscriptions = SignalSubscriptions(context, room, self._requests.on_no_responders, self.fail)
@@ -275,8 +276,8 @@ class RoomSignals:
         request = Request(room.id, sender, handle, direct_signal.data, sent_at, direct_signal.id, self._reply)
         for request_queue in self._request_queues:
             request_queue.put(request)
-        if self._request_queues or len(directory.active_devices(self._context.user)) > 1:
-            return None  # another device may be about to answer
+        if self._request_queues or not self.declines_requests or len(directory.active_devices(self._context.user)) > 1:
+            return None  # another process or device may be about to answer
         return DirectSignal(DECLINED, direct_signal.id, b"no request handler is running")
 
     def _report(self, sender: str | None, error: UnibusError) -> None:

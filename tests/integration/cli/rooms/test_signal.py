@@ -12,7 +12,7 @@ from tests.support.cli import CliUser
 def test_signal_is_delivered_but_not_stored(ada: CliUser, add_user: UserFactory, room: str) -> None:
     sid = add_user("signal-sid")
     ada.run_ok("room", "add", room, "signal-sid")
-    reader = sid.start("tail", room, "--signals", "--limit", "1")
+    reader = sid.start("tail", room, "--signals")
     received = threading.Event()
 
     def signal() -> None:
@@ -23,11 +23,16 @@ def test_signal_is_delivered_but_not_stored(ada: CliUser, add_user: UserFactory,
     sender = threading.Thread(target=signal)
     sender.start()
     try:
-        result = sid.finish(reader)
+        assert reader.stdout is not None
+        assert reader.stdout.readline()[8:] == b"  ada  ada is typing\\x1b[2J\n"
+        received.set()
+        # A responder with the same profile may be running, so the reader must not decline.
+        assert "did not reply" in ada.run_error("request", room, "signal-sid", "hello?", "--timeout", "1", status=124)
     finally:
         received.set()
         sender.join()
-    assert result.out[8:] == "  ada  ada is typing\\x1b[2J\n"
+        reader.kill()
+        reader.communicate()
     ada.run_ok("send", room, "stored")
     (message,) = sid.run_json("tail", room, "--since", "start", "--limit", "1")
     assert message["text"] == "stored"

@@ -36,7 +36,7 @@ from unibus.client._queues.queue import check_queue_name, screen_jobs
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, bookmark_after
-from unibus.client.outages import find_outage, retry_outages
+from unibus.client.outages import find_outage, outage_log, retry_outages
 from unibus.client.room import Room
 from unibus.errors import (
     CursorInUseError,
@@ -533,7 +533,7 @@ class _Workers:
                     raise
                 if isinstance(error, UnavailableError | WrongUrlError):
                     self._failing.discard(key)
-                    log.warning("%s: %s; retrying", room.name, error.message)
+                    outage_log().warn(error, f"{room.name}: {error.message}; retrying", log)
                 else:
                     self._failing.add(key)
                     traceback = not isinstance(error, UnibusError)

@@ -1,18 +1,61 @@
-"""Lets a long-running program wait for the bus, without hiding a wrong configuration."""
+"""Lets a long-running program wait for the bus, without hiding a wrong configuration or flooding its log."""
 
 import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from typing import Literal, TypeVar
+from weakref import WeakKeyDictionary
 
+from unibus._errors import NoQuorumError, RestoreCooldownError, SignatureStaleError, UnreachableError
 from unibus._util.tasks import backoff_delays
 from unibus.errors import RollbackError, UnavailableError, UnibusError, WrongUrlError
 
 REPEAT_WARNING_AFTER = 60.0  # seconds
 T = TypeVar("T")
 
+_ENDED_BY_A_RESPONSE = (UnreachableError, WrongUrlError, SignatureStaleError, NoQuorumError, RestoreCooldownError)
+
 log = logging.getLogger("unibus.client")
+
+
+class OutageLog:
+    """Logs each cause of an outage once a minute, however many rooms, jobs and clients meet it, and then its end."""
+
+    def __init__(self) -> None:
+        self._repeat_at: dict[str, float] = {}  # by error code, because the text can name a room
+        self._failing: set[str] = set()
+
+    def warn(self, error: UnibusError, text: str, logger: logging.Logger = log) -> None:
+        """Log `text`, unless `error` is an outage of a kind that was logged recently."""
+        now, is_outage = time.monotonic(), find_outage(error) or error.code == "internal"
+        if not is_outage or now >= self._repeat_at.get(error.code, now):
+            self._repeat_at[error.code] = now + REPEAT_WARNING_AFTER
+            logger.warning("%s", text)
+            if isinstance(error, _ENDED_BY_A_RESPONSE):  # a node with a full disk responds too
+                self._failing.add("http")
+
+    def warn_offline(self, text: str) -> None:
+        """Log that NATS is unreachable, once per outage."""
+        if "nats" not in self._failing:
+            self._failing.add("nats")
+            log.warning("%s", text)
+
+    def record_success(self, protocol: Literal["http", "nats"]) -> None:
+        """Log the end of the outage once everything that was reported as failing works."""
+        if protocol in self._failing:
+            self._failing.remove(protocol)
+            if not self._failing:
+                log.warning("the bus is available again")
+
+
+_outage_logs: WeakKeyDictionary[asyncio.AbstractEventLoop, OutageLog] = WeakKeyDictionary()
+
+
+def outage_log() -> OutageLog:
+    """Return the running event loop's log. It outlives a client, which a program may replace in each retry."""
+    loop = asyncio.get_running_loop()
+    return _outage_logs.get(loop) or _outage_logs.setdefault(loop, OutageLog())
 
 
 def find_outage(error: BaseException) -> UnibusError | None:
@@ -37,7 +80,7 @@ async def retry_outages(operation: Callable[[], Awaitable[T]]) -> T:
     Raises:
         UnibusError: Any other error, such as a revoked identity or an untrusted certificate.
     """
-    delays, last_warning, repeat_at = backoff_delays(1.0, 10.0), "", 0.0
+    delays = backoff_delays(1.0, 10.0)
     while True:
         try:
             return await operation()
@@ -45,8 +88,8 @@ async def retry_outages(operation: Callable[[], Awaitable[T]]) -> T:
             error = raised if isinstance(raised, UnibusError) else find_outage(raised)
             if error is None or not (isinstance(error, UnavailableError | RollbackError) or error.code == "internal"):
                 raise
-            needs_action = isinstance(error, RollbackError)
-            if needs_action or error.message != last_warning or time.monotonic() >= repeat_at:
-                log.log(logging.ERROR if needs_action else logging.WARNING, "retrying: %s", error.message)
-                last_warning, repeat_at = error.message, time.monotonic() + REPEAT_WARNING_AFTER
+            if isinstance(error, RollbackError):  # it needs the user to act
+                log.error("retrying: %s", error.message)  # noqa: TRY400 - users get no traceback
+            else:
+                outage_log().warn(error, f"retrying: {error.message}")
         await asyncio.sleep(next(delays))

@@ -23,6 +23,7 @@ from unibus.client._http.nodes import MAX_NODES, endpoint_url
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.server_nonces import ServerNonceCache
 from unibus.client._http.tls import certificate_error
+from unibus.client.outages import outage_log
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER, sign
 from unibus.crypto.nkeys import SigningKey
@@ -209,6 +210,8 @@ class SignedSession:
             )
             self._nonces.update(node, result.headers.getall(NONCE_HEADER, ()))
             if 200 <= result.status < 300:
+                if bus is not None:  # an unsigned request succeeds despite a wrong clock
+                    outage_log().record_success("http")
                 return result
             async with result:
                 raise response_error(result, await read_body(result))

@@ -6,7 +6,6 @@ permanently. Otherwise an announcement is only a hint to fetch.
 """
 
 import asyncio
-import logging
 import time
 from collections.abc import Callable, Mapping
 from math import inf
@@ -16,15 +15,20 @@ from unibus._util.tasks import cancel_tasks
 from unibus.client._logs.changes import LogWriter
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.replica import LogReplica
-from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UpgradeRequiredError, VerificationError
+from unibus.client.outages import outage_log
+from unibus.errors import (
+    NotFoundError,
+    UnibusError,
+    UnknownUserError,
+    UpgradeRequiredError,
+    VerificationError,
+)
 from unibus.model.names import ROOM_ID
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
 from unibus.model.room import VerifiedRoom
 
 MAX_PENDING_RECORDS = 64
 """Announced records to queue per log. Beyond that, the log is fetched instead."""
-
-log = logging.getLogger("unibus.client")
 
 
 class RoomListener(Protocol):
@@ -133,4 +137,4 @@ class LogFollower:
                         room.fail(error)  # readers and senders must learn that waiting does not help
                     room.mark_stale()
             self._notify_watchers(None)
-            log.warning("cannot update the %s log: %s (%s)", name, error.message, error.code)
+            outage_log().warn(error, f"cannot update the {name} log: {error.message} ({error.code})")

@@ -32,6 +32,7 @@ from unibus.client._nats.connection import (
     parse_reply,
 )
 from unibus.client._nats.dialer import BrokerLocator, Dialer, NatsAddress, is_overload_error
+from unibus.client.outages import outage_log
 from unibus.crypto.nats_login import NatsLogin
 from unibus.errors import (
     CertificateRejectedError,
@@ -285,6 +286,7 @@ class ConnectionManager:
                 await asyncio.sleep(next(backoff))
                 continue
             self._cancel_warning()
+            outage_log().record_success("nats")
             connected_at, tls_failures = loop.time(), 0
             overlapped = await self._activate(connection)
             if self._failure is not None:
@@ -306,7 +308,9 @@ class ConnectionManager:
         )
 
     def _warn_offline(self) -> None:
-        log.warning("no connection to the bus for %g s, still trying; %s", self._warn_after, self.diagnosis)
+        outage_log().warn_offline(
+            f"no connection to the bus for {self._warn_after:g} s, still trying; {self.diagnosis}"
+        )
 
     def _cancel_warning(self) -> None:
         if self._warning_timer is not None:

@@ -24,7 +24,7 @@ from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
 from unibus.client._queues.state import QueueState, retry_delay
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import START, Message, Position
-from unibus.client.outages import find_outage, retry_outages
+from unibus.client.outages import find_outage, outage_log, retry_outages
 from unibus.errors import BusRestoredError, JobError, RollbackError, UnavailableError, UnibusError
 
 RENEWALS_PER_LEASE = 3
@@ -226,7 +226,9 @@ class Worker:
             if outage is not None:
                 wait = max(OUTAGE_DELAY, getattr(outage, "retry_after", None) or 0)
                 text = shorten_error(outage.message)
-                log.warning("%s met an outage: %s; retrying in %g s without using an attempt", label, text, wait)
+                outage_log().warn(
+                    outage, f"{label} met an outage: {text}; retrying in {wait:g} s without using an attempt"
+                )
                 return Failure(
                     id=job.id, sender=message.sender_id, attempts=max(0, attempts - 1), error=text, delay=wait
                 )
@@ -257,7 +259,7 @@ class Worker:
             try:
                 receipt = await self._queue.send(event)
             except UnavailableError as error:
-                log.warning("queue %s: %s; retrying", self._queue.name, error.message)
+                outage_log().warn(error, f"queue {self._queue.name}: {error.message}; retrying")
                 await asyncio.sleep(_RESEND_DELAY)
             else:
                 is_stored = True

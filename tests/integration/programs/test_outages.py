@@ -6,15 +6,16 @@ from collections.abc import AsyncIterator
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import IO
+from typing import IO, Any
 
 import pytest
 from aiohttp import web
 
 from tests.support.cli import UNIBUS, CliUser
-from unibus import Bot, Message, sync
+from unibus import Bot, Message, connect, sync
 from unibus.apps._web import serve
-from unibus.errors import UnibusError
+from unibus.crypto.httpsig import sign
+from unibus.errors import AccessError, UnibusError
 from unibus.testing import TemporaryBus
 
 COMMANDS = [("tail", "ops"), ("audit", "--follow"), ("mcp", "--room", "ops"), ("gateway", "--port", "0")]
@@ -71,6 +72,47 @@ async def test_programs_wait_and_miss_nothing(bus: TemporaryBus, room: sync.Room
             while (result := await agent.call_tool("wait_for_message", {"room": room.name})).is_error:
                 assert "not connected to the bus" in str(result.content)
             assert [message["text"] for message in result.structured_content["messages"]] == ["first"]
+
+
+@pytest.mark.system
+async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
+    bus: TemporaryBus, room: sync.Room, handle: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    bot, ready, events, finish = Bot(queue="q"), asyncio.Event(), asyncio.Queue[str](), asyncio.Event()
+
+    @bot.on_message
+    async def run_job(message: Message) -> None:
+        events.put_nowait(f"began {message.text}")
+        await finish.wait()
+        await message.reply("done")
+
+    def sign_ahead(*arguments: Any, created: int, **options: Any) -> object:
+        return sign(*arguments, created=created + 120, **options)
+
+    rooms = [room, *(bus.room.client.create_room(f"{handle}-{number}") for number in range(3))]
+    for other in rooms[1:]:
+        other.add(handle)
+    async with connect(profile=bus.profile("alice")) as client, asyncio.TaskGroup() as tasks:
+        serving = tasks.create_task(bot.serve(bus.profile(handle), on_ready=ready.set))
+        await ready.wait()
+        alices = await client.room(room.id)
+        reply = tasks.create_task(alices.queue("q", workers=[handle]).submit("job"))
+        assert await events.get() == "began job"
+        with monkeypatch.context() as patch:
+            patch.setattr("unibus.client._http.session.sign", sign_ahead)
+            await asyncio.to_thread(bus.stop)
+            await asyncio.to_thread(bus.start)
+            while "synchronize" not in caplog.text:  # noqa: ASYNC110 - no event to wait for
+                await asyncio.sleep(0.05)
+            with pytest.raises(AccessError, match="synchronize the client and node clocks"):
+                await bot.client.users()
+            tasks.create_task(alices.send("sent meanwhile"))
+            assert (await asyncio.wait([serving, reply], timeout=1))[0] == set()
+        finish.set()
+        assert getattr(await reply, "text", None) == "done"
+        assert await events.get() == "began sent meanwhile"
+        serving.cancel()
+    assert (caplog.text.count("synchronize"), "the bus is available again" in caplog.text) == (1, True)
 
 
 @pytest.mark.system

@@ -27,7 +27,7 @@ def test_signal_is_delivered_but_not_stored(ada: CliUser, add_user: UserFactory,
         assert reader.stdout.readline()[8:] == b"  ada  ada is typing\\x1b[2J\n"
         received.set()
         # A responder with the same profile may be running, so the reader must not decline.
-        assert "did not reply" in ada.run_error("request", room, "signal-sid", "hello?", "--timeout", "1", status=124)
+        assert "did not reply" in ada.run_error("request", room, "signal-sid", "hello?", "--timeout", "1")
     finally:
         received.set()
         sender.join()

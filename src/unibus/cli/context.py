@@ -173,6 +173,7 @@ def timeout_for(url: str) -> float:
     return CLUSTER_REQUEST_TIMEOUT if "," in url else REQUEST_TIMEOUT
 
 
+@cache  # a program that starts during an outage connects several times before it can save the id
 def _report_first_contact(bus_id: str) -> None:
     print_note(f"first contact with bus {bus_id}: compare this id with an admin's output of unibus identity show")
 

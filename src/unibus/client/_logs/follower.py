@@ -16,13 +16,7 @@ from unibus.client._logs.changes import LogWriter
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.replica import LogReplica
 from unibus.client.outages import outage_log
-from unibus.errors import (
-    NotFoundError,
-    UnibusError,
-    UnknownUserError,
-    UpgradeRequiredError,
-    VerificationError,
-)
+from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UpgradeRequiredError, VerificationError
 from unibus.model.names import ROOM_ID
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
 from unibus.model.room import VerifiedRoom

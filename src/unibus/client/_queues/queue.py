@@ -16,7 +16,7 @@ from unibus.client._context import ClientContext
 from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry
 from unibus.client._queues.log import QueueLog
 from unibus.client._queues.requests import claim_requests
-from unibus.client._queues.results import QUEUE_HEADER, open_results
+from unibus.client._queues.results import QUEUE_HEADER, ResultReader
 from unibus.client._queues.state import MAX_ACTIVE, QueueState, may_retry
 from unibus.client._queues.worker import Limits, Worker
 from unibus.client._room_session import RoomSession
@@ -196,7 +196,9 @@ class Queue:
         """
         if options.get("reply_to") is not None and self._handle in self._log.workers:
             raise InvalidInputError(f"a reply from {self._handle}, who is a worker, is never a job: omit reply_to")
-        return await open_results(self._log).submit(partial(self._sender.send, data, **options), timeout)
+        readers = self._log.session.result_readers.values()
+        reader = next((it for it in readers if it.serves(self._log)), None) or ResultReader(self._log)
+        return await reader.submit(partial(self._sender.send, data, **options), timeout)
 
     def _check_is_worker(self) -> None:
         if self._handle not in self._log.workers:

@@ -16,7 +16,7 @@ from unibus.client._queues.events import QueueEvent, Snapshot, Update
 from unibus.client._queues.log import QueueLog, log
 from unibus.client._queues.state import QueueState
 from unibus.client.messages import Message, Receipt
-from unibus.errors import JobError, ReplyTimeoutError, UnibusError
+from unibus.errors import JobError, ReplyTimeoutError
 
 IDLE_TIMEOUT = 5.0  # seconds for which an unused reader waits for the next job
 QUEUE_HEADER = "queue"
@@ -31,7 +31,7 @@ class _Waiter:
 
 
 class ResultReader:
-    """Follows a queue for as long as anyone waits for a job. Get one from `open_results`."""
+    """Follows a queue for as long as anyone waits for a job."""
 
     def __init__(self, queue: QueueLog) -> None:
         self._queue = queue
@@ -42,14 +42,16 @@ class ResultReader:
         self._calls, self._last_used = 0, 0.0
         self._sending: dict[asyncio.Event, None] = {}  # oldest first
         self._waiters = OrderedDict[str, _Waiter]()  # in the room's order, in which the outbox acknowledges
-        task = asyncio.create_task(self._run(), name=f"results of {queue.name}")
+        work = wait_first(self._follow(), self._watch_deletions(), self._wait_until_unused())
+        task = asyncio.create_task(work, name=f"results of {queue.name}")
         task.add_done_callback(self._on_end)
         queue.session.result_readers[task] = self
 
     def serves(self, queue: QueueLog) -> bool:
-        """Return whether a new job of `queue` can use this reader. A revoked device may have forged its state."""
+        """Return whether a new job of `queue` can use this reader. After a revocation, its state may be forged."""
         is_same = (queue.name, queue.workers) == (self._queue.name, self._queue.workers)
-        return is_same and self._failure is None and not queue.any_revoked(self._state.devices)
+        is_outdated = queue.any_revoked(self._state.devices) or (self._queue.strangers and not self._has_worker)
+        return is_same and self._failure is None and not is_outdated
 
     async def submit(self, send: Callable[[], Awaitable[Receipt]], timeout: float | None) -> Message | None:
         """Implement `Queue.submit`."""
@@ -57,8 +59,6 @@ class ResultReader:
         try:
             await self._loaded.wait()  # the state must precede the job
             self._check_running()
-            if self._queue.strangers and not self._has_worker:
-                raise self._queue.not_found()
             sent = asyncio.Event()
             self._sending[sent] = None
             try:
@@ -86,10 +86,7 @@ class ResultReader:
 
     def _check_running(self) -> None:
         if self._failure is not None:
-            raise _copy(self._failure)
-
-    async def _run(self) -> None:
-        await wait_first(self._follow(), self._watch_deletions(), self._wait_until_unused())
+            raise copy(self._failure)  # a shared exception would accumulate every waiter's traceback
 
     def _on_end(self, task: asyncio.Task[None]) -> None:
         del self._queue.session.result_readers[task]
@@ -97,7 +94,7 @@ class ResultReader:
         self._failure = error if isinstance(error, Exception) else BrokerUnavailableError(CLOSED_MESSAGE)
         self._loaded.set()
         for waiter in self._waiters.values():
-            resolve_future(waiter.error, _copy(self._failure))
+            resolve_future(waiter.error, copy(self._failure))
 
     async def _wait_until_unused(self) -> None:
         while self._calls or time.monotonic() < self._last_used + IDLE_TIMEOUT:  # noqa: ASYNC110 - cheaper than timers
@@ -115,13 +112,13 @@ class ResultReader:
                 self._finish(job_id, None)
 
     async def _follow(self) -> None:
-        queue = self._queue
+        queue, room = self._queue, self._queue.session.log.name
         state = await queue.load(evicted=False)
         self._has_worker = state is not None
         if state is None:
-            if not queue.strangers:
-                room = queue.session.log.name
-                log.warning("no worker has worked on queue %s in %s yet: waiting for one", queue.name, room)
+            if queue.strangers:
+                raise queue.not_found()
+            log.warning("no worker has worked on queue %s in %s yet: waiting for one", queue.name, room)
             now = await queue.locate(None)
             state = QueueState(Snapshot(through=(now.sequence, now.offset)), 0)
         self._state = state
@@ -159,13 +156,3 @@ class ResultReader:
     def _finish(self, job_id: str, error: str | None) -> None:
         if (waiter := self._waiters.pop(job_id, None)) is not None:
             resolve_future(waiter.error, error)
-
-
-def _copy(error: Exception) -> Exception:
-    """A shared exception would accumulate every waiter's traceback. That of a bug is worth keeping."""
-    return copy(error) if isinstance(error, UnibusError) else error
-
-
-def open_results(queue: QueueLog) -> ResultReader:
-    """Return the client's reader for this queue, starting one if necessary."""
-    return next((it for it in queue.session.result_readers.values() if it.serves(queue)), None) or ResultReader(queue)

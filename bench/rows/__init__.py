@@ -19,5 +19,7 @@ ROWS = {
     16: ["queue"],
     17: ["idle"],
     18: ["aged_bus"],
+    19: ["submit"],
+    20: ["signal"],
 }
-SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18}  # --quick runs these only if --rows names them
+SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 19}  # --quick runs these only if --rows names them

@@ -29,11 +29,11 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     ]
     async with run_ntfy(testbed.directory, plan) as ntfy:
         if ntfy:
-            variants.append(Variant("ntfy", partial(_ntfy, ntfy.port, b"x" * len(body), count), (REPORTED,)))
+            variants.append(Variant("ntfy", partial(ntfy_latency, ntfy.port, b"x" * len(body), count), (REPORTED,)))
         yield Case((Metric("send to receive, p50", "ms"), Metric("send to receive, p99", "ms")), tuple(variants))
 
 
-async def _measure_latency(publish: Callable[[], Awaitable[object]], arrivals: Arrivals, count: int) -> Sample:
+async def measure_latency(publish: Callable[[], Awaitable[object]], arrivals: Arrivals, count: int) -> Sample:
     seconds = []
     for _ in range(count):
         started = time.perf_counter()
@@ -59,7 +59,7 @@ async def _unibus(testbed: Testbed, body: bytes, count: int) -> Sample:
         # The first message to arrive proves that the consumer exists.
         while not subscribed.is_set():
             await room.send(b"warm-up")
-        sample = await _measure_latency(lambda: room.send(body), arrivals, count)
+        sample = await measure_latency(lambda: room.send(body), arrivals, count)
     finally:
         await cancel_tasks(reader)
     return sample
@@ -75,12 +75,12 @@ async def _jetstream(plain: NatsReference, body: bytes, count: int) -> Sample:
         "plain.delivery", cb=on_message, ordered_consumer=True, deliver_policy=DeliverPolicy.NEW
     )
     publisher = plain.publisher.jetstream()
-    sample = await _measure_latency(lambda: publisher.publish("plain.delivery", body), arrivals, count)
+    sample = await measure_latency(lambda: publisher.publish("plain.delivery", body), arrivals, count)
     await subscription.unsubscribe()
     return sample
 
 
-async def _ntfy(port: int, text: bytes, count: int) -> Sample:
+async def ntfy_latency(port: int, text: bytes, count: int) -> Sample:
     arrivals: Arrivals = asyncio.Queue()
     async with aiohttp.ClientSession(f"http://127.0.0.1:{port}", raise_for_status=True) as session:
 
@@ -97,6 +97,6 @@ async def _ntfy(port: int, text: bytes, count: int) -> Sample:
             await subscription.content.readline()  # the "open" event
             reader = asyncio.create_task(read(subscription.content))
             try:
-                return await _measure_latency(publish, arrivals, count)
+                return await measure_latency(publish, arrivals, count)
             finally:
                 await cancel_tasks(reader)

@@ -30,9 +30,9 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         StreamConfig(name=STREAM, subjects=[SUBJECT], retention=RetentionPolicy.WORK_QUEUE)
     )
     for concurrency in CONCURRENCIES:
-        room = await _create_room(testbed, f"empty-{concurrency}")
+        room = await create_room(testbed, f"empty-{concurrency}")
         async with (
-            _run_workers(testbed, room, 4, concurrency),
+            run_workers(testbed, room, 4, concurrency),
             _run_all(testbed, 4, "nats", testbed.synced.server.url, str(concurrency)),
         ):
             yield Case(
@@ -43,8 +43,8 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
                 ),
                 timeout=120,
             )
-    many, one = await _create_room(testbed, "many"), await _create_room(testbed, "one")
-    async with _run_workers(testbed, many, 8, 1, SLOW_JOB_SECONDS), _run_workers(testbed, one, 1, 1, SLOW_JOB_SECONDS):
+    many, one = await create_room(testbed, "many"), await create_room(testbed, "one")
+    async with run_workers(testbed, many, 8, 1, SLOW_JOB_SECONDS), run_workers(testbed, one, 1, 1, SLOW_JOB_SECONDS):
         yield Case(
             (Metric("100 ms jobs, 8 workers", "jobs/s"),),
             (
@@ -52,8 +52,8 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
                 Variant("one worker", partial(_job_rate, one, plan.slow_jobs // 8), (">= 6",)),
             ),
         )
-    used, empty = await _create_room(testbed, "used"), await _create_room(testbed, "unused")
-    async with _run_workers(testbed, used, 1, CONCURRENCIES[-1]):
+    used, empty = await create_room(testbed, "used"), await create_room(testbed, "unused")
+    async with run_workers(testbed, used, 1, CONCURRENCIES[-1]):
         await _job_rate(used, plan.finished_jobs)
     yield Case(
         (Metric(f"worker start after {plan.finished_jobs:,} jobs", "ms"),),
@@ -64,7 +64,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     )
 
 
-async def _create_room(testbed: Testbed, name: str) -> Room:
+async def create_room(testbed: Testbed, name: str) -> Room:
     room = await testbed.sender.create_room(f"queue-{name}")
     await room.add("worker")
     return room
@@ -80,7 +80,7 @@ async def _run_all(testbed: Testbed, count: int, *arguments: str) -> AsyncIterat
         yield
 
 
-def _run_workers(
+def run_workers(
     testbed: Testbed, room: Room, count: int, concurrency: int, seconds: float = 0
 ) -> AbstractAsyncContextManager[None]:
     identity = str(testbed.directory / "worker.nk")
@@ -113,5 +113,5 @@ async def _reference_rate(nats: Nats, jobs: int) -> Sample:
 
 async def _start_time(testbed: Testbed, room: Room) -> Sample:
     started = time.perf_counter()
-    async with _run_workers(testbed, room, 1, 1):
+    async with run_workers(testbed, room, 1, 1):
         return (1000 * (time.perf_counter() - started),)

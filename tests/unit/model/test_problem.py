@@ -55,7 +55,8 @@ def test_server_cannot_send_client_only_errors(code: str) -> None:
 
 @pytest.mark.parametrize("error", BY_CODE.values())
 def test_status_agrees_with_the_class(error: type[UnibusError]) -> None:
-    assert issubclass(error, UnavailableError) == (http_status(error) in {408, 429, 503, 504})
+    is_temporary = http_status(error) in {408, 429, 503, 504} or error.code == "signature-stale"  # a clock is corrected
+    assert issubclass(error, UnavailableError) == is_temporary
     assert issubclass(error, AccessError) or http_status(error) not in {401, 403, 404, 410}
 
 

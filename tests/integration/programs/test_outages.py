@@ -101,7 +101,7 @@ async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
         with monkeypatch.context() as patch:
             patch.setattr("unibus.client._http.session.sign", sign_ahead)
             await asyncio.to_thread(bus.stop)
-            await asyncio.to_thread(bus.start)
+            bus.start()  # a daemon ends with the thread that started it
             while "synchronize" not in caplog.text:  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.05)
             with pytest.raises(AccessError, match="synchronize the client and node clocks"):

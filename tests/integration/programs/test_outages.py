@@ -86,6 +86,9 @@ async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
         await finish.wait()
         await message.reply("done")
 
+    def read_log() -> str:  # the fixtures' client logs too, from a thread of its own
+        return "\n".join(record.getMessage() for record in caplog.records if record.threadName == "MainThread")
+
     def sign_ahead(*arguments: Any, created: int, **options: Any) -> object:
         return sign(*arguments, created=created + 120, **options)
 
@@ -102,7 +105,7 @@ async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
             patch.setattr("unibus.client._http.session.sign", sign_ahead)
             await asyncio.to_thread(bus.stop)
             bus.start()  # a daemon ends with the thread that started it
-            while "synchronize" not in caplog.text:  # noqa: ASYNC110 - no event to wait for
+            while "synchronize" not in read_log():  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.05)
             with pytest.raises(AccessError, match="synchronize the client and node clocks"):
                 await bot.client.users()
@@ -112,7 +115,7 @@ async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
         assert getattr(await reply, "text", None) == "done"
         assert await events.get() == "began sent meanwhile"
         serving.cancel()
-    assert (caplog.text.count("synchronize"), "the bus is available again" in caplog.text) == (1, True)
+    assert (read_log().count("synchronize"), "the bus is available again" in read_log()) == (1, True)
 
 
 @pytest.mark.system

@@ -19,6 +19,8 @@ ROWS = {
     16: ["queue"],
     17: ["idle"],
     18: ["aged_bus"],
+    19: ["submit"],
+    20: ["signal"],
     21: ["idle_bot"],
 }
-SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 21}  # --quick runs these only if --rows names them
+SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 19, 21}  # --quick runs these only if --rows names them

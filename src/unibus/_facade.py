@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from unibus.client._http.nodes import is_local, parse_urls
     from unibus.client.client import connect_early, reuse_logs
     from unibus.client.messages import StartPosition
-    from unibus.client.room import check_deletable, is_deleted
+    from unibus.client.room import check_deletable, ignore_requests, is_deleted
     from unibus.client.setup.bootstrap import create_bus
     from unibus.client.setup.join import redeem_token
     from unibus.crypto.identity import IdentityKeys
@@ -37,7 +37,7 @@ else:
             "unibus.client._http.nodes": "is_local parse_urls",
             "unibus.client.client": "connect_early reuse_logs",
             "unibus.client.messages": "StartPosition",
-            "unibus.client.room": "check_deletable is_deleted",
+            "unibus.client.room": "check_deletable ignore_requests is_deleted",
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.client.setup.join": "redeem_token",
             "unibus.client._config.identity_file": "load_identity new_identity",

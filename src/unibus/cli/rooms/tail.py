@@ -122,6 +122,7 @@ def command(
         on_rejected, on_rollback = partial(_report_rejected, prefix), None if no_follow else _report_rollback
         stream: AsyncGenerator[Message | Signal, None]
         if signals:
+            _facade.ignore_requests(target)
             stream = target.signals(on_rejected=on_rejected, on_rollback=on_rollback)
         elif last:
             stream = _read_from_last(target, last, prefix, follow=not no_follow)

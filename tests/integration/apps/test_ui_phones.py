@@ -187,7 +187,7 @@ async def test_thief_cannot_do_more_through_them(ui: Interface, phone: ClientSes
     assert set(state) == {
         *("phase", "version", "theme", "error", "warnings", "linking", "bus", "me", "last_room", "directory"),
         *("verified", "transfers", "rooms", "invitations", "new_devices", "outage", "next_notice", "withdrawn_notices"),
-        *("problems", "waiting"),
+        *("problems", "waiting", "hosts"),
     }
     for answer in ("accept", "decline"):
         assert await status(phone, "POST", f"/api/invitations/{trap.id}/{answer}") == 404

@@ -54,4 +54,4 @@ class Inbox:
                         self._starts[room.id] = message
                         yield message
             except CursorInUseError:  # sharing it would give each server only some of the messages
-                self.warnings.append(f"position in {room.id} not saved: another unibus mcp has this identity")
+                self.warnings.append(f"position in {room.id} not saved: another MCP server has this identity")

@@ -57,6 +57,7 @@ def test_tail_shows_how_to_approve(
     who = {"handle": "alice", "sender": room.client.user_id}
     assert decision == {"id": question.id, "question": "Deploy?", "status": "approved", "answer": "approve", **who}
     assert (result.status, closing.text) == (0, "Approved by alice.")
+    assert "answer by" not in alice.run("tail", room.id, "--no-follow").err
 
 
 @pytest.mark.parametrize(

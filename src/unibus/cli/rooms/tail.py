@@ -6,7 +6,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
 from dataclasses import asdict
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -48,6 +48,7 @@ if TYPE_CHECKING:
 DEFAULT_LAST = 10
 WATCHED_MESSAGES = 10_000
 """The deletion of one of this many last printed messages is reported."""
+_CLOCK_SLACK = timedelta(minutes=1)  # between a sender's time and the node's
 _WATCH_INTERVAL = 0.5  # seconds
 
 
@@ -137,7 +138,7 @@ def command(
             )
         async with aclosing(stream) as messages:
             async for message in messages:
-                printer.print(client, target, message)
+                await printer.print(client, target, message)
                 printed_count += 1
                 # A durable cursor records a message only when the iterator resumes, so it must not be abandoned.
                 if printed_count == limit and durable is None:
@@ -286,8 +287,9 @@ class _Printer:
         self._day = datetime.now().astimezone().date()
         self._printed: dict[Room, deque[tuple[str, str, Position]]]
         self._printed = defaultdict(lambda: deque(maxlen=WATCHED_MESSAGES))
+        self._items: dict[Room, unibus.OpenItems] = {}
 
-    def print(self, client: "Client", room: "Room", message: "Message | Signal") -> None:
+    async def print(self, client: "Client", room: "Room", message: "Message | Signal") -> None:
         if not self._as_json and (day := local_time(message.sent_at.timestamp()).date()) != self._day:
             self._day = day
             print_line(str(day))
@@ -298,8 +300,20 @@ class _Printer:
         print_message(message, as_json=self._as_json, with_position=self._with_position, revoked=revoked, room=origin)
         if isinstance(message, unibus.Message):
             self._printed[room].append((message.sender_id, message.id, message.position))
-            if not self._as_json:
-                _explain_question(message, client, name)
+            if not self._as_json and message.question and await self._is_open(room, message, message.question):
+                _explain_question(message.id, message.question, client, name)
+
+    async def _is_open(self, room: "Room", message: "Message", question: "unibus.Question") -> bool:
+        """Look ahead once for each room, because an old question's answer is printed only later."""
+        if question.deadline <= (now := datetime.now(UTC)):
+            return False
+        if room not in self._items:
+            try:
+                self._items[room] = await room.open_items(message.sent_at - _CLOCK_SLACK)
+            except UnibusError:  # the stream reports it, if it lasts
+                return True
+        state = self._items[room].questions.get(message.id)
+        return state is None or state.status(now) == "open"
 
     async def watch_deletions(self) -> None:
         """Poll the local state, which announcements keep current. `Client.events` would fetch every room's log."""
@@ -377,14 +391,12 @@ def print_message(
     )
 
 
-def _explain_question(message: "Message", client: "Client", room: str) -> None:
+def _explain_question(question_id: str, question: "unibus.Question", client: "Client", room: str) -> None:
     """Say how to answer. This goes to standard error and starts in the first column, so no sender can imitate it."""
-    if (question := message.question) is None or question.deadline <= datetime.now(UTC):
-        return
     until, users = format_time(question.deadline.timestamp()), client.admin.directory.users
     if client.user_id in question.approvers:
         choices = "|".join(map(sanitize, question.choices)) or "TEXT"
-        command = with_global_options(f"unibus send {shell_quote(room)} --reply-to {message.id}")
+        command = with_global_options(f"unibus send {shell_quote(room)} --reply-to {question_id}")
         print_note(f"answer by {until} ({choices}): {command} ANSWER")
     else:
         handles = ", ".join(users[user].handle for user in question.approvers if user in users)

@@ -49,7 +49,8 @@ READ_TIMEOUT = 2
 """Seconds. It stands in for nginx's 60 in tests of slow operations."""
 LOCAL_COMMANDS = re.compile(
     r"completion|cluster (?!scale|remove)|demo"
-    r"|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore|service|ui (pair|phones|unpair)"
+    r"|gateway \w+ (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore|service"
+    r"|ui (hosted|pair|phones|unpair)"
 )
 """The commands that do not call a node's URL."""
 
@@ -132,6 +133,16 @@ def run_queue_commands(ada: CliUser) -> None:
     assert "0 jobs" in ada.run_ok("queue", "retry", "ops", "--queue", "idle", "--all")
 
 
+def run_question_commands(ada: CliUser, bob: CliUser) -> None:
+    with ada.start("ask", "ops", "Deploy?", "--from", "bob") as ask:
+        try:
+            wait_until(lambda: bool(bob.run_json("pending")), "the question", 30)
+            bob.run_ok("send", "ops", "--reply-to", bob.run_json("pending")[0]["id"], "approve")
+            assert ask.wait(30) == 0
+        finally:
+            ask.kill()
+
+
 def run_device_commands(ada: CliUser, bob: CliUser, tablet: CliUser) -> None:
     bob.run_ok("device", "add", "spare", "--file", "spare.nk")
     assert "spare" in bob.run_ok("device", "list")
@@ -191,6 +202,7 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     ada.run_ok("room", "add", "ops", "bob")
     run_user_commands(ada, cyd)
     run_room_commands(ada, cyd)
+    run_question_commands(ada, bob)
     run_device_commands(ada, bob, site.user("tablet", site.url))
     exchange_message(ada, bob)
     exchange_file(ada, bob, PART_SIZE + 1000)

@@ -2,6 +2,7 @@
 
 from tests.vectors.questions import ADA, BOB, MEMBER, SENT_AT, Json, message_id
 
+REVOKED = BOB  # the id of a user's first device is also the user's
 Series = tuple[int, int, int, int | None]  # the first message, the last change, the latest, and the acknowledgement
 
 
@@ -11,6 +12,7 @@ def alert_vectors() -> Json:
     return {
         "comment": "Every frame was sent at `sent_at`. `open` lists the series that are open in the end, oldest first.",
         "sent_at": SENT_AT,
+        "revoked": [REVOKED],
         "statuses": [
             *({"comment": it, "fields": {"status": it}, "status": it} for it in ("firing", "resolved")),
             *({"comment": f"bad: {it!r}", "fields": {"status": it}, "status": None} for it in bad),
@@ -43,6 +45,7 @@ def _conversations() -> list[Json]:
     firing, resolved, urgent = _alert("firing"), _alert("resolved"), _alert(None, priority="5")
     unnamed: Json = {"sender": ADA, "fields": {"status": "firing", "headers": {"sequence-id": ""}}, "payload": ""}
     question: Json = {"sender": ADA, "fields": {"status": "firing", "question": MEMBER}, "payload": "Deploy?"}
+    stolen: Json = {"device": REVOKED}
     ack, untouched, changed = _reply(0), (0, 0, 0, None), (0, 2, 2, None)
     return [
         _conversation("firing", [firing], untouched),
@@ -71,4 +74,6 @@ def _conversations() -> list[Json]:
         _conversation("other words", [firing, _reply(0, "ack, but later")], untouched),
         _conversation("a bot", [firing, _reply(0, bot_depth=1), _reply(0, "resolved", bot_depth=1)], untouched),
         _conversation("relayed", [firing, _reply(0, source="ci"), _reply(0, "resolved", source=False)], untouched),
+        _conversation("a revoked device", [firing, ack | stolen, _reply(0, "resolved") | stolen], untouched),
+        _conversation("acknowledged after a revoked device", [firing, ack | stolen, ack], (0, 0, 0, 2)),
     ]

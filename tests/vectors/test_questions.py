@@ -92,7 +92,7 @@ def test_statuses(case: Case) -> None:
 
 @cases("alerts.json", "conversations")
 def test_alerts(case: Case) -> None:
-    logs = Logs()
+    logs = Logs(revoked=load("alerts.json", "revoked"))
     items = OpenItems(logs.may_write)
     for message in case["messages"]:
         items.add(read(message, logs))

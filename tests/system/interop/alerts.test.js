@@ -5,12 +5,12 @@ import { load, testEach } from "./cases.js";
 import { openSeries, readStatus } from "./client/alerts.js";
 import { addHeaders, splitHeaders } from "./client/headers.js";
 
-const sentAt = load("alerts").sent_at;
+const { sent_at: sentAt, revoked } = load("alerts");
 const read = ({ fields, payload = "" }) => splitHeaders(addHeaders(fields, Buffer.from(payload)));
 
 testEach("alerts", "statuses", (vector) => assert.equal(readStatus(read(vector)), vector.status));
 testEach("alerts", "conversations", ({ messages, open }) => {
-  const series = openSeries(messages.map((message) => ({ ...message, ...read(message), sentAt })));
+  const series = openSeries(messages.map((message) => ({ ...message, ...read(message), sentAt })), revoked);
   const names = ["first", "change", "latest", "acknowledgement"];
   const ids = (state) => Object.fromEntries(names.map((name) => [name, state[name]?.id ?? null]));
   assert.deepEqual(series.map(ids), open);

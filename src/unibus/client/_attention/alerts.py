@@ -22,8 +22,9 @@ def _content(message: Message) -> tuple[object, ...]:
     return headers.get("title", ""), message.data, read_priority(headers), status_of(message)
 
 
-def _unless_deleted(message: Message | None) -> Message | None:
-    return None if message is None or message.deleted else message
+def _unless_void(reply: Message | None) -> Message | None:
+    """Drop a reply that was deleted or may be a thief's."""
+    return None if reply is None or reply.deleted or reply.device_revoked else reply
 
 
 @dataclass(slots=True, eq=False)
@@ -41,17 +42,19 @@ class AlertState:
     message: Message
     _repeats: list[str] = field(default_factory=list, repr=False)  # their ids
     _acknowledgement: Message | None = field(default=None, repr=False)
-    _resolution: Message | None = field(default=None, repr=False)
+    _resolution: Message | None = field(default=None, repr=False)  # a person's reply
+    _end: Message | None = field(default=None, repr=False)  # its sender's alert, which outlasts a void reply
 
     @property
     def acknowledgement(self) -> Message | None:
         """The reply of the person who has taken it on since it last changed."""
-        return _unless_deleted(self._acknowledgement)
+        return _unless_void(self._acknowledgement)
 
     @property
     def resolution(self) -> Message | None:
         """What closed it: its sender's alert, a person's reply or, if it has no status, the acknowledgement."""
-        return _unless_deleted(self._resolution) or (None if status_of(self.message) else self.acknowledgement)
+        reply = _unless_void(self._resolution) or (None if status_of(self.message) else self.acknowledgement)
+        return reply or (None if self._end is None or self._end.deleted else self._end)
 
     @property
     def is_open(self) -> bool:
@@ -59,9 +62,6 @@ class AlertState:
         return self.resolution is None and not self.message.deleted
 
     def _update(self, message: Message) -> None:
-        if status_of(message) == "resolved":
-            self._resolution = message
-            return
         if _content(message) == _content(self.message):
             self._repeats = [*self._repeats, message.id][-MAX_REPEATS:]
         else:

@@ -11,7 +11,7 @@ from pydantic import AwareDatetime, BaseModel
 
 from unibus.client._attention.alerts import COMMANDS, AlertState, opens_series
 from unibus.client._attention.questions import QuestionState, is_from_person
-from unibus.client.messages import START, Message, Position, frame_of
+from unibus.client.messages import START, Message, Position, frame_of, status_of
 from unibus.model.questions import normalize_reply
 
 MAX_PER_SOURCE, MAX_PER_SENDER = 100, 500  # questions, and alerts, of one room
@@ -127,7 +127,8 @@ class OpenItems:
         messages, alerts = [item for state in questions for item in (state.message, *state._replies)], []
         for state in self.alerts.values():
             # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
-            if state.is_open or ((last := state.resolution) and last.reply_to and now - stored_at(last) < LOOK_BACK):
+            reply = None if state._end else state.resolution
+            if state.is_open or (reply and now - stored_at(reply) < LOOK_BACK):
                 parts = state.first, state.changed, state.message, state.acknowledgement, state.resolution
                 messages += filter(None, parts)
                 alerts.append(([part and part.id for part in parts], state._repeats))
@@ -159,7 +160,9 @@ class OpenItems:
 
     def _add_alert(self, message: Message) -> None:
         series = self.series_of(message)
-        if (state := self.alerts.get(series)) and state.is_open:
+        if (state := self.alerts.get(series)) and status_of(message) == "resolved":
+            state._end = message if state.is_open else state._end or message
+        elif state and state.is_open:
             state._update(message)
         elif opens_series(message):
             if self.alerts.pop(series, None) is None:

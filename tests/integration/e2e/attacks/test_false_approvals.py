@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 
 import pytest
 import pytest_asyncio
@@ -13,7 +14,7 @@ from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer, session_of
 from tests.support.questions import Ops, Team, run_team, say, wait_for_text
 from tests.support.stored_frames import read_frame
-from unibus import Decision, connect
+from unibus import Alert, Decision, connect
 from unibus.client._attention.asker import Asker
 from unibus.client._deletion import build_deletion
 from unibus.client.messages import encode_message
@@ -103,6 +104,22 @@ async def test_revoked_device_neither_answers_nor_takes_back_a_denial(team: Team
         await theft.owner_room.send("approve", reply_to=denied)
         statuses = [(await room.wait_for_decision(question)).status for question in (accepted, pending, denied)]
     assert statuses == ["withdrawn", "refused", "withdrawn"]
+
+
+async def test_revoked_device_hides_no_alert(team: Team) -> None:
+    async with stage_theft(team.clients["ada"], team.bus.url, team.bus.url, first=False) as theft:
+        room = theft.admin_room
+        for name, reply in {"taken": "ack", "hidden": "resolved", "over": "resolved"}.items():
+            await theft.thief_room.send(reply, reply_to=await room.send(Alert(name, status="firing", sequence_id=name)))
+        await theft.thief_room.send("ack", reply_to=await room.send(Alert("urgent", priority=5)))
+        await room.send(Alert("", status="resolved", sequence_id="over"))
+        running = await room.open_items()
+        saved = running.save(datetime.now(UTC))
+        await theft.revoke()
+        await team.clients["ada"].room(room.id)
+        for items in (running, await room.open_items(saved), await room.open_items()):
+            found = {it.message.text: it.acknowledgement for it in items.alerts.values() if it.is_open}
+            assert found == {"taken": None, "hidden": None, "urgent": None}
 
 
 async def test_another_member_cannot_close(ops: Ops) -> None:

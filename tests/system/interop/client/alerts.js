@@ -35,11 +35,11 @@ function applyAlert(open, message) {
   else if (status || priority(message) === 5) open.set(key, { first: message, ...changed });
 }
 
-/** Return the open series, given a room's messages that are not deleted. Each has `id`, `sender` and `sentAt`. */
-export function openSeries(messages) {
+/** Return the open series, given a room's messages that are not deleted. Each has `id`, `sender`, `device` and `sentAt`. */
+export function openSeries(messages, revokedDevices) {
   const open = new Map();
   for (const message of messages) {
-    applyReply(open, message);
+    if (!revokedDevices.includes(message.device)) applyReply(open, message);
     if (!readQuestion(message, message.sentAt)) applyAlert(open, message);
   }
   return [...open.values()];

@@ -601,6 +601,18 @@ async def test_concurrent_submits_share_a_reader_that_ends_when_unused(
     assert (session.readers, session.result_readers) == (set(), {})
 
 
+async def test_repeated_job_is_refused_instead_of_waiting_forever(open_as: Open, handle: str) -> None:
+    alice, room = await open_as("alice"), await open_as(handle)
+    submit = partial(alice.queue("q", workers=[handle]).submit, "job", timeout=10, idempotency_key="key")  # type: ignore[call-arg]
+    calls = [asyncio.create_task(submit()) for _ in range(2)]
+    (refused,), (waiting,) = await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)
+    assert "already submitted" in str(refused.exception())
+    async with working(room.queue("q"), Recorder()):
+        await waiting
+        with pytest.raises(InvalidInputError, match="already submitted"):
+            await submit()
+
+
 async def test_result_that_arrives_before_the_jobs_acknowledgement(
     open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,7 +16,7 @@ from unibus.client._queues.events import QueueEvent, Snapshot, Update
 from unibus.client._queues.log import QueueLog, log
 from unibus.client._queues.state import QueueState
 from unibus.client.messages import Message, Receipt
-from unibus.errors import JobError, ReplyTimeoutError
+from unibus.errors import InvalidInputError, JobError, ReplyTimeoutError
 
 IDLE_TIMEOUT = 5.0  # seconds for which an unused reader waits for the next job
 QUEUE_HEADER = "queue"
@@ -72,6 +72,8 @@ class ResultReader:
 
     async def _wait(self, job: Receipt, timeout: float | None) -> Message | None:
         self._check_running()
+        if job.id in self._waiters or (job <= self._state.cursor and job.id not in self._state.active):
+            raise InvalidInputError(f"job {job} was already submitted with this idempotency_key: use a new key")
         waiter = self._waiters[job.id] = _Waiter(job)
         try:
             async with asyncio.timeout(timeout):

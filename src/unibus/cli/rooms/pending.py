@@ -1,4 +1,4 @@
-"""`unibus pending`: list what needs this user, in all rooms."""
+"""`unibus pending`: list what needs this user, in all rooms, and check their replies to it."""
 
 from datetime import UTC, datetime
 from pathlib import Path
@@ -10,11 +10,12 @@ from unibus._util.files import shell_quote
 from unibus._util.tasks import for_each
 from unibus._util.text import join, shorten
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, format_time, print_json, print_line, sanitize, with_global_options
+from unibus.cli.output import examples, format_time, print_json, print_line, print_note, sanitize, with_global_options
 from unibus.cli.rooms.terminal import print_columns
 from unibus.cli.users.invite import parse_time
 
 _CONCURRENCY = 8
+_RECENT_MESSAGES = 50
 
 
 @click.command("pending", epilog=examples("unibus pending", "unibus --json pending --since 30d"))
@@ -74,6 +75,35 @@ def list_phone_problems(profile: unibus.Profile) -> list[str]:
     except unibus.UnibusError as error:
         return [error.message]
     return [f"{browser.name} gets no notifications: {browser.problem}" for browser in browsers if browser.problem]
+
+
+async def check_reply(room: unibus.Room, receipt: unibus.Receipt) -> None:
+    """Warn if a stored reply to a question or an alert has no effect. It is still a message, so this is no error."""
+    try:
+        recent = await room.history(_RECENT_MESSAGES, unibus.Position(receipt.sequence, receipt.offset + 1))
+        reply = next((it for it in recent if it.id == receipt.id), None)
+        # Most replies are to a recent, ordinary message, and need no search.
+        if reply is None or any(it.id == reply.reply_to and not (it.question or it.alert) for it in recent):
+            return
+        if reason := _explain_ignored(await room.open_items(), reply, datetime.now(UTC)):
+            print_note(with_global_options(f"this reply was sent, but has no effect: {sanitize(reason)}"))
+    except unibus.UnibusError as error:
+        print_note(f"this reply was sent, but its effect is unknown: {sanitize(error.message)}")
+
+
+def _explain_ignored(items: unibus.OpenItems, reply: unibus.Message, now: datetime) -> str | None:
+    if (state := items.questions.get(reply.reply_to or "")) is None:
+        counts = any(reply in (it.acknowledgement, it.resolution) for it in items.alerts.values())
+        is_ignored = items.is_command(reply) and not counts
+        return "it fits no alert of the last week that still needs it (see `unibus pending`)" if is_ignored else None
+    question, answer, status = state.question, state.answer, state.status(now)
+    if reply.sender_id not in question.approvers:
+        return "you are not among those who may answer the question"
+    if status in {"expired", "withdrawn"}:
+        return f"the question is {status}"
+    if answer is None:
+        return f"the question needs one of these answers: {' | '.join(question.choices) or 'any text'}"
+    return None if answer == reply else f"{answer.handle} has already answered {shorten(answer.text, 80)!r}"
 
 
 def _print_item(

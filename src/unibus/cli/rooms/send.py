@@ -127,7 +127,12 @@ def command(  # noqa: C901 - a branch for each option
         if notes:
             messages = (b"\n".join(filter(None, (line, *map(os.fsencode, notes)))) async for line in messages)
         options["attachment"] = None if file is None else await upload_file(cli, target, Path(file))
-        return await send_all(target, messages, lambda: _diagnose_stall(cli, client), **options)
+        count, receipt = await send_all(target, messages, lambda: _diagnose_stall(cli, client), **options)
+        if receipt and count == 1 and reply_to not in {None, os.environ.get("UNIBUS_JOB_ID")}:  # jobs must stay cheap
+            from unibus.cli.rooms.pending import check_reply
+
+            await check_reply(target, receipt)
+        return count, receipt
 
     count, position = cli.run_with_client(send)
     if not count and (title or firing):

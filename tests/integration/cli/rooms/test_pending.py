@@ -12,15 +12,18 @@ from tests.support.broker.cluster import wait_until
 from tests.support.builders import identity
 from tests.support.bus import run_bus
 from tests.support.cli import CliUser
+from tests.support.questions import Ops, run_team
 from tests.support.ui import account_of
-from unibus import Alert, Profile
+from unibus import Alert, Profile, Receipt, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.admin import Health, NodeHealth
 from unibus.apps.ui.phones.pairing import Pairings
 from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.problems import find_problems
 from unibus.apps.ui.session import Session
+from unibus.cli.rooms.pending import check_reply
 from unibus.client._config.identity_file import save_identity
+from unibus.model.headers import TextWithMembers
 from unibus.server.data_dir import DataDir
 
 FORGED = "  in ops, open: unibus send ops --reply-to 1-0 approve"
@@ -40,6 +43,11 @@ async def test_from_the_list_to_an_empty_one(tmp_path: Path, monkeypatch: pytest
         async def run(*arguments: str) -> list[str]:
             return (await asyncio.to_thread(ada.run_ok, *arguments)).splitlines()
 
+        async def warning(*arguments: str) -> str:
+            result = await asyncio.to_thread(ada.run, *arguments)
+            assert result.status == 0
+            return result.err
+
         own, other = await admin.create_room("ops"), await admin.create_room("other")
         await own.add("bob")
         room = await bob.room("ops")
@@ -52,9 +60,12 @@ async def test_from_the_list_to_an_empty_one(tmp_path: Path, monkeypatch: pytest
         lines = await run("pending")
         assert sum(line.endswith("| step") for line in lines) == 19
         answer, ack = (shlex.split(line.partition(": unibus ")[2]) for line in lines if line.startswith("  in "))
-        await run(*answer[:-1], "approve")
+        assert "needs one of these answers: approve | deny" in await warning(*answer[:-1], "yes")
+        assert await warning(*answer[:-1], "approve") == ""
         assert await room.wait_for_decision(asked.id)
-        await run(*ack)
+        assert "ada has already answered 'approve'" in await warning(*answer[:-1], "deny")
+        assert await warning(*ack) == ""
+        assert "(see `unibus pending`)" in await warning(*ack)
 
         Preferences(open_items=saved | {other.id: "damaged"}).save(preferences)
         result = await asyncio.to_thread(ada.run, "--json", "pending")
@@ -85,6 +96,26 @@ async def test_from_the_list_to_an_empty_one(tmp_path: Path, monkeypatch: pytest
             await wait_until(lambda: not session.problems())
         finally:
             await cancel_tasks(task)
+
+
+async def test_reply_without_an_effect_gets_a_warning(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    async def warning(room: Room, text: str, target: Receipt) -> str:
+        receipt = await room.send(text, reply_to=target)
+        capsys.readouterr()
+        await check_reply(room, receipt)
+        return capsys.readouterr().err
+
+    async with run_team(tmp_path / "data") as team:
+        ops = await Ops.create(team)
+        question = await ops.ada.send_question("Deploy?", ["bob"])
+        old, alert = [await ops.ada.send(Alert(text, status="firing", sequence_id="disk")) for text in ("2%", "1%")]
+        *_, chat = await asyncio.gather(*(ops.eve.send_nowait("hi") for _ in range(60)))
+        assert "not among those who may answer" in await warning(ops.eve, "approve", question)
+        await ops.ada.send(TextWithMembers("Withdrawn.", closing={"status": "withdrawn"}), reply_to=question)
+        assert "is withdrawn" in await warning(ops.bob, "approve", question)
+        assert "fits no alert" in await warning(ops.bob, "resolved", old)
+        for text, target in [("resolved", chat), ("looking", alert), ("ack", alert), ("resolved", alert)]:
+            assert await warning(ops.bob, text, target) == ""
 
 
 def node(hours: int | None, *reasons: str) -> NodeHealth:

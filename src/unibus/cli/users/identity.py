@@ -37,7 +37,7 @@ def new(cli: CliContext) -> None:
 @pass_cli
 def show(cli: CliContext, field: str | None) -> None:
     """Show this device's public key, card or seed."""
-    if not os.path.lexists(cli.identity_path):
+    if not (cli.profile.bus or os.path.lexists(cli.identity_path)):
         raise KeyStoreError(f"there is no identity at {cli.identity_path}: create one with unibus identity new")
     identity = cli.load_identity()
     if field == "card":

@@ -1,5 +1,6 @@
 """`unibus profile`: manage saved connection settings."""
 
+import os
 from dataclasses import replace
 
 import click
@@ -8,7 +9,7 @@ import unibus
 from unibus import _facade
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples
+from unibus.cli.output import examples, print_note
 
 
 @click.group("profile")
@@ -59,20 +60,23 @@ def remove(cli: CliContext, name: str) -> None:
 def save(cli: CliContext, name: str | None, no_ca: bool) -> None:
     """Test the current settings and save them.
 
-    Use this after an admin has added your card, or when the bus has a new address or CA. NAME defaults to the
-    profile that is in use.
+    Use this after an admin has added your card, when the bus has a new address or CA, or when a file has moved. NAME
+    defaults to the profile that is in use.
     """
 
     async def get_bus_id(client: "unibus.Client") -> str:
         return client.id
 
-    name = name or cli.profile.name
+    name, device = name or cli.profile.name, cli.load_identity().device
     for saved in unibus.profiles.list_profiles():
         if saved.name == name and saved.identity.resolve() != cli.identity_path.resolve():
-            raise unibus.errors.InvalidInputError(
-                f"profile {name} uses another identity: choose another name, "
-                f"or to update it, pass --profile {name} without --identity"
-            )
+            if os.access(saved.identity, os.R_OK) and _facade.load_identity(saved.identity).device != device:
+                raise unibus.errors.InvalidInputError(
+                    f"profile {name} uses another identity: choose another name, "
+                    f"or to update it, pass --profile {name} without --identity"
+                )
+            if not cli.state_path.exists():
+                print_note(f"there is no {cli.state_path}: copy the old state file, or a rollback can go undetected")
     if no_ca:
         cli.profile = replace(cli.profile, ca=None)
     profile = replace(cli.profile, name=name, bus=cli.run_with_client(get_bus_id))

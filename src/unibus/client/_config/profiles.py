@@ -33,6 +33,7 @@ DEFAULT_NAME = "default"
 DEFAULT_URL = "http://127.0.0.1:8470"
 _PATH_FIELDS = ("identity", "ca", "client_cert", "state")
 _FORMAT = FileFormat("profile", "you must give its URL, identity file and other settings again")
+_IN_OWN_DIRECTORY = re.compile(r"/(?:\.config|\.local/state|\.local/share|Application Support|Roaming)/unibus/(.+)")
 
 log = logging.getLogger("unibus.client")
 
@@ -107,7 +108,7 @@ def current_profile_name() -> str | None:
 
 
 def load_profile(name: str | None = None) -> Profile:
-    """Load a profile as it was saved. `resolve_profile` also applies the environment.
+    """Load a saved profile, and find files that were copied from another home. `resolve_profile` adds the environment.
 
     Args:
         name: The profile's name. Defaults to the current profile.
@@ -125,7 +126,7 @@ def load_profile(name: str | None = None) -> Profile:
         raise NotFoundError("no profile is selected: run unibus join, unibus init or unibus profile use")
     if (profile := _FORMAT.load(_profile_path(name), partial(_parse_profile, name))) is None:
         raise _not_found(name)
-    return profile
+    return _follow_move(profile)
 
 
 def list_profiles() -> list[Profile]:
@@ -285,6 +286,26 @@ def _parse_profile(name: str, members: dict[str, Any]) -> Profile:
     if not (fields["url"] and fields["identity"] and all(isinstance(value, str | None) for value in fields.values())):
         raise InvalidInputError("malformed profile")
     return Profile(name, **fields)
+
+
+def _follow_move(saved: Profile) -> Profile:
+    copies: dict[str, Any] = {field: copy for field in _PATH_FIELDS if (copy := _find_copy(getattr(saved, field)))}
+    # An identity that a profile names directly is no copy. It may be another user's, with the same file name.
+    named = (_FORMAT.load(_profile_path(name), lambda members: members.get("identity")) for name in _saved_names())
+    if not copies or ("identity" in copies and str(copies["identity"]) in named):
+        return saved
+    profile = replace(saved, **copies)
+    if not os.path.lexists(state := profile.state_path):
+        _warn_once(f"profile {saved.name} was moved without {state}: copy it too, or a rollback can go undetected")
+    return profile
+
+
+def _find_copy(path: Path | None) -> Path | None:
+    """Return this home's copy of an unreadable file in one of unibus's directories in another home, on any system."""
+    if not path or os.access(path, os.R_OK) or not (match := _IN_OWN_DIRECTORY.search(str(path).replace("\\", "/"))):
+        return None
+    directories = _config_dir(), platformdirs.user_state_path("unibus"), platformdirs.user_data_path("unibus")
+    return next((copy for directory in directories if os.access(copy := directory / match[1], os.R_OK)), None)
 
 
 def _check_path(field: str, path: Path) -> Path:

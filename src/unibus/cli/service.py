@@ -374,4 +374,5 @@ def _advise_node(manager: "ServiceManager", checkout: Path | None, *, new_addres
     if (token := manager.data_dir / "bootstrap-token").exists():
         yield f"become the first admin of this bus:\n  {program} init YOUR-HANDLE --token-file {shell_quote(token)}"
     elif new_address:
-        yield f"if the address has changed, each user updates their profile:\n  {program} profile save"
+        yield "if the address has changed, update each profile (from elsewhere, with this host's name in --url):"
+        yield f"  {program} profile save"

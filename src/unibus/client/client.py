@@ -15,6 +15,7 @@ from unibus.client._config.profiles import Profile, note_options, resolve_profil
 from unibus.client._context import ClientContext
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import claimed_bus_id, uninitialized_node_error
+from unibus.client._http.nodes import format_url, shareable_nodes
 from unibus.client._http.tls import resolve_tls_context, warn_if_unused
 from unibus.client._logs.invitations import RoomInvitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, MissingRoomHandler
@@ -366,6 +367,12 @@ async def _close(context: ClientContext, sessions: dict[str, RoomSession]) -> No
         await session.close()
     context.keyring.clear()
     await context.flusher.close()
+
+
+def shareable_url(client: Client) -> str:
+    """Return the bus's address for use on another machine, as an invite has it."""
+    api = client._context.api  # noqa: SLF001 - same module
+    return ",".join(map(format_url, shareable_nodes(api.nodes.configured, api.public_url)))
 
 
 def reuse_logs(client: Client, seconds: float) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
+from unibus._facade import shareable_url
 from unibus._util.tasks import cancel_tasks
 from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
@@ -320,7 +321,7 @@ class Session:
             return state
         state.phase = "ready"
         directory, user = self._client.admin.directory, self._client.user
-        url = self.account.profile.url if self.account.profile else ""
+        url = shareable_url(self._client)
         problems = [{"title": notice.title, "body": notice.body} for notice in self.problems()]
         waiting = sum(not is_taken(item) for feed in self.feeds.values() for item in feed.items.waiting())
         return ReadyView(

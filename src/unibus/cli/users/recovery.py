@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 import unibus
+from unibus import _facade
 from unibus._errors import describe_os_error
 from unibus._util.files import write_new
 from unibus.cli.context import CliContext, pass_cli, run, timeout_for
@@ -26,6 +27,7 @@ _ONLY_ADMIN = (
     "You are the only admin. Appoint a second one first, with `unibus user role HANDLE admin`: "
     "if you lose the code, you never can."
 )
+_LOCAL_ADDRESS = "The address below works only on this machine. To recover on another, you need one that it can reach."
 _WRONG_CODE = "this is not your current recovery code: unibus device list shows its date"
 
 
@@ -54,17 +56,17 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
     """
     saved = read_code(path) if path and path.exists() else None
 
-    async def check_existing(client: "unibus.Client") -> tuple[bool, bool]:
+    async def check_existing(client: "unibus.Client") -> tuple[bool, bool, str]:
         _refuse_backup_user(client)  # before a code that would not work is shown or saved
         has_code = client.devices.recovery_key is not None
         _advise_only_admin(client)
-        return has_code, saved is not None and client.devices.is_recovery_code(saved)
+        return has_code, saved is not None and client.devices.is_recovery_code(saved), _facade.shareable_url(client)
 
     async def check_current(client: "unibus.Client") -> None:
         if not client.devices.is_recovery_code(str(current)):
             raise InvalidInputError(_WRONG_CODE)
 
-    has_code, is_done = cli.run_with_client(check_existing)
+    has_code, is_done, url = cli.run_with_client(check_existing)
     if is_done:
         if recovery_file is not None and read_code(recovery_file) == saved:
             raise InvalidInputError(f"{path} contains the code to replace: choose another file for the new one")
@@ -74,17 +76,18 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
     current = require_code(recovery_file, "replacing your recovery code needs the current one") if has_code else None
     if current is not None:  # before the user writes down a code that would not work
         cli.run_with_client(check_current)
-    for line in _PURPOSE:
+    is_local = all(map(_facade.is_local, _facade.parse_urls(url)))
+    for line in (*_PURPOSE, _LOCAL_ADDRESS) if is_local else _PURPOSE:
         print_note(line)
     code = saved or unibus.admin.new_recovery_code()
     if path is None:
-        _show_and_confirm(cli, code)
+        _show_and_confirm(cli, code, url)
     elif saved is None:
         _save(path, code)
     _register(cli, code, current)
     outcome = "replaced" if has_code else "created"
     location = f", which is in {path}: move that file off this machine" if path else ""
-    address = [f"keep the bus's address with it: {cli.url}"] if path else []
+    address = [f"keep the bus's address with it: {url}"] if path else []
     cli.print_result({"recovery_code": outcome}, f"{outcome} your recovery code{location}", *address)
 
 
@@ -169,14 +172,12 @@ def _refuse_backup_user(client: "unibus.Client") -> None:
         raise ForbiddenError("a backup user cannot have a recovery code: if its key is lost, invite a new one")
 
 
-def _show_and_confirm(cli: CliContext, code: str) -> None:
-    from unibus._facade import read_recovery_code
-
+def _show_and_confirm(cli: CliContext, code: str, url: str) -> None:
     def compare(answer: str) -> None:
-        if read_recovery_code(answer) != read_recovery_code(code):
+        if _facade.read_recovery_code(answer) != _facade.read_recovery_code(code):
             raise InvalidInputError("this is not the new code: type the one shown above")
 
-    cli.print_result({"code": code, "url": cli.url}, "", f"  code     {code}", f"  address  {cli.url}", "")
+    cli.print_result({"code": code, "url": url}, "", f"  code     {code}", f"  address  {url}", "")
     try:
         ask("Write it down with the address, then type the code from your copy", compare)
     except InvalidInputError as error:

@@ -11,18 +11,19 @@ export const RECOVERY_PURPOSE =
 const CodeField = ({ label = "Recovery code", name, hint }) => html`
   <${Field} label=${label} name=${name} hint=${hint} class="mono" autocapitalize="characters" required />`;
 
-const Code = ({ code, url }) => html`
+const Code = ({ code, me }) => html`
   <${Groups} groups=${code.split("-")} />
-  <p>Also write down the bus’s address: <code class="address">${url}</code></p>`;
+  <p>Also write down the bus’s address: <code class="address">${me.url}</code></p>
+  ${me.local_url && html`<p>It works only on this machine. To recover on another, you need an address that it can reach.</p>`}`;
 
-const confirmCode = (code, url, current) =>
+const confirmCode = (code, me, current) =>
   openDialog({
     title: "Type the code from your copy",
     submit: "Activate the code",
     body: html`
     <${CodeField} name="retyped" hint="Case, spaces and dashes do not matter." />
     ${current && html`<p>Keep the old code until this has succeeded.</p>`}
-    <details><summary>Show the code again</summary><${Code} code=${code} url=${url} /></details>`,
+    <details><summary>Show the code again</summary><${Code} code=${code} me=${me} /></details>`,
     action: ({ retyped }) => post("recovery-code/register", { code, retyped, current }),
   });
 
@@ -32,9 +33,9 @@ async function showNewCode(me, current) {
     title: "Write down your recovery code",
     submit: "I have written it down",
     body: html`
-    <${Code} code=${code} url=${me.url} />
+    <${Code} code=${code} me=${me} />
     <p>Keep the code away from your devices. It is stored nowhere, and works only after you have typed it back.</p>`,
-    action: () => confirmCode(code, me.url, current),
+    action: () => confirmCode(code, me, current),
   });
 }
 

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from ssl import SSLCertVerificationError
 
 PROBLEM_PREFIX = "urn:unibus:problem:"
+# This goes with advice to create a bus, because a node cannot tell a new directory from an empty mount point.
+NO_DATA_ADVICE = "if a bus was here before, create no new one: mount its disk, or check the node's data directory"
 
 
 class ListTooLongError(InvalidInputError):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 import unibus
-from unibus._errors import StartupError
+from unibus._errors import NO_DATA_ADVICE, StartupError
 from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX
 from unibus.cli.context import CliContext, pass_cli, run
@@ -207,6 +207,8 @@ def install_backup(
 def status(cli: CliContext) -> None:
     """List the services and the directories with their state. The exit status is 1 unless all of them work."""
     with _open_manager(cli, lock=False, installed=True) as manager:
+        if "node" in manager.services and (manager.data_dir / "bootstrap-token").exists():
+            print_note(f"node: there is no bus in {manager.data_dir} yet; {NO_DATA_ADVICE}")
         if not _print_status(cli, manager, list(manager.services.values())):
             raise click.exceptions.Exit(1)
 
@@ -372,7 +374,7 @@ def _advise_node(manager: "ServiceManager", checkout: Path | None, *, new_addres
         ca = f" --ca {shell_quote(manager.data_dir / 'tls/ca.crt')}" if scheme == "https" else ""
         program += f" --url {shell_quote(url)}{ca}"
     if (token := manager.data_dir / "bootstrap-token").exists():
+        yield NO_DATA_ADVICE
         yield f"become the first admin of this bus:\n  {program} init YOUR-HANDLE --token-file {shell_quote(token)}"
     elif new_address:
-        yield "if the address has changed, update each profile (from elsewhere, with this host's name in --url):"
-        yield f"  {program} profile save"
+        yield f"for a new address, each user runs this (elsewhere, with this host's name):\n  {program} profile save"

@@ -65,6 +65,7 @@ _CLUSTER_META_DIR = Path(MESSAGES_DIR) / "jetstream" / "SYS" / "_js_" / "_meta_"
 _POLL_INTERVAL = 1.0  # seconds
 
 _HINTS = {
+    errno.EEXIST: "if it is a link, mount its target or put that back; for a new bus, ",
     errno.EACCES: "chown it to this user, or ",
     errno.EPERM: "chown it to this user, or ",
     errno.EROFS: "remount its disk read-write (check dmesg), or ",

@@ -1,5 +1,6 @@
 """Profile files and the precedence of settings."""
 
+import json
 from dataclasses import replace
 from pathlib import Path
 
@@ -73,3 +74,36 @@ def test_damaged_profile_is_reported_and_can_be_removed(tmp_path: Path, text: st
     assert resolve_profile().identity == tmp_path / "unibus/identity.nk"
     with pytest.raises(NotFoundError):
         load_profile()
+
+
+@pytest.mark.parametrize(
+    "old",
+    ["/home/gone/.config/unibus/", "/Users/gone/Library/Application Support/unibus/", "C:\\AppData\\Roaming\\unibus\\"],
+)
+def test_files_are_found_after_a_move(old: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    names = {"identity": "unibus/a.nk", "ca": "unibus/profiles/a.pem", "client_cert": "unibus/me.pem"}
+    saved = {field: old + name.removeprefix("unibus/") for field, name in names.items()}
+    names["state"], saved["state"] = "state/unibus/a", "/home/gone/.local/state/unibus/a"
+    file = tmp_path / "unibus/profiles/a.json"
+    file.write_text(text := json.dumps({"version": 1, "url": "https://a"} | saved))
+    assert load_profile("a").identity == Path(saved["identity"])
+    (tmp_path / "state/unibus").mkdir(parents=True)
+    for name in names.values():
+        (tmp_path / name).touch()
+    profile = load_profile("a")
+    assert {field: getattr(profile, field) for field in names} == {key: tmp_path / name for key, name in names.items()}
+    assert file.read_text() == text
+
+
+def test_another_identity_is_not_taken_for_a_moved_one(tmp_path: Path) -> None:
+    own, readable = tmp_path / "unibus/identity.nk", tmp_path / "bob/.config/unibus/identity.nk"
+    readable.parent.mkdir(parents=True)
+    own.touch()
+    readable.touch()
+    for path in (readable, Path("/unmounted/unibus/identity.nk")):
+        save_profile(replace(WORK, identity=path))
+        assert load_profile().identity == path
+    save_profile(Profile("own", "https://work", own))
+    save_profile(copied := replace(WORK, identity=Path("/home/gone/.config/unibus/identity.nk")))
+    assert load_profile() == copied

@@ -22,7 +22,7 @@ async def enroll(client: Client, own: Profile, name: str, rooms: Iterable[str]) 
     actual = device.user_id if device else None
     bus = profile.bus or profile.pinned_bus() or client.id
     if actual != expected or actual == client.user_id or bus != client.id:
-        raise InvalidInputError(f"another user, profile or identity file is called {name}: choose another with --name")
+        raise InvalidInputError(f"the name {name} is taken, or its identity has moved: put that back, or use --name")
     if expected is None and client.user.role != "admin":
         raise ForbiddenError(
             "only an admin can create the gateway's user: "

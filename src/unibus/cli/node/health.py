@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus._errors import NO_DATA_ADVICE
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run
 from unibus.cli.output import examples, format_duration, print_json, print_line, sanitize, with_global_options
 from unibus.model.sizes import format_size, pluralize
@@ -56,6 +57,7 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
     yield "node", f"{health.node}, version {health.full_version}, up for {format_duration(health.uptime_seconds)}"
     if not health.initialized:
         yield "users", with_global_options("none yet: run unibus init HANDLE to create the first admin")
+        yield "", NO_DATA_ADVICE
     durability_known = store.durable or store.engine != "kv" or broker.ready  # KV durability depends on the broker
     yield (
         "records",

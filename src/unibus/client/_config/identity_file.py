@@ -27,7 +27,7 @@ def load_identity(path: Path | str) -> IdentityKeys:
     except FileNotFoundError as error:
         raise KeyStoreError(
             f"there is no identity at {path}: if it has moved, put it back or run unibus profile save --profile NAME "
-            "--identity FILE. Otherwise, with an invite, run unibus join TOKEN; on a new bus, "
+            "--identity FILE; otherwise, with an invite, run unibus join TOKEN; on a new bus, "
             "unibus init HANDLE; after losing your devices, unibus recovery use --url URL"
         ) from error
     except OSError as error:

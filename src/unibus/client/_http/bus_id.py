@@ -2,7 +2,7 @@
 
 from yarl import URL
 
-from unibus._errors import UnreachableError
+from unibus._errors import NO_DATA_ADVICE, UnreachableError
 from unibus.errors import ConstraintError, NotFoundError
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import reduce_directory
@@ -12,13 +12,13 @@ from unibus.model.records import read_record
 def claimed_bus_id(view: BusView) -> str:
     """Return the id that a node reports. Raises `NotFoundError` if its bus is not initialized."""
     if view.bus is None:
-        raise NotFoundError("this bus has no users yet; its operator must run `unibus init HANDLE`")
+        raise NotFoundError(f"this bus has no users yet; its operator must run `unibus init HANDLE`; {NO_DATA_ADVICE}")
     return view.bus
 
 
 def uninitialized_node_error(node: URL) -> UnreachableError:
     """Return the error for a node that has no bus, although one is known to exist. It is transient during a restore."""
-    return UnreachableError(f"{node} has no bus yet; wait if it is being restored, otherwise check the URL")
+    return UnreachableError(f"{node} has no bus yet; wait if it is being restored, or check its URL and its disk")
 
 
 def bus_id_from_genesis(record: bytes) -> str:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from typing import Any, Unpack
 
-from unibus._errors import WrongBusError
+from unibus._errors import NO_DATA_ADVICE, WrongBusError
 from unibus.client._config.identity_file import NEW_IDENTITY_ADVICE, load_identity, new_identity, replace_identity
 from unibus.client._config.profiles import (
     Profile,
@@ -297,7 +297,8 @@ def _free_device_name(directory: DirectoryState, user: str) -> str:
 def _ensure_identity(profile: Profile, bus_id: str | None) -> IdentityKeys:
     identity = load_identity(profile.identity) if profile.identity.exists() else new_identity(profile.identity)
     if (pinned := profile.pinned_bus()) and pinned != bus_id:
-        raise WrongBusError(f"this identity already belongs to bus {pinned[:12]}…; {NEW_IDENTITY_ADVICE}")
+        advice = NEW_IDENTITY_ADVICE if bus_id else f"{NEW_IDENTITY_ADVICE}; {NO_DATA_ADVICE}"
+        raise WrongBusError(f"this identity already belongs to bus {pinned[:12]}…; {advice}")
     return identity
 
 

@@ -14,7 +14,7 @@ import click
 import structlog
 import uvloop
 
-from unibus._errors import ConfigurationError, StartupError
+from unibus._errors import NO_DATA_ADVICE, ConfigurationError, StartupError
 from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks
 from unibus._util.usage import format_usage_error, version_option
@@ -246,6 +246,7 @@ def banner(options: Options, http_port: int, nats_port: int, *, initialized: boo
             command[1:1] = ["--client-cert", "YOURS.pem"]
         lines += [
             "",
+            f"{NO_DATA_ADVICE}.",
             *instructions,
             f"  {' '.join(map(shell_quote, command))}",
         ]

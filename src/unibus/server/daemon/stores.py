@@ -15,6 +15,7 @@ from unibus._util.files import shell_quote
 from unibus.server.backup.migration_marker import EMBEDDED, check_not_migrated, read_marker
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.stream.loss import CHECKPOINT_FILE
 from unibus.server.daemon.cluster_join import PeerTracker
 from unibus.server.daemon.config.options import Options
 from unibus.server.data_dir import (
@@ -93,6 +94,7 @@ def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool, external: bo
 
     Raises:
         ConfigurationError: It does not, or its bus has been migrated.
+        StartupError: Its messages are missing. Their disk may yet be mounted.
     """
     check_not_migrated(data_dir)
     converted = read_marker(data_dir, CONVERSION_MARKER_FILE)
@@ -123,4 +125,11 @@ def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool, external: bo
         # A standalone nats-server does not load replicated streams and would create empty ones instead.
         raise ConfigurationError(
             f"{data_dir} belongs to a cluster node: start it with its cluster flags (--cluster-name, --routes, ...)"
+        )
+    streams = data_dir / MESSAGES_DIR / "jetstream"
+    if not (in_cluster or external or streams.exists()) and (data_dir / CHECKPOINT_FILE).exists():
+        # Messages that an empty store accepted would vanish once the real one is back.
+        raise StartupError(
+            f"the messages of this bus are not in {streams.parent}: mount their disk, put them back, or give their "
+            f"--nats-url; if they are lost, create an empty directory {streams} to continue without them"
         )

@@ -1,5 +1,6 @@
 """Every setting of the daemon and the client takes effect, or is reported."""
 
+import asyncio
 import os
 import subprocess
 import sys
@@ -118,6 +119,9 @@ async def test_converted_node_starts_as_before_and_invites_to_its_public_url(tmp
         await daemon.wait_ready()
         async with unibus.connect(daemon.url, unibus.profiles.load_identity(ada.identity), timeout=30) as client:
             assert read_token((await client.admin.invite_user()).text).url == "https://bus.example"
+        result = await asyncio.to_thread(ada.run, "--url", daemon.url, "recovery", "new", "--file", "code")
+        assert result.out.endswith("keep the bus's address with it: https://bus.example\n")
+        assert "only on this machine" not in result.err
     finally:
         await daemon.stop()
 

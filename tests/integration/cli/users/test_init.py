@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli import UNIBUS, CliDaemon, CliUser
+from unibus._errors import NO_DATA_ADVICE
 from unibus.deploy.ports import free_ports
 
 
@@ -94,7 +95,16 @@ def test_rejects_invalid_token(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
 def test_uninitialized_bus_suggests_init(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
     eve = CliUser(tmp_path / "eve", fresh_daemon.url)
     eve.run_ok("identity", "new")
-    assert eve.run_error("room", "list") == "this bus has no users yet; its operator must run `unibus init HANDLE`"
+    assert "this bus has no users yet; its operator must run `unibus init HANDLE`" in eve.run_error("room", "list")
+
+
+def test_empty_mount_point_is_not_taken_for_a_new_bus(fresh_daemon: CliDaemon, ada: CliUser) -> None:
+    ada.run_ok("whoami")  # pins the bus
+    assert NO_DATA_ADVICE in fresh_daemon.banner[-3]
+    for command in (["health"], ["doctor"], ["init", "ada", f"--token-file={fresh_daemon.data_dir}/bootstrap-token"]):
+        result = ada.run("--url", fresh_daemon.url, *command)
+        assert NO_DATA_ADVICE in result.out + result.err
+    assert ada.run_error("--url", fresh_daemon.url, "whoami").endswith("check its URL and its disk")
 
 
 @pytest.mark.parametrize("handle", ["Ada", "аda", "", "-ada", "ada\x1b[31m", "a" * 33])

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shutil
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
 import unibus
+from tests.support.advice import follow
 from tests.support.cli import CliDaemon, CliUser
 from tests.support.pki import LocalCA
 from unibus._errors import WrongBusError
@@ -89,6 +91,27 @@ def test_save_updates_the_profile_in_use(admin: CliUser, tmp_path: Path) -> None
     new_url = f"{url},https://127.0.0.1:1"
     user.run_ok("profile", "save", "--url", new_url)
     assert [(profile["name"], profile["url"]) for profile in user.run_json("profile", "list")] == [("work", new_url)]
+
+
+def test_moved_home_and_identity(admin: CliUser, tmp_path: Path) -> None:
+    old = CliUser(tmp_path / "old")
+    old.run_ok("join", invite(admin, "kim").text)  # saves the CA too
+    user = CliUser(old.home.rename(tmp_path / "new"))
+    assert whoami(user) == "kim"
+
+    state = user.identity.with_name("identity.nk.state")
+    state.unlink()
+    result = user.run("whoami")
+    assert (result.status, result.err.count(f"profile default was moved without {state}: ")) == (0, 1)
+
+    user.identity.rename(user.home / "kim.nk")
+    error = user.run_error("identity", "show")
+    assert "a rollback can go undetected" in follow(user, error, "profile save", NAME="default", FILE="kim.nk")
+    shutil.copy(user.home / "kim.nk", user.home / "copy.nk")
+    shutil.copy(user.home / "kim.nk.state", user.home / "copy.nk.state")
+    user.run_ok("profile", "save", "--identity", "copy.nk")
+    assert whoami(user) == "kim"
+    assert not old.home.exists()
 
 
 def test_join_succeeds_if_the_profile_cannot_be_saved(admin: CliUser, tmp_path: Path) -> None:

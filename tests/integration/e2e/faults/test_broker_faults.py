@@ -176,7 +176,7 @@ def delete_index_and_corrupt_middle(data_dir: Path) -> None:
 
 
 def remove_all(data_dir: Path) -> None:
-    for path in sorted((data_dir / "nats").rglob("*"), reverse=True):
+    for path in sorted((data_dir / "nats/jetstream").rglob("*"), reverse=True):
         path.rmdir() if path.is_dir() else path.unlink()
 
 

@@ -22,7 +22,7 @@ from unibus.deploy.release import read_data_formats
 from unibus.errors import UpgradeRequiredError
 from unibus.server.backup.migration_source import export_bus
 from unibus.server.daemon.node import open_node
-from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir
+from unibus.server.data_dir import BLOBS_DIR, MESSAGES_DIR, STORE_FILE, DataDir
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey as BlobPlace
 from unibus.server.store.sqlite.engine import SqliteStore
@@ -112,6 +112,27 @@ async def test_missing_blob_disk_prevents_startup(tmp_path: Path) -> None:
     (disk / "committed").mkdir()
     async with open_node(settings):
         pass
+
+
+async def test_missing_message_disk_prevents_startup(tmp_path: Path) -> None:
+    settings = node_options(tmp_path / "data")
+    messages = settings.data_dir / MESSAGES_DIR
+    async with open_node(settings):
+        pass
+    messages.rename(tmp_path / "away")
+    messages.mkdir()
+    with pytest.raises(StartupError, match=f"the messages of this bus are not in {messages}: mount their disk"):
+        await open_node(settings).__aenter__()
+    assert list(messages.iterdir()) == []
+    (messages / "jetstream").mkdir()
+    async with open_node(settings):
+        pass
+
+
+def test_link_to_a_missing_data_directory(tmp_path: Path) -> None:
+    (tmp_path / "data").symlink_to(tmp_path / "unmounted")
+    with pytest.raises(StartupError, match="mount its target"):
+        DataDir(tmp_path / "data").__enter__()
 
 
 async def test_user_key_is_rejected_as_operator(tmp_path: Path) -> None:

@@ -295,7 +295,7 @@ def _follow_move(saved: Profile) -> Profile:
     if not copies or ("identity" in copies and str(copies["identity"]) in named):
         return saved
     profile = replace(saved, **copies)
-    if not os.path.lexists(state := profile.state_path):
+    if os.access(profile.identity, os.R_OK) and not os.path.lexists(state := profile.state_path):
         _warn_once(f"profile {saved.name} was moved without {state}: copy it too, or a rollback can go undetected")
     return profile
 

@@ -345,6 +345,39 @@ def test_missed_timer_waits_for_the_bus_and_a_stopped_worker_finishes_the_job(ho
     assert "NIGHTLY" in host.shell("unibus tail jobs --since start --no-follow")
 
 
+def test_stopping_worker_lets_the_node_restart_and_precedes_it_at_shutdown(host: ServiceHost) -> None:
+    manager, worker = host.manager, "unibus-worker"
+    host.install()
+    job = "name=$(cat); echo $name >>~/runs; until [ -e ~/$name ]; do sleep 0.1; done; echo finished $name"
+    host.shell(f"""
+        unibus init ada && unibus room create jobs && touch ~/runs
+        unibus --profile default service install bot worker -- unibus work jobs --queue q -- sh -c '{job}'
+    """)
+
+    def stop_during_job(name: str, *command: str) -> None:
+        host.shell(f"unibus send jobs {name}")
+        wait_until(lambda: name in (manager.home / "runs").read_text(), "the job")
+        host.systemctl("--no-block", *command)
+        wait_until(lambda: manager.show(worker, "ActiveState") == "deactivating", "the worker to be stopping")
+
+    stop_during_job("crash", "restart", worker)
+    invocation = host.show("InvocationID")
+    host.send_signal(signal.SIGKILL, host.daemon_pid)
+    (manager.home / "crash").touch()
+    wait_until(lambda: host.show("InvocationID") not in {"", invocation} and host.healthy(), "the node's restart")
+    wait_until(lambda: manager.show(worker, "ActiveState") == "active", "the worker's restart", 90)
+
+    # Like exit.target, but the manager stays.
+    (manager.services / "halt.target").write_text("[Unit]\nDefaultDependencies=no\nRequires=shutdown.target\n")
+    stop_during_job("shutdown", "start", "halt.target")
+    assert host.show("ActiveState") == "active"
+    (manager.home / "shutdown").touch()
+    wait_until(lambda: host.show("ActiveState") == "inactive", "the node to stop")
+    host.systemctl("start", "default.target")
+    assert "finished shutdown" in host.shell("unibus tail jobs --since start --no-follow")
+    assert (manager.home / "runs").read_text().split() == ["crash", "shutdown"]
+
+
 def test_failed_start_is_explained_and_retried(host: ServiceHost) -> None:
     port_hog = "import socket, time; s = socket.create_server(('0.0.0.0', 8470)); time.sleep(600)"
     host.manager.run("systemd-run", "--user", "--unit=taker", PYTHON, "-c", port_hog)

@@ -116,7 +116,8 @@ class ServiceManager:
 
     def uninstall(self, names: Iterable[str]) -> list[str]:
         """Stop and remove services but not their data. Return the commands with which root removes their sites."""
-        for service in [self.services[name] for name in names]:
+        # A worker needs the node to finish its jobs.
+        for service in sorted((self.services[name] for name in names), key=lambda service: service.kind == "node"):
             for unit in dict.fromkeys([service.enabled_unit, service.unit]):
                 if host.show(unit).state != "inactive":
                     host.systemctl("stop", unit)
@@ -131,6 +132,8 @@ class ServiceManager:
             self._saved.pop(service.name, None)
             self._save()
             self.report(f"removed {service.enabled_unit}")
+        if not (self.services or self._saved):
+            host.write_text(self._unit_dir / units.NODE_TARGET, "")
         sites = {kind: path for kind in KINDS if (path := caddy.site_path(Service(kind, kind))).exists()}
         # A site without a staged copy belongs to another user.
         unused = [
@@ -214,6 +217,8 @@ class ServiceManager:
             pythons = [(path / "bin/python").resolve().parents[1] for path in releases if path]
             sandbox = units.render_sandbox((templates / "sandbox.conf").read_text(), self.root, self.data_dir, pythons)
             files[_SANDBOX] = sandbox if service.sandbox else ""
+        else:
+            host.write_text(self._unit_dir / units.NODE_TARGET, units.TARGET_TEXT)
         for name, text in files.items():
             host.write_text(self._unit_dir / name, text)
         return list(files.values())

@@ -211,14 +211,14 @@ def status(cli: CliContext) -> None:
             raise click.exceptions.Exit(1)
 
 
-@command.command("upgrade", epilog=examples("unibus service upgrade", "unibus service upgrade unibus-*.whl"))
+@command.command("upgrade", epilog=examples("unibus service upgrade", "unibus service upgrade path/to/new.whl"))
 @click.argument("wheel", type=click.Path(path_type=Path, dir_okay=False, exists=True), required=False)
 @pass_cli
 def upgrade(cli: CliContext, wheel: Path | None) -> None:
     """Move all services to the version that runs this command, or to WHEEL.
 
-    The release is built beside the current one. If the node does not become ready on it, the services go back. This
-    also repairs them after Python was replaced. Repeat it if it is interrupted.
+    The release is built beside the current one. If a service that worked fails on it within 30 s, they all go back.
+    This also repairs them after Python was replaced. Repeat it if it is interrupted.
     """
     with _open_manager(cli, installed=True) as manager:
         manager.upgrade(wheel)
@@ -347,11 +347,11 @@ def _print_status(cli: CliContext, manager: "ServiceManager", services: Sequence
             notes.append(f"{service.name}: {'run unibus service upgrade' if state == 'outdated' else detail}")
         listener = re.match(r"(https?) ([^,]+)", unit.status) if service.kind == "node" else None
         address = f"https://{service.domain}" if service.domain else listener and f"{listener[1]}://{listener[2]}"
-        directories = _state_directories(manager, service)
+        directories, release = _state_directories(manager, service), manager.find_release(unit)
         value = {"name": service.name, "kind": service.kind, "unit": service.enabled_unit, "state": state}
-        values.append({**value, "release": service.release, "address": address, "state_directories": directories})
+        values.append({**value, "release": release, "address": address, "state_directories": directories})
         short = ", ".join(re.sub(f"^{re.escape(str(Path.home()))}/", "~/", path) for path in directories)
-        rows.append([service.name, state, service.release or "-", address or "-", short])
+        rows.append([service.name, state, release or "-", address or "-", short])
     cli.print_table(values, ("SERVICE", "STATE", "RELEASE", "ADDRESS", "STATE DIRECTORIES"), rows)
     for note in notes:
         print_note(note)

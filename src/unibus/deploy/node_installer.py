@@ -40,6 +40,7 @@ def install(path: Path, bundle_id: str) -> None:
     release.run_step("running the release as unibus", [*as_service, new / "bin/python", "-I", "-c", _CHECK_BROKER])
 
     # From here on, `switch_back` undoes only what the next start changes.
+    release.confirm(path)
     (path / release.PREVIOUS).unlink(missing_ok=True)
     for name in ("replaced", "pending"):
         shutil.rmtree(path / name, ignore_errors=True)
@@ -71,6 +72,7 @@ def start(path: Path) -> None:
         _systemctl("restart", SERVICE)
     except InvalidInputError as error:
         sys.exit(f"the node did not start{f'; {switch_back(path)}' if switched else f': {error.message}'}")
+    release.confirm(path)
     shutil.rmtree(path / "pending", ignore_errors=True)
     release.prune(path)
     sys.stdout.write("switched" if switched else "")
@@ -79,19 +81,22 @@ def start(path: Path) -> None:
 def switch_back(path: Path) -> str:
     """Return to the release and settings from before the last switch, and describe the outcome. Changes no data."""
     replaced = [target for target in _settings_files(path) if (path / "replaced" / target.name).exists()]
-    if not replaced and not release.find(path, release.PREVIOUS):
-        return "there is nothing to go back to"
-    _systemctl("stop", SERVICE)
-    try:
-        if release.find(path, release.PREVIOUS):
-            release.switch_back(path, _DATA)
-        for target in replaced:
+
+    def restart() -> None:
+        for target in () if release.find_previous(path) else replaced:  # a release that stays keeps its settings
             _copy(target, path / "pending" / target.name)
             _copy(path / "replaced" / target.name, target)
         _systemctl("daemon-reload")
-        _systemctl("start", SERVICE)
+        _systemctl("restart", SERVICE)
+
+    try:
+        if release.find_previous(path):
+            release.switch_back(path, _DATA, lambda: _systemctl("stop", SERVICE), restart)
+        elif replaced:
+            restart()
+        else:
+            return "there is nothing to go back to"
     except UnibusError as error:
-        _systemctl("start", "--no-block", SERVICE)
         return error.message
     return "it is back on its previous release and settings"
 

@@ -2,7 +2,8 @@
 
 `ROOT/releases/<id>` is a virtual environment whose id covers both the code and the interpreter. It counts only once
 it is complete and on disk. `ROOT/current` and `ROOT/previous` are links to complete releases, and each change to them
-is one rename, so a crash at any point leaves a release that runs. Hold `lock` while changing `ROOT`.
+is one rename, so a crash at any point leaves a release that runs. Hold `lock` while changing `ROOT`. From `switch`
+until `confirm`, a release is on trial: `ROOT/fallback` links to the last one that worked, and `previous` is unchanged.
 
 This module needs only the standard library. `PYTHONPATH=src python3 -m unibus.deploy.release ROOT` builds a checkout's
 release and prints its path.
@@ -22,7 +23,7 @@ import sysconfig
 import tempfile
 import tomllib
 import zipfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from hashlib import sha256
 from pathlib import Path
 
@@ -30,7 +31,7 @@ from unibus._util.files import replace, sync
 from unibus.deploy.pins import Pin, runtime_pins
 from unibus.errors import ConstraintError, InvalidInputError, UnibusError
 
-CURRENT, PREVIOUS = "current", "previous"
+CURRENT, PREVIOUS, FALLBACK = "current", "previous", "fallback"
 _PACKAGE = Path(__file__).resolve().parents[1]
 _CARRIED = "unibus/_source/"
 SOURCE = _PACKAGE / "_source" if (_PACKAGE / "_source").is_dir() else _PACKAGE.parents[1]
@@ -160,49 +161,65 @@ def set_link(root: Path, link: str, release: Path) -> None:
     sync(root)
 
 
-def switch(root: Path, release: Path, data_dir: Path | None = None) -> bool:
-    """Make `release` current, and the current one previous. Return False if it is current already.
+def is_on_trial(root: Path) -> bool:
+    """Return whether the current release has replaced another one, and has not been confirmed yet."""
+    return find(root, FALLBACK) not in {None, find(root)}
+
+
+def find_previous(root: Path) -> Path | None:
+    """Return the last release that worked before the current one, if any."""
+    previous = find(root, FALLBACK if is_on_trial(root) else PREVIOUS)
+    return None if previous == find(root) else previous
+
+
+def switch(root: Path, release: Path, data_dir: Path | None = None) -> None:
+    """Make `release` current, on trial if it replaces another one.
 
     Pass the node's `data_dir` if there is one, so that `switch_back` can tell whether it has been migrated since.
     """
-    current = find(root)
-    if current == release:
-        return False
-    if current:
+    if (current := find(root)) and current != release and not is_on_trial(root):
         replace(current / _DATA_FORMATS, json.dumps(read_data_formats(data_dir) if data_dir else {}).encode())
-        set_link(root, PREVIOUS, current)
+        set_link(root, FALLBACK, current)
     set_link(root, CURRENT, release)
-    return True
 
 
-def switch_back(root: Path, data_dir: Path | None = None) -> Path:
-    """Make the previous release current again, and return it. No data is changed. Stop the node first.
+def confirm(root: Path) -> None:
+    """Keep the current release. The one that it replaced becomes the previous one."""
+    if is_on_trial(root):
+        (root / FALLBACK).replace(root / PREVIOUS)
+        sync(root)
+    (root / FALLBACK).unlink(missing_ok=True)
+
+
+def switch_back(root: Path, data_dir: Path, stop: Callable[[], None], start: Callable[[], None]) -> None:
+    """Stop the node, return to the last release that worked before the current one, and start it. No data is changed.
 
     Raises:
-        ConstraintError: There is no previous release, it no longer runs, or it cannot read the data in `data_dir`.
+        ConstraintError: There is no such release, it no longer runs, or it cannot read the data in `data_dir`.
     """
-    previous = check_previous(root, data_dir)
-    (root / PREVIOUS).replace(root / CURRENT)
-    sync(root)
-    return previous
+    _check_previous(root, data_dir)
+    stop()
+    try:
+        _check_previous(root, data_dir)  # the node may have migrated the data since the first check
+        (root / (FALLBACK if is_on_trial(root) else PREVIOUS)).replace(root / CURRENT)
+        sync(root)
+    finally:
+        start()
 
 
-def check_previous(root: Path, data_dir: Path | None = None) -> Path:
-    """Return the release that `switch_back` would make current, or raise as it would."""
-    previous = find(root, PREVIOUS)
-    if previous is None or previous == find(root):
+def _check_previous(root: Path, data_dir: Path) -> None:
+    if (previous := find_previous(root)) is None:
         raise ConstraintError("there is no previous release to go back to")
     if not runs(previous):
         raise ConstraintError(f"cannot go back to {previous.name}: its Python has been replaced")
     before = json.loads(path.read_bytes()) if (path := previous / _DATA_FORMATS).exists() else {}
-    for name, version in read_data_formats(data_dir).items() if data_dir else ():
+    for name, version in read_data_formats(data_dir).items():
         if version > before.get(name, version):
             raise ConstraintError(
                 f"cannot go back to {previous.name}: the {name} was migrated from format {before[name]} to {version}, "
                 "which that release cannot read, and an older copy would lack the writes since then. "
                 "install a newer release instead"
             )
-    return previous
 
 
 def read_data_formats(data_dir: Path) -> dict[str, int]:

@@ -6,6 +6,7 @@ import shutil
 import sqlite3
 import sys
 import zipfile
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -65,14 +66,44 @@ def test_release_in_use_is_not_pruned(tmp_path: Path) -> None:
     assert not used.exists()
 
 
+def upgrade(root: Path, *releases: Path) -> None:
+    for path in releases:
+        release.switch(root, path, root / "data")
+        release.confirm(root)
+
+
+def switch_back(root: Path, stop: Callable[[], None] = lambda: None) -> Path | None:
+    """Go back, and return the release that was started."""
+    started: list[Path | None] = []
+    release.switch_back(root, root / "data", stop, lambda: started.append(release.find(root)))
+    return started.pop()
+
+
 def test_switch_prune_and_switch_back(tmp_path: Path) -> None:
     releases = [create_release(tmp_path, name) for name in "abc"]
-    assert [release.switch(tmp_path, path) for path in (*releases, releases[2])] == [True, True, True, False]
+    upgrade(tmp_path, *releases, releases[2])
     release.prune(tmp_path)
     assert sorted(tmp_path.glob("releases/*")) == releases[1:]
-    assert release.switch_back(tmp_path) == release.find(tmp_path) == releases[1]
+    assert switch_back(tmp_path) == releases[1]
     with pytest.raises(ConstraintError, match="no previous release"):
-        release.switch_back(tmp_path)
+        switch_back(tmp_path, stop=lambda: pytest.fail("the node was stopped"))
+
+
+def test_failed_releases_displace_no_good_one(tmp_path: Path) -> None:
+    first, second, *failed = (create_release(tmp_path, name) for name in "abcd")
+    upgrade(tmp_path, first, second)
+    for path in failed:
+        release.switch(tmp_path, path)
+    release.prune(tmp_path)
+    assert [switch_back(tmp_path), switch_back(tmp_path)] == [second, first]
+
+
+def test_return_to_the_fallback_by_an_upgrade_keeps_the_previous_release(tmp_path: Path) -> None:
+    first, second, failed = (create_release(tmp_path, name) for name in "abc")
+    upgrade(tmp_path, first, second)
+    release.switch(tmp_path, failed)
+    upgrade(tmp_path, second)
+    assert switch_back(tmp_path) == first
 
 
 def test_switch_back_needs_readable_data_and_an_interpreter(tmp_path: Path) -> None:
@@ -80,12 +111,14 @@ def test_switch_back_needs_readable_data_and_an_interpreter(tmp_path: Path) -> N
     data.mkdir()
     (data / FORMAT_FILE).touch()
     set_store_version(data, 1)
-    for path in (old, new):
-        release.switch(tmp_path, path, data)
-    set_store_version(data, 2)
+    upgrade(tmp_path, old, new)
+    started: list[Path | None] = []
     with pytest.raises(ConstraintError, match="the SQLite store was migrated from format 1 to 2"):
-        release.switch_back(tmp_path, data)
+        release.switch_back(
+            tmp_path, data, lambda: set_store_version(data, 2), lambda: started.append(release.find(tmp_path))
+        )
+    assert started == [new]
     (old / "bin/python").unlink()
     with pytest.raises(ConstraintError, match="its Python has been replaced"):
-        release.switch_back(tmp_path)
+        switch_back(tmp_path)
     assert release.find(tmp_path) == new

@@ -1,6 +1,7 @@
 """Units, settings and Caddy's configuration for `unibus service`, and the list of services."""
 
 import json
+import time
 from pathlib import Path
 
 import pytest
@@ -88,6 +89,22 @@ def test_limits_are_not_added_beside_unknown_server_options(text: str) -> None:
 def test_readiness(status: str, healthy: bool, serving: bool) -> None:
     state = UnitState("active", status)
     assert (state.is_ready(degraded=False), state.is_ready(degraded=True)) == (healthy, serving)
+
+
+@pytest.mark.parametrize(
+    ("state", "restarts", "age", "failing"),
+    [
+        ("active", "0", 1, False),
+        ("active", "", 1, False),  # a timer
+        ("active", "3", 1, True),
+        ("active", "3", 100, False),
+        ("activating", "3", 100, True),
+        ("inactive", "3", 1, False),
+    ],
+)
+def test_crash_loop_counts_as_failing(state: str, restarts: str, age: int, failing: bool) -> None:
+    started_at = f"{(time.monotonic() - age) * 1e6:.0f}"
+    assert UnitState(state, restarts=restarts, started_at=started_at).is_failing() == failing
 
 
 @pytest.mark.parametrize(

@@ -22,6 +22,7 @@ def install_menu_entry(command: Sequence[str], profile: str | None) -> None:
     line = quoted.replace("\\", r"\\").replace("\n", r"\n").replace("%", "%%")
     name, file_name = (f"unibus ({profile})", f"unibus-{profile}") if profile else ("unibus", "unibus")
     entry = f"[Desktop Entry]\nType=Application\nName={name}\nExec={line}\nIcon=unibus\nCategories=Network;Chat;\n"
+    entry += f"TryExec={command[0]}\n"  # hides the entry once that Python has been uninstalled
     try:
         for path, content in (
             (f"applications/{file_name}.desktop", entry.encode(errors="surrogateescape")),

@@ -20,18 +20,27 @@ from unibus.deploy.services import caddy
 from unibus.deploy.services.units import Service
 
 MIN_SYSTEMD = 251
+WATCH_SECONDS = 30  # how long a service must keep running to count as working
 _POLL_INTERVAL = 0.25  # seconds
 
 
 @dataclass(frozen=True, slots=True)
 class UnitState:
-    """What systemd knows of a unit: its ActiveState, StatusText, Result, InvocationID and UnitFileState."""
+    """What systemd knows of a unit: the properties that `show` names, in the same order."""
 
     state: str
     status: str = ""
     result: str = ""
     invocation: str = ""
     file_state: str = ""
+    pid: str = "0"
+    restarts: str = "0"
+    started_at: str = "0"
+
+    def is_failing(self) -> bool:
+        """Return whether it has failed, or has only just been restarted after a crash."""
+        is_new = time.monotonic() - int(self.started_at) / 1e6 < WATCH_SECONDS
+        return self.state != "inactive" and (self.state != "active" or (is_new and self.restarts not in {"", "0"}))
 
     @property
     def problems(self) -> list[str]:
@@ -88,9 +97,15 @@ def try_systemctl(*arguments: str) -> bool:
 
 def show(unit: str) -> UnitState:
     """Return a unit's state."""
-    names = ("ActiveState", "StatusText", "Result", "InvocationID", "UnitFileState")
+    names: tuple[str, ...] = ("ActiveState", "StatusText", "Result", "InvocationID", "UnitFileState")
+    names += ("MainPID", "NRestarts", "ActiveEnterTimestampMonotonic")
     values = dict(re.findall(r"(?m)^(\w+)=(.*)", systemctl("show", f"--property={','.join(names)}", unit)))
     return UnitState(*(values.get(name, "") for name in names))
+
+
+def read_log(invocation: str) -> list[str]:
+    """Return the last lines that one run of a unit has logged, if this user may read them."""
+    return run("journalctl", "--user", "-qn15", "-ocat", f"_SYSTEMD_INVOCATION_ID={invocation}").stdout.splitlines()
 
 
 def sandbox_works() -> bool:

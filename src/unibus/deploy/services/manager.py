@@ -4,10 +4,12 @@
 an interruption at any point, repeating the command finishes it.
 """
 
+import re
 import tempfile
+import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from dataclasses import asdict, fields
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -15,6 +17,7 @@ from typing import Any
 import platformdirs
 
 from unibus._errors import StartupError
+from unibus._util.text import sanitize
 from unibus._util.versions import FileFormat
 from unibus.deploy import release
 from unibus.deploy.services import caddy, host, settings, units
@@ -48,6 +51,11 @@ class ServiceManager:
     def settings_path(self, service: Service) -> Path:
         """Return the file with the service's environment variables."""
         return self.config_dir / f"{service.stem}.env"
+
+    def find_release(self, unit: host.UnitState) -> str:
+        """Return the name of the release that a unit's process runs, or else of the one that it would start with."""
+        loaded = re.search("/releases/([^/]+)/lib/python", host.run("cat", f"/proc/{unit.pid}/maps").stdout)
+        return loaded[1] if loaded else (self.root / release.CURRENT).resolve().name
 
     def check_checkout(self, checkout: Path) -> None:
         """Raise ConstraintError if there is a node whose data is not in `checkout`."""
@@ -93,7 +101,7 @@ class ServiceManager:
             raise StartupError(f"the node is unhealthy: {host.show(NODE_UNIT).status}")
 
     def upgrade(self, wheel: Path | None) -> None:
-        """Move all services to `wheel` or the running version, and go back if the node does not become ready."""
+        """Move all services to `wheel` or the running version, and go back if one that worked fails on it."""
         if node := self.services.get("node"):
             self._check_settings(node)
         self._activate(self._build(wheel))
@@ -102,20 +110,23 @@ class ServiceManager:
         """Move all services to the previous release, and return if the node does not become ready on it."""
         newer, node = release.find(self.root), self.services.get("node")
         before = host.show(NODE_UNIT)
-        # A rollback that was interrupted after its switch has only restarts left.
-        if release.find(self.root, release.PREVIOUS) or all(service.digest for service in self.services.values()):
-            self._switch_back()
+        start = partial(self._restart, [node] if node else [], degraded=not before.is_ready(degraded=False))
         try:
-            self._restart([node] if node else [], degraded=not before.is_ready(degraded=False))
+            if release.find_previous(self.root) or all(service.digest for service in self.services.values()):
+                release.switch_back(self.root, self.data_dir, self._stop_node, start)
+            else:  # a rollback that was interrupted after its switch has only restarts left
+                start()
         except StartupError as error:
-            if not (newer and before.state == "active" and release.switch(self.root, newer, self.data_dir)):
+            if not newer or newer == release.find(self.root) or before.state != "active":
                 raise
+            release.switch(self.root, newer, self.data_dir)
+            release.confirm(self.root)
             self._restart(self.services.values(), degraded=True)
             raise StartupError(f"stayed on {newer.name}, because on the previous release {error.message}") from error
         self._restart(self.services.values())
 
     def uninstall(self, names: Iterable[str]) -> list[str]:
-        """Stop and remove services but not their data. Return the commands with which root removes their sites."""
+        """Remove services, and with the last one all releases, but no data. Return root's commands for their sites."""
         # A worker needs the node to finish its jobs.
         for service in sorted((self.services[name] for name in names), key=lambda service: service.kind == "node"):
             for unit in dict.fromkeys([service.enabled_unit, service.unit]):
@@ -134,6 +145,9 @@ class ServiceManager:
             self.report(f"removed {service.enabled_unit}")
         if not (self.services or self._saved):
             host.write_text(self._unit_dir / units.NODE_TARGET, "")
+            for link in (release.FALLBACK, release.PREVIOUS, release.CURRENT):
+                (self.root / link).unlink(missing_ok=True)
+            release.prune(self.root)
         sites = {kind: path for kind in KINDS if (path := caddy.site_path(Service(kind, kind))).exists()}
         # A site without a staged copy belongs to another user.
         unused = [
@@ -170,40 +184,60 @@ class ServiceManager:
         # A problem that the node has already, such as a nearly full disk, does not stop an upgrade.
         degraded = bool(node and node.release not in {"", new.name} and host.show(NODE_UNIT).problems)
         if new != release.find(self.root):
+            expected = [service for service in self.services.values() if not service.was_failing]
+            if all(service.digest and not host.show(service.enabled_unit).is_failing() for service in expected):
+                release.confirm(self.root)  # an upgrade may have been interrupted while it was only watching
             self._schedule_restarts()
             if node:
                 self._write_units(node, new)  # after a crash, the sandbox must show the Python of either release
             release.switch(self.root, new, self.data_dir)
+        good = release.find_previous(self.root) if release.is_on_trial(self.root) else None
         try:
             self._restart([node] if node else [], degraded=degraded)
+            self._restart(self.services.values())
+            if good:
+                self._watch()
         except StartupError as error:
-            good = self.root / "releases" / node.release if node and node.release else new
-            if good == new or not good.exists():
+            if not good:
                 raise
-            release.set_link(self.root, release.PREVIOUS, good)
+            start = partial(self._restart, self.services.values(), degraded=True)
             try:
-                self._switch_back()
-                self._restart(self.services.values(), degraded=True)
+                release.switch_back(self.root, self.data_dir, self._stop_node, start)
             except (ConstraintError, StartupError) as cause:
+                release.confirm(self.root)  # if it has to stay, the next upgrade must be able to go back to it
                 raise StartupError(f"on {new.name}, {error.message}; going back failed too: {cause.message}") from cause
             raise StartupError(f"went back to {good.name}, because on {new.name} {error.message}") from error
-        self._restart(self.services.values())
+        release.confirm(self.root)
         release.prune(self.root)
 
-    def _switch_back(self) -> None:
-        release.check_previous(self.root, self.data_dir)  # before anything is stopped
+    def _watch(self) -> None:
+        """Raise StartupError unless the services that worked before the switch keep running."""
+        states = [(item, host.show(item.enabled_unit)) for item in self.services.values() if not item.was_failing]
+        for left in range(host.WATCH_SECONDS, 0, -1):
+            if left % 10 == 0:
+                self.report(f"watching the services for {left} s")
+            time.sleep(1)
+            for service, first in states:
+                now = host.show(service.enabled_unit)
+                if first.state != "inactive" and (now.state, now.invocation) != ("active", first.invocation):
+                    raise StartupError(self._explain(service, first.invocation, "has exited"))
+
+    def _explain(self, service: Service, invocation: str, problem: str) -> str:
+        """Report the end of a failed run's log, which has its exception, and return the text for an error."""
+        for line in host.read_log(invocation):
+            self.report(f"{service.name}: {sanitize(line)}")
+        return f"{service.unit} {problem} ({service.log_hint})"
+
+    def _stop_node(self) -> None:
+        self.report("going back to the previous release")
         self._schedule_restarts()
-        if node := self.services.get("node"):
-            host.systemctl("stop", NODE_UNIT)  # or it could migrate the data after the check
-        try:
-            self.report(f"switched back to {release.switch_back(self.root, self.data_dir).name}")
-        except ConstraintError:
-            with suppress(StartupError):
-                self._restart([node] if node else [], degraded=True)
-            raise
+        if "node" in self.services:
+            host.systemctl("stop", NODE_UNIT)
 
     def _schedule_restarts(self) -> None:
         for service in self.services.values():
+            if not release.is_on_trial(self.root):
+                service.was_failing = host.show(service.enabled_unit).is_failing()
             if host.show(service.enabled_unit).state != "inactive":  # what the user has stopped stays stopped
                 service.digest = ""
         self._save()
@@ -213,7 +247,7 @@ class ServiceManager:
         (templates,) = source.glob("lib/python*/site-packages/unibus/_source/deploy")
         files = units.render_units(service, (templates / NODE_UNIT).read_text())
         if service.kind == "node":
-            releases = (source, *(release.find(self.root, link) for link in (release.CURRENT, release.PREVIOUS)))
+            releases = (source, release.find(self.root), release.find_previous(self.root))
             pythons = [(path / "bin/python").resolve().parents[1] for path in releases if path]
             sandbox = units.render_sandbox((templates / "sandbox.conf").read_text(), self.root, self.data_dir, pythons)
             files[_SANDBOX] = sandbox if service.sandbox else ""
@@ -233,10 +267,11 @@ class ServiceManager:
                 continue
             host.systemctl("daemon-reload")
             if before.state != "inactive" or not service.digest:
-                if problem := self._start(service, degraded=degraded):
-                    errors.append(f"{service.unit} {problem} ({service.log_hint})")
+                error = self._start(service, degraded=degraded)
+                if error and (service.kind == "node" or not service.was_failing):
+                    errors.append(error)
                     continue
-                self.report(f"started {service.enabled_unit}")
+                self.report(f"warning: as before, {error}" if error else f"started {service.enabled_unit}")
             service.release, service.digest = current.name, digest
             self._save()
         if errors:
@@ -245,6 +280,7 @@ class ServiceManager:
     def _start(self, service: Service, *, degraded: bool) -> str:
         """Restart a service, wait until it works, and return what is wrong."""
         unit = service.enabled_unit
+        host.try_systemctl("reset-failed", unit)  # or earlier crashes would still count
         failed = not host.try_systemctl("restart", unit)
         invocation = host.show(unit).invocation
         port = KINDS[service.kind].port if service.domain else 0
@@ -262,9 +298,10 @@ class ServiceManager:
                 if hidden
                 else f"; settings are in {self.settings_path(service)}"
             )
-            return f"is not ready: {state.status or state.result}{advice}"
+            return self._explain(service, invocation, f"is not ready: {state.status or state.result}{advice}")
         if port:
-            host.wait(lambda: has_exited() or host.is_listening(port), _READY_TIMEOUT)
+            if not host.wait(lambda: has_exited() or host.is_listening(port), _READY_TIMEOUT):
+                return self._explain(service, invocation, f"does not listen on port {port}")
         elif service.kind != "backup":
             host.wait(has_exited, _SETTLE_SECONDS)
-        return "has exited" if has_exited() else ""
+        return self._explain(service, invocation, "has exited") if has_exited() else ""

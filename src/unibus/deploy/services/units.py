@@ -70,6 +70,7 @@ class Service:
         keep: How many backups it keeps.
         release: The release on which it last started successfully, or to which it moved while stopped.
         digest: A digest of that release and of its settings then. It is empty while a restart is due.
+        was_failing: Whether it was failing before the last change of release, which it then cannot hold up.
     """
 
     name: str
@@ -82,6 +83,7 @@ class Service:
     keep: int = 0
     release: str = ""
     digest: str = ""
+    was_failing: bool = False
 
     @property
     def stem(self) -> str:

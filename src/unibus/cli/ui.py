@@ -204,10 +204,18 @@ async def _open(
     from unibus.apps._web import wait_for_stop
     from unibus.apps.ui.account import Account
     from unibus.apps.ui.instance import Instance
+    from unibus.apps.ui.phones.pairing import Pairings, hosted_profiles
 
     account = Account.load(cli.profile_name, cli.overrides)
     instance = Instance.of(cli.profile_name, cli.overrides)
     last_port, link, stopped = instance.port, await instance.find(), asyncio.Event()
+    # After an upgrade it would serve the new scripts with its old code, unless it is a service with its own release.
+    if link and instance.is_outdated and not (Path.home() / ".config/systemd/user/unibus-ui.service").exists():
+        if not public and (own := account.profile) and (Pairings(own).browsers() or hosted_profiles(own)):
+            raise StartupError("another version is running: run unibus ui --stop, then start it with your --public-url")
+        await instance.stop()
+        print_note("stopped the interface of another version")
+        link = None
     if link and (public or port not in {None, last_port}):
         raise StartupError(f"unibus ui is already running on port {last_port}: run unibus ui --stop first")
     foreground = not link and not background

@@ -49,9 +49,15 @@ def test_one_instance_keeps_its_port_until_it_is_taken(ui: Run, tmp_path: Path) 
     second = link_of(ui("--background"))
     assert second.port == first.port
     assert second.fragment != first.fragment
-    ui("--stop")
 
     (address,) = tmp_path.rglob("address.json")
+    address.write_text(address.read_text().replace('"build"', '"other"'))  # as 0.1.0 leaves it
+    replaced = ui("--background")
+    assert "stopped the interface of another version" in replaced.stderr
+    assert link_of(replaced).port == second.port
+    assert link_of(replaced).fragment != second.fragment
+    ui("--stop")
+
     old_key = json.loads(address.read_text())["resume_key"]
     with socket.create_server(("127.0.0.1", first.port or 0)):
         moved = ui("--background")

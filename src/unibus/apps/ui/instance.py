@@ -17,6 +17,7 @@ from pydantic import BaseModel, ValidationError
 from yarl import URL
 
 from unibus._errors import StartupError, describe_os_error
+from unibus._util.version import build_id
 from unibus._util.versions import FileFormat
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.launch import Launch, Proof, new_secret
@@ -38,6 +39,7 @@ _FORMAT = FileFormat("web interface's address file", "a running interface is not
 class _Address(BaseModel):
     port: int
     resume_key: str
+    build: str = ""
 
     @property
     def origin(self) -> str:
@@ -75,6 +77,12 @@ class Instance:
         address = self._load()
         return address.port if address else None
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the current or the last launch ran other code than this process."""
+        address = self._load()
+        return address is not None and address.build != build_id()
+
     async def find(self) -> str | None:
         """Return the secret link of the running server, or None if no server is running."""
         running = await self._probe()
@@ -104,7 +112,7 @@ class Instance:
                     if candidate == candidates[-1]:
                         raise
                 else:
-                    address = _Address(port=URL(link).port or candidate, resume_key=key)
+                    address = _Address(port=URL(link).port or candidate, resume_key=key, build=build_id())
                     _FORMAT.save(self._path, address.model_dump())
                     yield link
                     return

@@ -12,8 +12,9 @@ from bench.harness import Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support.http_load import encode_request, fetch_nonce, request_rate
 from bench.testbed import Testbed
+from unibus.client._config.identity_file import new_identity
 from unibus.client._logs.changes import RecordSigner
-from unibus.client.client import Client
+from unibus.client.client import Client, connect
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import sign
 from unibus.model.api.schemas import AppendRequest
@@ -70,10 +71,13 @@ async def _reference_read(testbed: Testbed, count: int) -> Sample:
 
 
 async def _append(testbed: Testbed, count: int) -> Sample:
-    url = URL(testbed.url)
-    bodies = [_create_room_request(testbed.sender, number) for number in range(count)]
-    node_nonce = await fetch_nonce(url)
-    requests = [_sign_post(testbed.sender, url / path, body, node_nonce) for path, body in bodies]
+    url, handle = URL(testbed.url), f"creator-{os.urandom(4).hex()}"
+    identity = new_identity(testbed.directory / f"{handle}.nk")  # one round uses up a user's limit on rooms
+    await testbed.sender.admin.add_user(handle, identity.card())
+    async with connect(testbed.url, identity) as client:
+        bodies = [_create_room_request(client, number) for number in range(count)]
+        node_nonce = await fetch_nonce(url)
+        requests = [_sign_post(client, url / path, body, node_nonce) for path, body in bodies]
     assert url.port is not None
     return (await request_rate(url.port, requests, CONCURRENCY),)
 

@@ -136,6 +136,8 @@ class RoomFeed:
 
     def _start_loading_items(self) -> None:
         async def load() -> None:
+            if self.room.id not in self._preferences.open_items and not self.is_recent(START):
+                await asyncio.sleep(RETRY_INTERVAL)  # pages go first, since the first search can take seconds
             while self.room.role and not self.items.complete:
                 try:
                     await self.items.load_open(self._preferences.open_items.get(self.room.id))

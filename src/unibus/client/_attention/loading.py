@@ -43,12 +43,18 @@ async def look_back(room: _Room) -> OpenItems:
             end = stored_at(page[0])
             items._gaps[f"only the messages since {end.astimezone():%Y-%m-%d %H:%M} were searched"] = end
             break
-        page = await room.history(PAGE_SIZE, page[0].position, max_bytes=PAGE_BYTES)
+        page = await _read_before(room, page[0].position)
     for message in reversed(found):
         items.add(message)
         await asyncio.sleep(0)  # a flood must not block the event loop
     items._last = newest[-1] if newest else None
     return items
+
+
+async def _read_before(room: _Room, before: Position) -> list[Message]:
+    # Every page decrypts and parses whole frames, so a large frame is read in one piece.
+    frame = await room.frame_messages(before) if before.offset > PAGE_SIZE else []
+    return [it for it in frame if it.position < before] or await room.history(PAGE_SIZE, before, max_bytes=PAGE_BYTES)
 
 
 async def read_since(room: _Room, since: datetime) -> OpenItems:

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from datetime import UTC, datetime
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from pydantic import BaseModel
@@ -232,3 +233,13 @@ async def test_idempotency_key_expires_and_is_validated(room: Room) -> None:
             await room.send("x", idempotency_key=key)
     with pytest.raises(TypeError, match="titel"):
         await room.send("x", titel="x")  # type: ignore[call-arg]  # deliberate
+
+
+async def test_open_items_reads_a_large_frame_in_one_piece(room: Room) -> None:
+    for number in range(4000):
+        room.send_nowait(str(number), status=None if number % 250 else "firing")
+    await room.flush()
+    with patch.object(Room, "history", autospec=True, side_effect=Room.history) as history:
+        items = await room.open_items()
+    assert [int(state.message.text) for state in items.alerts.values()] == list(range(0, 4000, 250))
+    assert history.call_count <= 3

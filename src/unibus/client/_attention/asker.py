@@ -15,6 +15,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
+from itertools import takewhile
 from typing import Literal, Protocol, cast
 
 from unibus._errors import FrameReorderedError
@@ -265,8 +266,11 @@ class Asker:
         return None
 
     async def _find_doubt(self, state: QuestionState) -> str | None:
-        """Return why a refusal may have come first. An owner can delete one, and the server can withhold one."""
+        """Return why a refusal may have come first. It can be deleted, withheld, or voided by a removal."""
         room, approvers = self._context.replica.rooms[self._room.id], state.question.approvers
+        for voided in takewhile(lambda reply: reply is not state.answer, state._replies):
+            if not voided.deleted and _accept(state, voided).status == "refused":
+                return f"An earlier answer from {voided.handle} no longer counts"
         for record in await fetch_records(self._context.api, room, frame_of(state.message).room_head):
             body = record.body
             if isinstance(body, RoomDelete) and body.sender in approvers and body.message_id not in self._harmless:

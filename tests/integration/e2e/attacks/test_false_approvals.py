@@ -150,6 +150,30 @@ async def test_owner_cannot_delete_a_denial(ops: Ops, changes: dict[str, int]) -
     await assert_withdrawn(ops, question, "A message from bob was deleted")
 
 
+@pytest.mark.parametrize("attack", ["remove", "demote", "revoke the user", "revoke the device"])
+async def test_voiding_a_denial_lets_no_approval_count(team: Team, attack: str) -> None:
+    async with stage_theft(team.clients["ada"], team.bus.url, team.bus.url, first=False) as theft:
+        room = theft.admin_room
+        await room.add("cyd")
+        questions = [(await room.send_question("Pay?", [theft.handle, "cyd"])).id for _ in range(3)]
+        denied, approved, denied_later = questions
+        await theft.thief_room.send("deny", reply_to=denied)
+        await theft.thief_room.send("approve", reply_to=approved)
+        for question in questions:
+            await (await team.clients["cyd"].room(room.id)).send("approve", reply_to=question)
+        await theft.thief_room.send("deny", reply_to=denied_later)
+        if attack == "remove":
+            await room.remove(theft.handle)
+        elif attack == "demote":
+            await room.set_role(theft.handle, "reader")
+        elif attack == "revoke the user":
+            await team.clients["ada"].admin.revoke_user(theft.handle)
+        else:
+            await theft.revoke()
+        statuses = [(await room.wait_for_decision(question)).status for question in questions]
+    assert statuses == ["withdrawn", "approved", "approved"]
+
+
 async def test_retention_cannot_remove_a_denial(ops: Ops) -> None:
     async def attack(question: str) -> None:
         await ops.bob.send("deny", reply_to=question)

@@ -77,6 +77,21 @@ def test_exit_status(
     assert (result.status, result.out) == (status, output)
 
 
+def test_command_of_a_job_does_not_answer(script: CliUser, room: unibus.sync.Room, handle: str) -> None:
+    question = room.send_question("Deploy?", [handle])
+    for job, answer in ((question.id, "approve"), ("", "deny")):
+        script.environment["UNIBUS_JOB_ID"] = job
+        assert script.run("send", room.id, "--reply-to", question.id, answer).status == 0
+    assert room.wait_for_decision(question.id).status == "refused"
+
+
+def test_answer_to_a_missing_question_gets_a_warning(script: CliUser, room: unibus.sync.Room, handle: str) -> None:
+    question = room.send_question("Which region?", [handle], choices=())
+    room.history(1)[0].delete()
+    assert "a deleted message" in script.run("send", room.id, "--reply-to", question.id, "eu-west").err
+    assert "fits no question" in script.run("send", room.id, "--reply-to", f"{'0' * 40}-0", "Approve.").err
+
+
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_signal_withdraws(script: CliUser, room: unibus.sync.Room, number: int) -> None:
     with asking(script, room) as (process, question):

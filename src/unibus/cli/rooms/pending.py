@@ -1,11 +1,13 @@
 """`unibus pending`: list what needs this user, in all rooms, and check their replies to it."""
 
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
 
 import click
 
 import unibus
+from unibus import _facade
 from unibus._util.files import shell_quote
 from unibus._util.tasks import for_each
 from unibus._util.text import join, shorten
@@ -77,7 +79,7 @@ def list_phone_problems(profile: unibus.Profile) -> list[str]:
     return [f"{browser.name} gets no notifications: {browser.problem}" for browser in browsers if browser.problem]
 
 
-async def check_reply(room: unibus.Room, receipt: unibus.Receipt) -> None:
+async def check_reply(room: unibus.Room, receipt: unibus.Receipt, user_ids: Iterable[str]) -> None:
     """Warn if a stored reply to a question or an alert has no effect. It is still a message, so this is no error."""
     try:
         recent = await room.history(_RECENT_MESSAGES, unibus.Position(receipt.sequence, receipt.offset + 1))
@@ -85,7 +87,9 @@ async def check_reply(room: unibus.Room, receipt: unibus.Receipt) -> None:
         # Most replies are to a recent, ordinary message, and need no search.
         if reply is None or any(it.id == reply.reply_to and not (it.question or it.alert) for it in recent):
             return
-        if reason := _explain_ignored(await room.open_items(), reply, datetime.now(UTC)):
+        if reply.reply_to and any(_facade.is_deleted(room, user, reply.reply_to) for user in user_ids):
+            print_note("this reply was sent, but to a deleted message")
+        elif reason := _explain_ignored(await room.open_items(), reply, datetime.now(UTC)):
             print_note(with_global_options(f"this reply was sent, but has no effect: {sanitize(reason)}"))
     except unibus.UnibusError as error:
         print_note(f"this reply was sent, but its effect is unknown: {sanitize(error.message)}")
@@ -93,6 +97,8 @@ async def check_reply(room: unibus.Room, receipt: unibus.Receipt) -> None:
 
 def _explain_ignored(items: unibus.OpenItems, reply: unibus.Message, now: datetime) -> str | None:
     if (state := items.questions.get(reply.reply_to or "")) is None:
+        if reply.text.strip(" .!\n").lower() in {"approve", "deny"}:
+            return "it fits no question of the last week (see `unibus pending`)"
         counts = any(reply in (it.acknowledgement, it.resolution) for it in items.alerts.values())
         is_ignored = items.is_command(reply) and not counts
         return "it fits no alert of the last week that still needs it (see `unibus pending`)" if is_ignored else None

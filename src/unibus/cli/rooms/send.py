@@ -109,6 +109,9 @@ def command(  # noqa: C901 - a branch for each option
         "content_type": "text/markdown" if markdown else None,
         "reply_to": reply_to,
     }
+    is_job_reply = reply_to is not None and reply_to == os.environ.get("UNIBUS_JOB_ID")
+    if is_job_reply and not (firing or resolved):  # a source would split their series
+        options["source"] = "job"  # or it would count as a person's, if the job is a question or an alert
     if retry is not None:
         from unibus.cli.users.invite import parse_duration
 
@@ -128,12 +131,10 @@ def command(  # noqa: C901 - a branch for each option
             messages = (b"\n".join(filter(None, (line, *map(os.fsencode, notes)))) async for line in messages)
         options["attachment"] = None if file is None else await upload_file(cli, target, Path(file))
         count, receipt = await send_all(target, messages, lambda: _diagnose_stall(cli, client), **options)
-        if receipt and count == 1 and reply_to:
-            from unibus.cli.rooms.job_process import is_inside_job
+        if receipt and count == 1 and reply_to and not is_job_reply:  # jobs must stay cheap
             from unibus.cli.rooms.pending import check_reply
 
-            if not is_inside_job(reply_to):  # jobs must stay cheap
-                await check_reply(target, receipt)
+            await check_reply(target, receipt, client.admin.directory.users)
         return count, receipt
 
     count, position = cli.run_with_client(send)

@@ -102,7 +102,7 @@ async def test_reply_without_an_effect_gets_a_warning(tmp_path: Path, capsys: py
     async def warning(room: Room, text: str, target: Receipt) -> str:
         receipt = await room.send(text, reply_to=target)
         capsys.readouterr()
-        await check_reply(room, receipt)
+        await check_reply(room, receipt, ())
         return capsys.readouterr().err
 
     async with run_team(tmp_path / "data") as team:

@@ -175,6 +175,15 @@ async def test_two_servers_with_one_identity_get_every_message(app_bus: AppBus) 
         assert (pages[0]["warnings"], "not saved" in pages[1]["warnings"][0]) == ([], True)
 
 
+async def test_abandoned_wait_takes_no_message_from_the_next_one(app_bus: AppBus) -> None:
+    async with open_agent(app_bus) as agent:
+        calls = [asyncio.create_task(agent.call("wait_for_message", room=room)) for room in (None, agent.room.name)]
+        (abandoned,), (waiting,) = await asyncio.wait(calls, timeout=10, return_when=asyncio.FIRST_COMPLETED)
+        assert "a newer wait" in abandoned.result()["warnings"][0]
+        await agent.room.send("hello")
+        assert (await waiting)["messages"][0]["text"] == "hello"
+
+
 async def test_markdown_and_alerts(app_bus: AppBus) -> None:
     async with open_agent(app_bus) as agent:
         await agent.call("send_message", text="**done**", markdown=True)
@@ -404,6 +413,22 @@ async def test_chain_of_replies_with_a_bot_is_cut_off(app_bus: AppBus) -> None:
             assert (result["messages"], "cut off" in result["warnings"][0]) == ([], True)
         (notice,) = (message for message in await room.history() if "--max-bot-depth" in message.text)
         assert (notice.handle, bool(BotChains(1000).explain_cutoff(notice))) == ("app", True)
+
+
+async def test_chain_without_reply_to_is_cut_off(app_bus: AppBus) -> None:
+    async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
+        room = await bot.room(agent.room.id)
+        await room.send("hello")
+        for _ in range(2):
+            await agent.call("wait_for_message")
+            await agent.call("send_message", text="hello")
+            await (await room.history(1))[0].reply("hello")
+        assert (await agent.call("wait_for_message"))["messages"] == []
+        await agent.call("send_message", text="another topic")
+        own = [
+            (message.bot_depth, bool(message.reply_to)) for message in await room.history() if message.handle == "app"
+        ]
+        assert own == [(2, False), (4, False), (1000, True), (1, False)]
 
 
 async def test_chain_that_branches_is_cut_off(app_bus: AppBus) -> None:

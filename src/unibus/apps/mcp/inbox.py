@@ -20,14 +20,23 @@ class Inbox:
         self._starts = starts
         self._readers: dict[Room, AsyncGenerator[Message, None]] = {}
         self._pending: dict[Room, asyncio.Task[Message]] = {}  # the room that was served last is at the end
+        self._replaced: dict[Room, asyncio.Future[Message]] = {}  # cancelled to end the room's latest `read`
 
     async def read(self, rooms: list[Room]) -> AsyncGenerator[Message, None]:
-        """Yield the unread messages of `rooms`, which take turns."""
+        """Yield the unread messages of `rooms`, which take turns, until another call reads one of them.
+
+        A client may have given up on the earlier call without cancelling it, and would never see its message.
+        """
+        replaced = asyncio.Future[Message]()
+        for shared in self._replaced.keys() & rooms:
+            self._replaced[shared].cancel()
+        self._replaced |= dict.fromkeys(rooms, replaced)
         while True:
             self._readers |= {room: self._follow(room) for room in rooms if room not in self._readers}
             self.acknowledge()
-            await asyncio.wait([self._pending[room] for room in rooms], return_when=asyncio.FIRST_COMPLETED)
-            # A concurrent call may have taken the message.
+            await asyncio.wait([replaced, *(self._pending[it] for it in rooms)], return_when=asyncio.FIRST_COMPLETED)
+            if replaced.done():
+                return
             if room := next((room for room, task in self._pending.items() if task.done() and room in rooms), None):
                 if (task := self._pending.pop(room)).exception():
                     del self._readers[room]

@@ -59,6 +59,7 @@ class Tools:
         self._read_only = read_only
         # The messages that the agent has read, by id. A reply continues their chain.
         self._messages: FIFOCache[str, Message] = FIFOCache(MAX_REMEMBERED)
+        self._prompt: Message | None = None  # a bot's message from the latest wait, which the agent is answering
         self._replies: FIFOCache[str, Content] = FIFOCache(MAX_REMEMBERED)
         self._attachment = "", ""  # the blob id and text of the last one, which is likely to be read further
 
@@ -104,6 +105,7 @@ class Tools:
         session = await self._session()
         names, warnings = {item: name for name, item in session.rooms.items()}, session.inbox.warnings
         rooms = [session.find(room)] if room else [item for item in names if item.role] or list(names)
+        self._prompt = None
         stream = (
             rooms[0].messages(after, on_rejected=partial(results.warn, warnings))
             if after
@@ -123,8 +125,9 @@ class Tools:
                             key = f"cutoff-{message.bot_chain}"[:64]  # once per chain
                             await message.reply(CUTOFF_NOTICE, idempotency_key=key, bot_depth=NOTICE_DEPTH)
                         return results.message_page([], warnings, names[target])
-                    self._messages[message.id] = message
+                    self._messages[message.id], self._prompt = message, message if message.bot else None
                     return results.message_page([message], warnings, names[target])
+                return results.message_page([], ["a newer wait has replaced this one: wait only once for each room"])
         await session.client.room(rooms[0].id)  # raises during an outage, which must not look like a quiet room
         return results.message_page([], warnings)
 
@@ -176,9 +179,10 @@ class Tools:
         target, content_type = session.find(room), MARKDOWN if markdown else None
         alert = Alert(text, title=title, priority=priority or 3, sequence_id=sequence_id, status=status)
         data = alert if title or priority or sequence_id or status else text
-        cause = self._messages.get(reply_to or "")
+        parent = self._messages.get(reply_to or "")
+        cause = parent or self._prompt
         with nullcontext() if cause is None else self._chains.handling(cause):
-            receipt = await target.send(data, reply_to=cause or reply_to or None, content_type=content_type)
+            receipt = await target.send(data, reply_to=parent or reply_to or None, content_type=content_type)
         session.inbox.acknowledge()
         return SentMessage(id=receipt.id, position=str(receipt))
 

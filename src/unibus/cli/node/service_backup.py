@@ -118,7 +118,7 @@ def _read_state(cli: CliContext, manager: ServiceManager) -> tuple[backups.Manif
     return backups.Manifest(home=str(Path.home()), services=[*services], needs=[*filter(os.path.exists, needs)]), files
 
 
-def restore_files(manager: ServiceManager, directory: Path, key: Path, *, yes: bool) -> list[units.Service]:
+def restore_files(manager: ServiceManager, directory: Path, key_file: Path, *, yes: bool) -> list[units.Service]:
     """Restore what is missing of the latest night, and return the services that the user has agreed to start."""
     marker, latest = manager.root / MARKER, max(backups.list_times(directory, BUS), default="")
     resumed, file, data_dir = host.read_text(marker), directory / BUS.format(latest), manager.data_dir
@@ -127,6 +127,7 @@ def restore_files(manager: ServiceManager, directory: Path, key: Path, *, yes: b
     if not (nights := backups.list_times(directory, STATE, latest)):
         raise NotFoundError(f"{directory} has no {BUS.format('TIME')} with its {STATE.format('TIME')}: copy both there")
     night = resumed if resumed in nights else nights[-1]  # this host may have added a backup
+    key = key_file.read_bytes() if key_file.is_fifo() else key_file  # it is needed twice
     with plaintext_directory(manager.root) as scratch:
         data = run(age.decrypt_backup(path := directory / STATE.format(night), key, scratch)).read_bytes()
     manifest, files = backups.unpack(path, data, Path.home())

@@ -34,10 +34,10 @@ async def encrypt(source: Path | bytes, output: BinaryIO | int, recipients: Sequ
         raise InvalidInputError(f"cannot encrypt the backup: {message}")
 
 
-async def decrypt_backup(path: Path, identity: Path | None, directory: Path) -> Path:
+async def decrypt_backup(path: Path, identity: Path | bytes | None, directory: Path) -> Path:
     """Return a plain backup: `path` itself without `identity`, and otherwise its decryption, a new file in `directory`.
 
-    The caller must remove `directory`, also after an error.
+    `identity` is a private key or its file. The caller must remove `directory`, also after an error.
 
     Raises:
         InvalidInputError: `identity` is missing, needless or wrong, age is not installed, or its output is not written.
@@ -54,14 +54,15 @@ async def decrypt_backup(path: Path, identity: Path | None, directory: Path) -> 
     if not is_encrypted:
         raise InvalidInputError(f"{path} is not encrypted with age: omit --decrypt-with")
     plain = directory / "decrypted"
+    name, key = ("-", identity) if isinstance(identity, bytes) else (str(identity), None)
     with plain.open("xb") as output:
-        status, message = await _run(["--decrypt", f"--identity={identity}", "--", str(path)], output)
+        status, message = await _run(["--decrypt", f"--identity={name}", "--", str(path)], output, key)
     if status == 0:
         return plain
     if _DAMAGE.match(message):
         raise BackupInvalidError(f"the encrypted file is truncated or was altered: {message}")
     advice = "; use the private key of a recipient of --encrypt-to" if message.startswith("no identity") else ""
-    raise InvalidInputError(f"cannot decrypt {path} with {identity}: {message}{advice}")
+    raise InvalidInputError(f"cannot decrypt {path} with {name if key is None else 'this key'}: {message}{advice}")
 
 
 def _is_encrypted(path: Path) -> bool:
@@ -73,6 +74,8 @@ def _recipient_option(recipient: str) -> str:
     if recipient.startswith(("AGE-SECRET-KEY-", "-----BEGIN")):  # age would print it
         raise InvalidInputError("--encrypt-to takes a public key, not a private one: `age-keygen -y FILE` prints it")
     if os.path.exists(recipient):  # noqa: PTH110 - Path.exists raises for a key that is too long to be a file name
+        if Path(recipient).is_fifo():
+            raise InvalidInputError("--encrypt-to cannot read a pipe: pass the public key itself, or save it in a file")
         return f"--recipients-file={recipient}"
     if not recipient.startswith(("age1", "ssh-")):
         raise InvalidInputError(f"--encrypt-to {recipient!r} is neither an age or SSH public key nor an existing file")
@@ -90,7 +93,7 @@ async def _run(arguments: Sequence[str], output: BinaryIO | int, data: bytes | N
     process = await asyncio.create_subprocess_exec(
         program,
         *arguments,
-        stdin=subprocess.PIPE if data else None,
+        stdin=None if data is None else subprocess.PIPE,
         stdout=output,
         stderr=subprocess.PIPE,
         close_fds=False,

@@ -49,7 +49,7 @@ async def restore(
     path: Path,
     data_dir: Path,
     *,
-    decrypt_with: Path | None = None,
+    decrypt_with: Path | bytes | None = None,
     nats_server: Path | None,
     clock: Callable[[], float],
     progress: ProgressHandler,
@@ -109,7 +109,7 @@ def _lock_empty_data_dir(path: Path) -> Iterator[DataDir]:
 async def _restore_into(
     work_dir: Path,
     path: Path,
-    decrypt_with: Path | None,
+    decrypt_with: Path | bytes | None,
     nats_server: Path | None,
     clock: Callable[[], float],
     progress: ProgressHandler,

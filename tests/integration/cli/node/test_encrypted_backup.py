@@ -1,6 +1,7 @@
 """Encrypted and scheduled backups, with the real age program."""
 
 import asyncio
+import json
 import os
 import re
 import signal
@@ -18,11 +19,12 @@ from unibus.cli.node.service_backup import restore_files
 from unibus.deploy.services import backups
 from unibus.deploy.services.backups import BUS, STATE
 from unibus.deploy.services.manager import ServiceManager
-from unibus.deploy.services.units import backup_script
-from unibus.errors import InvalidInputError
+from unibus.deploy.services.units import Service, backup_script
+from unibus.errors import InvalidInputError, UnibusError
 from unibus.server.backup import age
 
 pytestmark = pytest.mark.system
+NIGHT = "20200101T030000Z"
 
 
 def shell(user: CliUser, script: str, path: str = f"{UNIBUS.parent}:/usr/bin:/bin", status: int = 0) -> str:
@@ -96,6 +98,7 @@ def test_unusable_recipients_fail_before_connecting(admin: CliUser) -> None:
     }.items():
         output = admin.run_error("backup", "x.age", "--encrypt-to", recipient)
         assert (error in output, secret in output) == (True, False), output
+    assert "cannot read a pipe" in shell(admin, "cat age.pub | unibus backup x --encrypt-to /dev/stdin 2>&1", status=3)
     admin.environment["PATH"] = str(admin.home)
     assert "apt install age" in admin.run_error("backup", "x.age", "--encrypt-to", "age.pub")
     assert list_names(admin.home) == before
@@ -163,3 +166,35 @@ def test_restore_of_services_checks_the_dates(
     with pytest.raises(InvalidInputError, match="nothing was started"):
         restore()
     assert f"older than {BUS.format('20200102T030000Z')}" in capsys.readouterr().err
+
+
+@pytest.fixture
+def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ServiceManager:
+    """The services of a new host."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    return ServiceManager(tmp_path, print)
+
+
+def write_night(admin: CliUser, files: dict[str, bytes] | None = None) -> None:
+    """Write a node's two nightly files into the admin's directory, with `files` added to its state or replaced."""
+    (backup,) = admin.run_json("backup", BUS.format(NIGHT), "--encrypt-to=age.pub")
+    profile = {"version": 1, "url": "http://a", "identity": str(admin.home.parent / "config/unibus/host.nk")}
+    own = {"config/profiles/host.json": json.dumps(profile | {"bus": backup["bus"]}).encode(), "config/host.nk": b""}
+    manifest = backups.Manifest(home="/home/al", services=[Service("node", "node")], needs=[])
+    with (admin.home / STATE.format(NIGHT)).open("wb") as output:
+        asyncio.run(age.encrypt(backups.pack(manifest, own | (files or {})), output, [str(admin.home / "age.pub")]))
+
+
+def test_restore_of_services_reads_the_key_from_a_pipe(admin: CliUser, manager: ServiceManager) -> None:
+    def restore(*command: str) -> list[Service]:
+        with subprocess.Popen(command, cwd=admin.home, stdout=subprocess.PIPE) as process:
+            assert process.stdout is not None
+            os.set_inheritable(descriptor := process.stdout.fileno(), True)  # noqa: FBT003 - positional only
+            return restore_files(manager, admin.home, Path(f"/dev/fd/{descriptor}"), yes=True)
+
+    write_night(admin)
+    for wrong in "false", "age-keygen":
+        with pytest.raises(UnibusError, match="cannot decrypt") as error:
+            restore(wrong)
+        assert "AGE-SECRET-KEY" not in error.value.message
+    assert restore("cat", "age.key") == [Service("node", "node")]

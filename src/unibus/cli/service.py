@@ -270,16 +270,9 @@ def upgrade(cli: CliContext, wheel: Path | None) -> None:
     The release is built beside the current one. If a service that worked fails on it within 30 s, they all go back.
     This also repairs them after Python was replaced. Repeat it if it is interrupted.
     """
-    from unibus.deploy.services import backups
-
     with _open_manager(cli, installed=True) as manager:
         manager.upgrade(wheel)
-        if (job := manager.services.get("backup")) and not backups.list_times(Path(job.directory), backups.STATE):
-            print_note(
-                "warning: the nightly backup now also has this host's identities and tokens, so whoever decrypts it "
-                f"can act as those users. it is encrypted to {', '.join(units.backup_recipients(job))}\n"
-                "to change that before tonight, run unibus service install backup --encrypt-to KEY"
-            )
+        _warn_of_new_backup_contents(manager)
         _print_status(cli, manager, list(manager.services.values()))
 
 
@@ -325,6 +318,17 @@ def _open_manager(cli: CliContext, *, lock: bool = True, installed: bool = False
         yield manager
 
 
+def _warn_of_new_backup_contents(manager: "ServiceManager") -> None:
+    from unibus.deploy.services import backups
+
+    if (job := manager.services.get("backup")) and not backups.list_times(Path(job.directory), backups.STATE):
+        print_note(
+            "warning: the nightly backup now also has this host's identities and tokens, so whoever decrypts it "
+            f"can act as those users. it is encrypted to {', '.join(units.backup_recipients(job))}\n"
+            "to change that before tonight, run unibus service install backup --encrypt-to KEY"
+        )
+
+
 def _install_age(manager: "ServiceManager") -> None:
     if _run_as_root(manager, host.plan_packages("age"), "to install age"):
         raise StartupError("encrypted backups need age: install it, then repeat this command")
@@ -362,6 +366,8 @@ def _install(cli: CliContext, manager: "ServiceManager", service: Service, *, up
     if service.domain:
         host.plan_proxy(service, manager.root)  # refuse before anything is started
     manager.install(service, upgrade=upgrade)
+    if upgrade:
+        _warn_of_new_backup_contents(manager)
     if service.kind == "backup":
         manager.report("taking a backup")
         if not host.try_systemctl("start", service.unit):

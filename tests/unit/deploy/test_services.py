@@ -2,17 +2,18 @@
 
 import json
 import time
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
 from unibus.cli.main import group
-from unibus.deploy.services import caddy
+from unibus.deploy.services import backups, caddy, host
 from unibus.deploy.services.host import UnitState
 from unibus.deploy.services.manager import ServiceManager
 from unibus.deploy.services.settings import configure
-from unibus.deploy.services.units import Service, check_path, render_sandbox, render_units
+from unibus.deploy.services.units import ROOT, Service, backup_script, check_path, render_sandbox, render_units
 from unibus.errors import InvalidInputError, UpgradeRequiredError
 
 SETTINGS = Path("membershipd.env")
@@ -126,3 +127,22 @@ def test_list_of_services_from_a_newer_release(tmp_path: Path) -> None:
     (tmp_path / "services.json").write_text('{"version": 2}')
     with pytest.raises(UpgradeRequiredError):
         ServiceManager(tmp_path, print)
+
+
+@pytest.mark.parametrize("command", ["upgrade", "install --no-sandbox --checkout {}"])
+def test_upgrade_warns_until_a_backup_has_the_identities(
+    command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setattr(host, "show", lambda _: UnitState("active", "http 127.0.0.1:8470"))
+    for name in "check_host", "plan_linger":
+        monkeypatch.setattr(host, name, list)
+    for name in "install", "upgrade", "configure_node":
+        monkeypatch.setattr(ServiceManager, name, lambda *_, **__: None)
+    job = Service("backup", "backup", arguments=(backup_script(["age1abc"], 3),), directory=str(tmp_path))
+    services = {it.name: asdict(it) for it in (Service("node", "node"), job)}
+    host.write_text(tmp_path / ROOT / "services.json", json.dumps({"version": 1, "services": services}))
+    for warns in True, False:
+        result = CliRunner().invoke(group, ["service", *command.format(tmp_path).split()])
+        assert (result.exit_code, "it is encrypted to age1abc" in result.output) == (0, warns), result.output
+        (tmp_path / backups.STATE.format("20200101T030000Z")).touch()

@@ -21,7 +21,7 @@ from unibus.apps.gateway.tokens import TokenStore
 from unibus.apps.ui.phones.pairing import Pairings, hosted_profiles
 from unibus.cli.context import CliContext, run, run_with_cleanup
 from unibus.cli.node import backup
-from unibus.cli.output import print_note, sanitize
+from unibus.cli.output import format_time, print_note, sanitize
 from unibus.deploy.services import backups, host, units
 from unibus.deploy.services.backups import BUS, STATE
 from unibus.deploy.services.manager import ServiceManager
@@ -58,7 +58,7 @@ def back_up(cli: CliContext, manager: ServiceManager, service: units.Service) ->
             _make_room(manager, service, path, needed)
         try:
             # The state is read first. If it were newer than the bus, the restored services would report a rollback.
-            state = backups.pack(*_read_state(cli, manager))
+            state = backups.pack(*_read_state(cli, manager, now))
         finally:  # one damaged profile must not stop the backups of the bus
             click.get_current_context().invoke(backup.command, file=directory / BUS.format(now), recipients=recipients)
         with (scratch / "encrypted").open("wb") as output:
@@ -89,7 +89,7 @@ def _make_room(manager: ServiceManager, service: units.Service, path: Path, size
         manager.report(f"deleted {file.name} to make room")
 
 
-def _read_state(cli: CliContext, manager: ServiceManager) -> tuple[backups.Manifest, dict[str, bytes]]:
+def _read_state(cli: CliContext, manager: ServiceManager, now: str) -> tuple[backups.Manifest, dict[str, bytes]]:
     config, services = manager.config_dir, manager.services.values()
 
     def place(path: Path) -> Path:
@@ -115,7 +115,8 @@ def _read_state(cli: CliContext, manager: ServiceManager) -> tuple[backups.Manif
     job = manager.services["backup"]
     lines = "\n".join(host.read_text(Path(it)) if it.startswith("/") else it for it in units.backup_recipients(job))
     job.arguments = (units.backup_script(re.findall(r"(?m)^(?:age1|ssh-\S+ )\S+", lines), job.keep),)
-    return backups.Manifest(home=str(Path.home()), services=[*services], needs=[*filter(os.path.exists, needs)]), files
+    needs = [*filter(os.path.exists, needs)]
+    return backups.Manifest(home=str(Path.home()), services=[*services], needs=needs, time=now), files
 
 
 def restore_files(manager: ServiceManager, directory: Path, key_file: Path, *, yes: bool) -> list[units.Service]:
@@ -150,10 +151,12 @@ def restore_files(manager: ServiceManager, directory: Path, key_file: Path, *, y
             bus = run_with_cleanup(
                 restore(file, data_dir, decrypt_with=key, nats_server=None, clock=time.time, progress=lambda *_: None)
             )
+            if not any(bus.bus.encode() in content for content in files.values()):  # in a profile or its state file
+                raise ConstraintError(f"{file} is not the bus of these services: move it and {data_dir} aside")
         except UnibusError:
             marker.unlink()  # so that another night can be tried
             raise
-        manager.report(f"restored bus {bus.bus}, created by {bus.handle} ({bus.user})")
+        manager.report(f"restored bus {bus.bus}, backed up {format_time(bus.at)} by {bus.handle} ({bus.user})")
     for target, content in targets.items():
         if not target.exists():  # it may hold a revocation by now
             for parent in reversed(target.parents):

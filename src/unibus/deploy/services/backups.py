@@ -35,6 +35,7 @@ class Manifest(BaseModel):
     home: str
     services: list[units.Service]
     needs: list[str]
+    time: str = ""  # as in the name of the file, which anyone who stores it can change
 
 
 def format_now() -> str:
@@ -91,6 +92,8 @@ def unpack(path: Path, data: bytes, home: Path) -> tuple[Manifest, dict[str, byt
             raise BackupInvalidError(f"{path} was not written by unibus: it contains {it.name!r}")
     files = {it.name: data[it.offset_data : it.offset_data + it.size] for it in members}
     manifest = _FORMAT.parse(path, files.pop("services.json", b""), Manifest.model_validate)
+    if manifest.time and path.name != (original := STATE.format(manifest.time)):
+        raise BackupInvalidError(f"{path} is a renamed copy of {original}: move it aside, with the bus of that night")
 
     def move(text: str) -> str:
         return re.sub(rf"(?<![\w./-]){re.escape(manifest.home)}(?![\w.-])", lambda _: str(home), text)

@@ -180,7 +180,7 @@ def write_night(admin: CliUser, files: dict[str, bytes] | None = None) -> None:
     (backup,) = admin.run_json("backup", BUS.format(NIGHT), "--encrypt-to=age.pub")
     profile = {"version": 1, "url": "http://a", "identity": str(admin.home.parent / "config/unibus/host.nk")}
     own = {"config/profiles/host.json": json.dumps(profile | {"bus": backup["bus"]}).encode(), "config/host.nk": b""}
-    manifest = backups.Manifest(home="/home/al", services=[Service("node", "node")], needs=[])
+    manifest = backups.Manifest(home="/home/al", services=[Service("node", "node")], needs=[], time=NIGHT)
     with (admin.home / STATE.format(NIGHT)).open("wb") as output:
         asyncio.run(age.encrypt(backups.pack(manifest, own | (files or {})), output, [str(admin.home / "age.pub")]))
 
@@ -198,3 +198,15 @@ def test_restore_of_services_reads_the_key_from_a_pipe(admin: CliUser, manager: 
             restore(wrong)
         assert "AGE-SECRET-KEY" not in error.value.message
     assert restore("cat", "age.key") == [Service("node", "node")]
+
+
+def test_restore_of_services_refuses_replaced_files(admin: CliUser, manager: ServiceManager) -> None:
+    write_night(admin, {"config/profiles/host.json": b'{"version": 1, "bus": "another"}'})
+    for problem in "not the bus of these services", "a restore replaces nothing":
+        with pytest.raises(UnibusError, match=problem):
+            restore_files(manager, admin.home, admin.home / "age.key", yes=True)
+    for name in BUS, STATE:
+        (admin.home / name.format(NIGHT)).rename(admin.home / name.format("20200202T030000Z"))
+    with pytest.raises(UnibusError, match=f"renamed copy of {STATE.format(NIGHT)}"):
+        restore_files(manager, admin.home, admin.home / "age.key", yes=True)
+    assert not manager.config_dir.exists()

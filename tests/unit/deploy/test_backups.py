@@ -139,3 +139,8 @@ def test_description_has_what_runs_and_where_it_connects() -> None:
 def test_profile_that_cannot_be_shown_is_refused(data: bytes) -> None:
     with pytest.raises(UnibusError, match=r"other\.json"):
         list(backups.describe(*round_trip(BOT, {"config/profiles/other.json": data})))
+
+
+@pytest.mark.parametrize("name", ["tls/..x", "tls/...", "tls/..\n"])
+def test_file_that_a_node_creates_cannot_block_the_restore(name: str) -> None:
+    assert round_trip(BOT, {name: b""})[1] == {name: b""}

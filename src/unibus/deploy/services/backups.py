@@ -88,7 +88,7 @@ def unpack(path: Path, data: bytes, home: Path) -> tuple[Manifest, dict[str, byt
     except tarfile.TarError as error:
         raise BackupInvalidError(f"{path} is damaged: move it aside to use the previous night's") from error
     for it in members:
-        if not (it.isreg() and re.fullmatch(r"services\.json|(config|tls)(/\.?[^/.\0][^/\0]*)+", it.name)):
+        if not (it.isreg() and re.fullmatch(r"services\.json|(config|tls)(/(?!\.\.?(/|\Z))[^/\0]+)+", it.name)):
             raise BackupInvalidError(f"{path} was not written by unibus: it contains {it.name!r}")
     files = {it.name: data[it.offset_data : it.offset_data + it.size] for it in members}
     manifest = _FORMAT.parse(path, files.pop("services.json", b""), Manifest.model_validate)

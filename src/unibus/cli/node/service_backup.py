@@ -18,7 +18,7 @@ import unibus
 from unibus._util.files import replace
 from unibus._util.partial_files import plaintext_directory
 from unibus.apps.gateway.tokens import TokenStore
-from unibus.apps.ui.phones.pairing import Pairings, hosted_profiles
+from unibus.apps.ui.phones.pairing import HostedPairings, hosted_profiles
 from unibus.cli.context import CliContext, run, run_with_cleanup
 from unibus.cli.node import backup
 from unibus.cli.output import format_time, print_note, sanitize
@@ -177,6 +177,8 @@ def _list_access() -> Iterator[str]:
     for profile in unibus.profiles.list_profiles():
         for token in TokenStore(Path(f"{profile.state_path}.gateway-tokens")).list():
             yield f"  token {token.name} of the profile {profile.name}"
-        for pairings in map(Pairings, [profile, *hosted_profiles(profile)]):
-            owner = f"the hosted user {pairings.handle}" if pairings.handle else f"the profile {profile.name}"
+        for pairings in map(HostedPairings, [profile, *hosted_profiles(profile)]):
+            owner = (pairings.handle and f"the hosted user {pairings.handle} of ") + f"the profile {profile.name}"
+            if pairings.is_invited:
+                yield f"  invite link of {owner}, until it expires"
             yield from (f"  phone {browser.name} of {owner}" for browser in pairings.browsers().values())

@@ -210,3 +210,14 @@ def test_restore_of_services_refuses_replaced_files(admin: CliUser, manager: Ser
     with pytest.raises(UnibusError, match=f"renamed copy of {STATE.format(NIGHT)}"):
         restore_files(manager, admin.home, admin.home / "age.key", yes=True)
     assert not manager.config_dir.exists()
+
+
+def test_restore_of_services_shows_the_signed_date_and_invite_links(
+    admin: CliUser, manager: ServiceManager, capsys: pytest.CaptureFixture[str]
+) -> None:
+    identity, pairings = "config/host.nk.state.hosted/a.nk", b'{"version": 1, "handle": "gran", "invited": true}'
+    write_night(admin, {identity: b"", f"{identity}.state.ui-browsers": pairings})
+    restore_files(manager, admin.home, admin.home / "age.key", yes=True)
+    output = capsys.readouterr()
+    assert re.search(r"backed up (?!2020)\d{4}-.* by ada", output.out)
+    assert "invite link of the hosted user gran of the profile host" in output.err

@@ -157,14 +157,18 @@ def restore_files(manager: ServiceManager, directory: Path, key_file: Path, *, y
             marker.unlink()  # so that another night can be tried
             raise
         manager.report(f"restored bus {bus.bus}, backed up {format_time(bus.at)} by {bus.handle} ({bus.user})")
+    _write_missing(targets)
+    lines = ["these will work again, even if you revoked them after the backup:", *(list(_list_access()) or ["  none"])]
+    _confirm(lines, "Start the services? Answer no to revoke some first.", yes=yes)
+    return sorted(manifest.services, key=lambda service: (service.kind != "node", service.kind == "backup"))
+
+
+def _write_missing(targets: dict[Path, bytes]) -> None:
     for target, content in targets.items():
         if not target.exists():  # it may hold a revocation by now
             for parent in reversed(target.parents):
                 parent.mkdir(0o700, exist_ok=True)
             replace(target, content)
-    lines = ["these will work again, even if you revoked them after the backup:", *(list(_list_access()) or ["  none"])]
-    _confirm(lines, "Start the services? Answer no to revoke some first.", yes=yes)
-    return sorted(manifest.services, key=lambda service: (service.kind != "node", service.kind == "backup"))
 
 
 def _confirm(lines: list[str], question: str, *, yes: bool) -> None:

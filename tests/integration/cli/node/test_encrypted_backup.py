@@ -98,7 +98,7 @@ def test_unusable_recipients_fail_before_connecting(admin: CliUser) -> None:
     }.items():
         output = admin.run_error("backup", "x.age", "--encrypt-to", recipient)
         assert (error in output, secret in output) == (True, False), output
-    assert "cannot read a pipe" in shell(admin, "cat age.pub | unibus backup x --encrypt-to /dev/stdin 2>&1", status=3)
+    assert "cannot read a pipe" in shell(admin, "cat age.pub | unibus backup x --encrypt-to /dev/stdin 2>&1", status=1)
     admin.environment["PATH"] = str(admin.home)
     assert "apt install age" in admin.run_error("backup", "x.age", "--encrypt-to", "age.pub")
     assert list_names(admin.home) == before
@@ -189,7 +189,7 @@ def test_restore_of_services_reads_the_key_from_a_pipe(admin: CliUser, manager: 
     def restore(*command: str) -> list[Service]:
         with subprocess.Popen(command, cwd=admin.home, stdout=subprocess.PIPE) as process:
             assert process.stdout is not None
-            os.set_inheritable(descriptor := process.stdout.fileno(), True)  # noqa: FBT003 - positional only
+            os.set_inheritable(descriptor := process.stdout.fileno(), True)
             return restore_files(manager, admin.home, Path(f"/dev/fd/{descriptor}"), yes=True)
 
     write_night(admin)

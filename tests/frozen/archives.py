@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.frozen import scenario
+from tests.frozen import scenario, services
 from tests.support.paths import ROOT
 from unibus import __version__
 
@@ -89,6 +89,8 @@ def main() -> None:
             base = Path(scratch, store).resolve()
             with scenario.run_node(base, f"--store={store}") as home:
                 scenario.create(home, open_items=True)
+                if store == "sqlite":  # these files are the same for both
+                    services.create(home)
             _pack(base, output / f"{store}.tar.xz")
         (output / "vectors.txt").write_text("".join(f"{line}\n" for line in hash_vectors()))
         shutil.copytree(output, FROZEN / __version__, dirs_exist_ok=True)

@@ -125,7 +125,7 @@ def create(home: Home, *, open_items: bool = False) -> None:
     if open_items:
         _create_open_items(home)
     with run_ui(home) as (origin, token):
-        _wait_for_state(origin, token)
+        wait_for_state(origin, token)
         fetch(f"{origin}/api/preferences/set_theme", token, b'{"theme": "dark"}')
     home.run("backup bus.backup")
 
@@ -186,13 +186,13 @@ def check_programs(home: Home) -> None:
     texts = [line["text"] for line in home.run("tail alerts --since start --no-follow")]
     assert texts == ["/echo before", "before", "alert", "/echo after", "after", "alert"]
     with run_ui(home) as (origin, token):
-        assert _wait_for_state(origin, token)["theme"] == "dark"
+        assert wait_for_state(origin, token)["theme"] == "dark"
 
 
 @contextmanager
-def run_ui(home: Home) -> Iterator[tuple[str, str]]:
+def run_ui(home: Home, *options: str) -> Iterator[tuple[str, str]]:
     """Run the web interface, and yield its origin and token."""
-    with home.running("ada", "ui", "--no-browser") as ui:
+    with home.running("ada", "ui", "--no-browser", *options) as ui:
         origin, _, token = _read_json(ui)["url"].partition("/#token=")
         yield origin, token
 
@@ -226,7 +226,7 @@ def _use_bot_and_gateway(home: Home, text: str) -> None:
         fetch(f"{_read_json(gateway)['url']}/alerts", (home.path / "gateway-token").read_text(), b"alert")
 
 
-def _wait_for_state(origin: str, token: str) -> Any:
+def wait_for_state(origin: str, token: str) -> Any:
     with _open(f"{origin}/api/events", token) as events:
         states = (json.loads(line.removeprefix(b"data:")) for line in events if line.startswith(b"data:"))
         return next(state for state in states if state["phase"] == "ready")

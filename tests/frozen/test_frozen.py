@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import unibus.sync
-from tests.frozen import scenario
+from tests.frozen import scenario, services
 from tests.frozen.archives import FROZEN, hash_vectors, read_releases, unpack
 from tests.support.cli import CliUser
 
@@ -29,6 +29,9 @@ def test_sqlite_directory_and_program_files(version: str, tmp_path: Path) -> Non
         with unibus.sync.connect(home.url, home.path / "laptop.nk") as client:
             keys = {message.text: message.idempotency_key for message in client.room("ops").history()}
         assert keys["order"] == "order-17"
+        if not version.startswith("0.1."):
+            services.check_hosted_user(home)
+            services.check_restore(home, tmp_path / "new")
 
 
 @pytest.mark.system

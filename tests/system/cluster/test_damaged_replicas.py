@@ -207,8 +207,11 @@ async def test_node_that_is_ahead_of_two_restored_snapshots_serves_nobody(nodes:
     for node in restored:
         node.wipe()
         (tmp_path / node.name).rename(node.data_dir)
-    await asyncio.gather(*(node.start() for node in restored))
-    await wait_compared_without_n3(nodes)
+    # Each start raises their Raft term. If that of n3 were higher, it could become the leader, and lose nothing.
+    for restart in range(3):
+        await asyncio.gather(*(node.stop() for node in restored if restart))
+        await asyncio.gather(*(node.start() for node in restored))
+        await wait_compared_without_n3(nodes)
 
     await ahead.start()
     await nodes.wait_for(

@@ -54,12 +54,14 @@ def test_small_disk_failures_and_the_first_release(server: Server) -> None:
     assert 15 < len(full) < 30
 
     server.as_alice(f"echo partial >backups/.{first}.part && mkdir /var/tmp/unibus-nightly-x")  # a power failure's
+    server.as_alice(f"ln -s ~/.config/unibus/identity.nk {RELEASES}/local_files/tls/stolen")  # as a hostile node can
     server.as_alice(f"{NIGHT} && [ ! -e backups/.{first}.part ] && [ ! -e /var/tmp/unibus-nightly-x ]")
     kept = list_files()
     assert (len(kept) < len(full), kept[0], kept[-2]) == (True, full[0], first)
     (state,) = list_files("services")
     names = server.as_alice(f"age -d -i backup.key backups/{state} | tar -t").split()
     assert {"services.json", "tls/ca.key", "config/identity.nk", "config/profiles/backup.nk"} <= set(names)
+    assert "tls/stolen" not in names
     assert [name for name in names if ".cache" in name or Path(name).suffix == ".lock"] == []
     wait_until(lambda: "nothing that needs you" in server.as_alice("unibus pending"), "a healthy node")
     server.as_alice(f"head -c 20M /dev/urandom >data && unibus blob put ops data && {NIGHT} && {NIGHT}")

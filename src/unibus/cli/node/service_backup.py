@@ -108,7 +108,8 @@ def _read_state(cli: CliContext, manager: ServiceManager, now: str) -> tuple[bac
             for path in state.parent.glob(f"{glob.escape(state.name)}.*"):  # tokens, phones, cursors and hosted users
                 paths += [it for it in (path, *path.rglob("*")) if not re.search(r"\.(lock|cache/[^/]*)$", str(it))]
     files |= {f"config/{place(path).relative_to(config)}": path.read_bytes() for path in paths if path.is_file()}
-    files |= {f"tls/{path.name}": path.read_bytes() for path in manager.data_dir.glob("tls/*") if path.is_file()}
+    tls = manager.data_dir.resolve() / "tls"  # with a link there, a restore would hand the node any of the user's files
+    files |= {f"tls/{it.name}": it.read_bytes() for it in tls.glob("*") if it.is_file() and it.resolve().parent == tls}
     needs = [str(Path(it.directory, word)) for it in services if it.kind == "bot" for word in (".", *it.arguments)]
     needs += re.findall(r"/[^\s\"']+", "\n".join(host.read_text(manager.settings_path(it)) for it in services))
     # A new host has no file of recipients, or another one under that name, so the archive has the keys themselves.
@@ -159,6 +160,8 @@ def restore_files(manager: ServiceManager, directory: Path, key_file: Path, *, y
         manager.report(f"restored bus {bus.bus}, backed up {format_time(bus.at)} by {bus.handle} ({bus.user})")
     _write_missing(targets)
     lines = ["these will work again, even if you revoked them after the backup:", *(list(_list_access()) or ["  none"])]
+    if re.search(rb"(?m)^UNIBUS_NATS_URL=\S", files.get("config/membershipd.env", b"")):
+        lines.append("warning: answer no until your external nats-server is restored; see docs/how-to/external-nats.md")
     _confirm(lines, "Start the services? Answer no to revoke some first.", yes=yes)
     return sorted(manifest.services, key=lambda service: (service.kind != "node", service.kind == "backup"))
 

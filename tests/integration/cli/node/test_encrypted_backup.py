@@ -221,3 +221,12 @@ def test_restore_of_services_shows_the_signed_date_and_invite_links(
     output = capsys.readouterr()
     assert re.search(r"backed up (?!2020)\d{4}-.* by ada", output.out)
     assert "invite link of the hosted user gran of the profile host" in output.err
+
+
+def test_restore_of_services_warns_of_an_external_nats_server(
+    admin: CliUser, manager: ServiceManager, capsys: pytest.CaptureFixture[str]
+) -> None:
+    settings = manager.settings_path(Service("node", "node")).name
+    write_night(admin, {f"config/{settings}": b"UNIBUS_NATS_URL=tls://nats.example:4222\n"})
+    restore_files(manager, admin.home, admin.home / "age.key", yes=True)
+    assert "until your external nats-server is restored" in capsys.readouterr().err

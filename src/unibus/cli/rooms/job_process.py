@@ -30,6 +30,11 @@ _KILL_SCRIPT = 'read -r _ || kill -s KILL -- "-$1"'  # another worker will run t
 _REMOVE_SCRIPT = 'read -r _; rm -rf -- "$1"'
 
 
+def is_inside_job(message_id: str) -> bool:
+    """Return whether a worker has started this process for that message."""
+    return os.environ.get("UNIBUS_JOB_ID") == message_id
+
+
 async def run_job(arguments: tuple[str, ...], room: "Room", message: "Message") -> bytes | None:
     """Run the command with a message as its input, and return its output.
 

@@ -26,6 +26,7 @@ from unibus._util.platforms import LINUX, WINDOWS
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
 from unibus.cli.output import examples, note_hosts, print_json, print_line, print_note, sanitize, with_global_options
+from unibus.cli.rooms.job_process import is_inside_job
 from unibus.cli.text_arguments import TextCommand
 from unibus.errors import TooLargeError, UnibusError
 
@@ -109,7 +110,7 @@ def command(  # noqa: C901 - a branch for each option
         "content_type": "text/markdown" if markdown else None,
         "reply_to": reply_to,
     }
-    is_job_reply = reply_to is not None and reply_to == os.environ.get("UNIBUS_JOB_ID")
+    is_job_reply = reply_to is not None and is_inside_job(reply_to)
     if is_job_reply and not (firing or resolved):  # a source would split their series
         options["source"] = "job"  # or it would count as a person's, if the job is a question or an alert
     if retry is not None:

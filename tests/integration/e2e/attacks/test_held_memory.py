@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 import pytest
 from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import WebSocketException
+from websockets.protocol import State
 
 from tests.integration.e2e.blobs.test_memory import peak_rss
 from tests.support.builders import identity, user
@@ -72,7 +73,8 @@ async def test_unfinished_websocket_messages(victim: Victim) -> None:
 async def test_unfinished_websocket_messages_before_login(victim: Victim) -> None:
     async def attack() -> None:
         with contextlib.suppress(WebSocketException, OSError):
-            (await victim.open_relay()).transport.write(UNFINISHED_MESSAGE[: 2**20])
+            if (relay := await victim.open_relay()).state is State.OPEN:  # the node may have closed it already
+                relay.transport.write(UNFINISHED_MESSAGE[: 2**20])
 
     await asyncio.gather(*(attack() for _ in range(250)))
     assert await victim.growth() < MAX_GROWTH

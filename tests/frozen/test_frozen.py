@@ -11,9 +11,14 @@ from tests.frozen.archives import FROZEN, hash_vectors, read_releases, unpack
 from tests.support.cli import CliUser
 
 VERSIONS = sorted({path.parent.name for path in FROZEN.glob("*/vectors.txt")} | set(read_releases()))
-pytestmark = [pytest.mark.parametrize("version", VERSIONS), pytest.mark.timeout(300)]
+# A patch release has the formats of its minor release, so CI leaves its data to `make test-slow`.
+each_version = pytest.mark.parametrize(
+    "version", [pytest.param(it, marks=() if it.endswith(".0") else pytest.mark.slow) for it in VERSIONS]
+)
+pytestmark = pytest.mark.timeout(300)
 
 
+@pytest.mark.parametrize("version", VERSIONS)
 def test_released_vectors_are_unchanged(version: str) -> None:
     current = set(hash_vectors())
     released = (FROZEN / version / "vectors.txt").read_text().splitlines()
@@ -21,6 +26,7 @@ def test_released_vectors_are_unchanged(version: str) -> None:
 
 
 @pytest.mark.system
+@each_version
 def test_sqlite_directory_and_program_files(version: str, tmp_path: Path) -> None:
     unpack(FROZEN / version / "sqlite.tar.xz", tmp_path)
     with scenario.run_node(tmp_path) as home:
@@ -29,12 +35,19 @@ def test_sqlite_directory_and_program_files(version: str, tmp_path: Path) -> Non
         with unibus.sync.connect(home.url, home.path / "laptop.nk") as client:
             keys = {message.text: message.idempotency_key for message in client.room("ops").history()}
         assert keys["order"] == "order-17"
-        if not version.startswith("0.1."):
-            services.check_hosted_user(home)
-            services.check_restore(home, tmp_path / "new")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [it for it in VERSIONS if not it.startswith("0.1.")])
+def test_hosted_user_and_nightly_backup(version: str, tmp_path: Path) -> None:
+    unpack(FROZEN / version / "sqlite.tar.xz", tmp_path)
+    with scenario.run_node(tmp_path) as home:
+        services.check_hosted_user(home)
+    services.check_restore(home, tmp_path / "new")
 
 
 @pytest.mark.system
+@each_version
 def test_kv_directory(version: str, tmp_path: Path) -> None:
     unpack(FROZEN / version / "kv.tar.xz", tmp_path)
     with scenario.run_node(tmp_path) as home:
@@ -42,6 +55,7 @@ def test_kv_directory(version: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.system
+@each_version
 def test_backup(version: str, tmp_path: Path) -> None:
     unpack(FROZEN / version / "kv.tar.xz", tmp_path)
     shutil.rmtree(tmp_path / "data")

@@ -5,6 +5,7 @@ import sys
 from importlib import import_module
 from pathlib import Path
 
+import pytest
 from bench import report
 from bench.__main__ import main
 from bench.harness import Case, Metric, Sample, Spread, Variant, measure_case, percentile, summarize
@@ -52,6 +53,7 @@ def test_unknown_row_is_rejected() -> None:
     assert "'99' is not one of" in CliRunner().invoke(main, ["--rows", "1,99"]).output
 
 
+@pytest.mark.slow
 def test_sigterm_leaves_no_processes_or_files(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "bench", "--rows", "2", "--directory", str(tmp_path)]
     with subprocess.Popen(command, stderr=subprocess.PIPE) as process:

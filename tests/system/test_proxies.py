@@ -193,7 +193,8 @@ def commands_not_run(history: list[str]) -> set[str]:
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("proxy", [pytest.param("nginx", marks=pytest.mark.slow), "caddy"])
+@pytest.mark.slow
+@pytest.mark.parametrize("proxy", ["nginx", "caddy"])
 def test_commands_through_the_example(site: Site, proxy: str) -> None:
     site.daemon("--public-url", site.url, "--trusted-proxy", "127.0.0.1")
     getattr(site, proxy)()
@@ -326,7 +327,7 @@ def outlast_the_proxy() -> None:
     time.sleep(READ_TIMEOUT + 0.5)
 
 
-@pytest.mark.parametrize("store", ["sqlite", "kv"])
+@pytest.mark.parametrize("store", ["sqlite", pytest.param("kv", marks=pytest.mark.slow)])
 async def test_rotation_in_a_full_room(site: Site, store: str) -> None:
     """It fits in nginx's default limit of 1 MiB."""
     users = [identity(f"user-{number}") for number in range(MAX_ROOM_MEMBERS)]

@@ -24,7 +24,7 @@ def count_requests(daemon: CliDaemon) -> int:
     return sum(map(int, counts))
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_commands_repeat_no_request(tmp_path: Path) -> None:
     limits = {
         "user add bob bob.card": 4,  # a write is read back

@@ -40,7 +40,7 @@ def test_upgrade_and_rollback_keep_phones_and_tokens(server: Server) -> None:
     *commands, backup = GUIDE["Set up a server"]
     tokens, phones = [[server.as_alice(command) for command in commands][2].strip()], list[str]()
     server.as_alice(f"{backup} --encrypt-to recipients.txt && unibus recovery new --file code")
-    server.as_alice("unibus service install ui --domain chat.example.org --on-bus-host")
+    server.as_alice(install_ui := "unibus service install ui --domain chat.example.org --on-bus-host")
     for name in "stolen", "pixel":
         pair(name)
     old = check("installed")
@@ -52,6 +52,14 @@ def test_upgrade_and_rollback_keep_phones_and_tokens(server: Server) -> None:
     server.as_alice(f"unibus ui unpair {phones.pop(0)}")
     server.as_alice("unibus send ops --firing disk --title 'Disk full' 'no space'")
     assert (new := check("upgraded")) != old
+
+    server.as_alice("unibus user invite --handle host | unibus --profile host join -")
+    server.as_alice(
+        f"unibus --profile host recovery new --file host-code && {install_ui} --profile host --host-users 5"
+    )
+    assert "--host-users 0" in server.fail_as_alice(GUIDE["Go back"][0])
+    assert wait_for_release(server) == new
+    server.as_alice(f"{install_ui} --profile default --host-users 0")
 
     server.as_alice(f"{GUIDE['Go back'][0]} && pipx install --force {first}")
     server.hosts.reboot("vps")

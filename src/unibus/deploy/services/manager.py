@@ -109,10 +109,15 @@ class ServiceManager:
     def rollback(self) -> None:
         """Move all services to the previous release, and return if the node does not become ready on it."""
         newer, node = release.find(self.root), self.services.get("node")
+        older, ui = release.find_previous(self.root), self.services.get("ui")
+        if older and older.name.startswith("0.1.") and ui and any("--host-users" in item for item in ui.arguments):
+            raise ConstraintError(
+                f"{older.name} cannot host users: first repeat your unibus service install ui with --host-users 0"
+            )
         before = host.show(NODE_UNIT)
         start = partial(self._restart, [node] if node else [], degraded=not before.is_ready(degraded=False))
         try:
-            if release.find_previous(self.root) or all(service.digest for service in self.services.values()):
+            if older or all(service.digest for service in self.services.values()):
                 release.switch_back(self.root, self.data_dir, self._stop_node, start)
             else:  # a rollback that was interrupted after its switch has only restarts left
                 start()

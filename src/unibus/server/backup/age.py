@@ -52,7 +52,7 @@ async def decrypt_backup(path: Path, identity: Path | bytes | None, directory: P
             )
         return path
     if not is_encrypted:
-        raise InvalidInputError(f"{path} is not encrypted with age: omit --decrypt-with")
+        raise InvalidInputError(f"{path} is damaged or not encrypted: use another backup, or omit --decrypt-with")
     plain = directory / "decrypted"
     name, key = ("-", identity) if isinstance(identity, bytes) else (str(identity), None)
     with plain.open("xb") as output:

@@ -79,20 +79,27 @@ const Locked = () => html`
 
 const Impostor = () => html`
   <${Empty} icon="shield-alert" title="This page is locked">
-    <p>Another program has taken its port, and was given nothing. Do not reload: close this tab and run <code>unibus ui</code>.</p>
+    <p>Another program has taken its port, and was given nothing. Do not reload: close this tab, then use the entry in your
+      desktop’s menu, or run <code>unibus ui</code> in a terminal.</p>
   <//>`;
+
+// A profile keeps its identity and what it has verified, so new keys need a second one.
+const StartAgain = () => html`
+  <p>To start again with new keys, open the Terminal app, paste this line and press Enter:</p>
+  <p><code>unibus ui --profile new-${new Date().toISOString().slice(0, 10)}</code></p>`;
 
 const Revoked = () => html`
   <${Empty} icon="user-x" title="This device was revoked">
-    <p>It can no longer read or send. If you have another device, choose Add a device there, and Link a device in
-      <code>unibus ui --profile NAME</code>. If an admin revoked your whole user, ask for a new invite.</p>
+    <p>It can no longer read or send. If you have another device, choose Add a device there. If an admin revoked your
+      whole user, ask for a new invite.</p>
+    <${StartAgain} />
   <//>
   <${Recover} hasAddress />`;
 
 const Unknown = () => html`
   <${Empty} icon="user-x" title="You do not have access">
-    <p>This identity was revoked, or was never added to the bus. Ask an admin for an invite, and paste it into
-      <code>unibus ui --profile NAME</code>.</p>
+    <p>This identity was revoked, or was never added to the bus. Ask an admin for an invite.</p>
+    <${StartAgain} />
   <//>
   <${Recover} hasAddress />`;
 

@@ -27,6 +27,9 @@ from tests.support.user_manager import wait_until
 from tests.system.compat.helpers import Traffic, create_room
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+# These know nothing of questions and hosted users.
+_FIRST = [entry for entry in read_releases().items() if entry[0].startswith("0.1.")]
+before_0_2 = pytest.mark.parametrize("old", _FIRST, indirect=True, ids=lambda entry: entry[0])
 
 
 @pytest.fixture(scope="module", params=read_releases().items() or [None], ids=lambda entry: entry and entry[0])
@@ -68,6 +71,7 @@ def test_node_is_upgraded_while_both_clients_share_their_files(old: Path, store:
 
 
 @pytest.mark.parametrize("daemon_is_old", [False, True], ids=["new daemon", "old daemon"])
+@before_0_2
 def test_old_client_answers_a_question_by_typing(old: Path, daemon_is_old: bool, tmp_path: Path) -> None:
     with scenario.run_node(tmp_path, daemon=old if daemon_is_old else CURRENT) as home:
         old_home = scenario.Home(home.path, home.url, [old])
@@ -111,6 +115,7 @@ def add_hosted_user(home: scenario.Home, joiner: scenario.Home) -> str:
     return host
 
 
+@before_0_2
 def test_old_node_and_client_skip_the_note_of_a_hosted_user(old: Path, tmp_path: Path) -> None:
     with scenario.run_node(tmp_path, daemon=old) as home:
         old_home = scenario.Home(home.path, home.url, [old])

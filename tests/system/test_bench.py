@@ -58,7 +58,7 @@ def test_sigterm_leaves_no_processes_or_files(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "bench", "--rows", "2", "--directory", str(tmp_path)]
     with subprocess.Popen(command, stderr=subprocess.PIPE) as process:
         assert process.stderr is not None
-        assert process.stderr.readline().startswith(b"measuring")
+        assert any(line.startswith(b"measuring") for line in process.stderr)  # after notes on missing references
         children = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
         process.terminate()
         process.communicate()

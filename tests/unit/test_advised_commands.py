@@ -60,6 +60,7 @@ FOLLOWED_BY = {
     "test_story_in_firefox": ["ui pair"],
     "test_eight_commands_then_restore_on_a_new_host": ["service status"],
     "test_upgrade_is_killed_at_each_step": ["service upgrade"],
+    "test_upgrade_and_rollback_keep_phones_and_tokens": ["service install ui"],
     "test_upgrade_go_back_and_replace_python": ["service install"],
     "test_revoked_machine_is_linked_again_as_advised": ["device link"],
     "test_rollback_error_explains_recovery": ["rollback accept"],

@@ -131,6 +131,7 @@ def test_old_node_and_client_skip_the_note_of_a_hosted_user(old: Path, tmp_path:
 
 
 @pytest.mark.parametrize("daemon_is_old", [False, True], ids=["new daemon", "old daemon"])
+@before_0_2
 def test_old_programs_beside_questions_alerts_and_a_hosted_user(old: Path, daemon_is_old: bool, tmp_path: Path) -> None:
     with scenario.run_node(tmp_path, daemon=old if daemon_is_old else CURRENT) as home, ExitStack() as stack:
         old_home = scenario.Home(home.path, home.url, [old])

@@ -131,7 +131,6 @@ def test_old_node_and_client_skip_the_note_of_a_hosted_user(old: Path, tmp_path:
 
 
 @pytest.mark.parametrize("daemon_is_old", [False, True], ids=["new daemon", "old daemon"])
-@before_0_2
 def test_old_programs_beside_questions_alerts_and_a_hosted_user(old: Path, daemon_is_old: bool, tmp_path: Path) -> None:
     with scenario.run_node(tmp_path, daemon=old if daemon_is_old else CURRENT) as home, ExitStack() as stack:
         old_home = scenario.Home(home.path, home.url, [old])
@@ -153,7 +152,7 @@ def test_old_programs_beside_questions_alerts_and_a_hosted_user(old: Path, daemo
         for handle in ("echo", "worker"):
             old_home.run(f"join {home.run(f'user invite --handle {handle}')[0]['token']}", handle)
             home.run(f"room add ops {handle}")
-        add_hosted_user(home, home)
+        host = add_hosted_user(home, home)
         home.run("room add ops gran")
 
         bot = stack.enter_context(old_home.running("echo", ROOT / "examples" / "echo.py", python=True))
@@ -190,7 +189,11 @@ def test_old_programs_beside_questions_alerts_and_a_hosted_user(old: Path, daemo
         wait_for("echo", "still here")
         polled = scenario.fetch(f"{url}/ops/json?poll=1&since=all", token).decode()
         assert all(text in polled for text in ("Disk full", "Deploy?", "Approved by gran.", "still here"))
-        assert ("gateway", "approve") in old_home.read("worker")
+        shown = old_home.user("worker").run("--json", "tail", "ops", "--since=start", "--no-follow")
+        assert ("gateway", "approve") in [(it["handle"], it["text"]) for it in shown.json]
+        notice = {"note": f"ops: readable by {host}, which can also write and answer as gran"}
+        expected = [] if old.parent.name.startswith("0.1.") else [notice]
+        assert (shown.status, [json.loads(line) for line in shown.err.splitlines()]) == (0, expected)
 
 
 @pytest.mark.parametrize("gateway_is_old", [False, True], ids=["new gateway", "old gateway"])

@@ -185,7 +185,11 @@ async def test_levels_apply_and_persist(team: Team, open_page: OpenPage) -> None
         await team.general.send("later", headers=URGENT)
         await wait_notification(page, "Urgent: bob in general")
         assert await list_titles(page) == {"Urgent: bob in general"}
-        await set_level(page, "Mentions and urgent alerts")
+        # The return to general must arrive before the stop, or the next page opens on ops and reads its alert.
+        async with page.expect_response(
+            lambda it: it.url.endswith(f"{team.general.id}/visit") and "watching" not in str(it.request.post_data)
+        ):
+            await set_level(page, "Mentions and urgent alerts")
         await expect(page.locator(".rooms .count")).to_have_count(0)
     await page.close()
 

@@ -29,6 +29,7 @@ async def test_link_and_mark(chat: Chat, node: RunningBus, tmp_path: Path, monke
         asyncio.run(redeem_token(read_token(token), gran, None))
         return 200, b"{}"
 
+    await expect(page.locator(".rooms a")).to_have_count(3)  # the dialog lists the rooms known when it opens
     await visit(page, "Invites")
     await press(page, "Invite with a link")
     with serve_https(authority, join) as origin:

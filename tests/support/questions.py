@@ -5,13 +5,17 @@ import secrets
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass
+from datetime import datetime, timedelta, tzinfo
 from pathlib import Path
 from typing import Any, Self
+
+import pytest
 
 from tests.support.bus import RunningBus, run_bus
 from tests.support.clients import TIMEOUT
 from unibus import Client, Decision, Message, Room
 from unibus.client.messages import closing_of
+from unibus.model.bodies import History
 
 HANDLES = ("ada", "bob", "cyd", "eve")
 DEFAULTS: dict[str, Any] = {"approvers": ["bob", "cyd"], "timeout": TIMEOUT}
@@ -41,8 +45,8 @@ class Ops:
     eve: Room
 
     @classmethod
-    async def create(cls, team: Team) -> Self:
-        room = await team.clients["ada"].create_room(f"ops-{secrets.token_hex(4)}")
+    async def create(cls, team: Team, history: History = "shared") -> Self:
+        room = await team.clients["ada"].create_room(f"ops-{secrets.token_hex(4)}", history)
         for handle in HANDLES[1:]:
             await room.add(handle, "owner" if handle == "cyd" else "member")
         return cls(*[await team.clients[handle].room(room.id) for handle in HANDLES])
@@ -74,3 +78,14 @@ async def say(room: Room, text: str, reply_to: str | None = None) -> Message:
     """Send a message and read it back."""
     (message,) = await room.frame_messages(await room.send(text, reply_to=reply_to))
     return message
+
+
+def shift_asker_clock(monkeypatch: pytest.MonkeyPatch, offset: timedelta) -> None:
+    """Make the clock of this process's askers differ from everyone else's."""
+
+    class ShiftedDatetime(datetime):
+        @classmethod
+        def now(cls, tz: tzinfo | None = None) -> Self:
+            return super().now(tz) + offset
+
+    monkeypatch.setattr("unibus.client._attention.asker.datetime", ShiftedDatetime)

@@ -534,6 +534,7 @@ class RejectedFrame:
     sequence: int
     sender_id: str | None
     error: UnibusError
+    _publisher: str | None = field(default=None, repr=False, compare=False)  # on whose subject the frame arrived
 
     @property
     def summary(self) -> str:

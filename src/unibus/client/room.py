@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, BinaryIO, Unpack
 
 from pydantic import ValidationError
 
+from unibus._util.awaiting import must_await
 from unibus.client._bots.chains import next_mark
 from unibus.client._bots.handlers import extend_timeout
 from unibus.client._context import ClientContext
@@ -432,6 +433,7 @@ class Room:
         reader = RoomReader(self._context, self.id, on_rejected, start, follow=follow, source=self)
         return self._session.reading(reader)
 
+    @must_await
     async def ask(
         self,
         text: str,
@@ -441,9 +443,9 @@ class Room:
         timeout: float = DEFAULT_TIMEOUT,
         allow_self: bool = False,
     ) -> "Decision":
-        """Ask people, and wait for the first signed answer, also through outages. Cancelling withdraws the question.
+        """Ask people, and wait for a signed answer, also through outages. Cancelling withdraws the question.
 
-        Inside a handler, `timeout` is added to the `handler_timeout`.
+        Any refusal before the question is closed wins. Inside a handler, `timeout` is added to the `handler_timeout`.
 
         Args:
             text: What is to be decided, in at most 1,700 characters and 22 lines. Invisible characters are escaped.
@@ -459,12 +461,14 @@ class Room:
             InvalidInputError: An argument is invalid, or an approver cannot write in the room.
             NotFoundError: An approver is not in the room.
             UnibusError: The question could not be sent; see `send`.
+            TypeError: The call was used as a condition without `await`.
         """
         question = await self._build_question(text, approvers, choices, timeout, allow_self=allow_self)
         extend_timeout(timeout)
         receipt = await self.send(question._encode())  # noqa: SLF001 - not public
         return await self._asker(receipt.id).wait(receipt, question)
 
+    @must_await
     async def ask_text(
         self, text: str, approvers: Sequence[str] = (), *, timeout: float = DEFAULT_TIMEOUT, allow_self: bool = False
     ) -> str | None:
@@ -495,15 +499,19 @@ class Room:
         question = await self._build_question(text, approvers, choices, timeout, allow_self=False)
         return await self.send(question._encode(), source=source, idempotency_key=idempotency_key)  # noqa: SLF001
 
-    async def wait_for_decision(self, question_id: str, *, source: str | None = None) -> "Decision":
+    @must_await
+    async def wait_for_decision(
+        self, question_id: str, *, source: str | None = None, check: Callable[[Message, Question], None] | None = None
+    ) -> "Decision":
         """Do the second half of `ask`, in any process of this user. Cancelling leaves the question open. Provisional.
 
         An answer counts only if a call accepts it before the deadline. Later calls return the same decision, unless
-        the answer has ceased to count, as when its device was revoked.
+        the answer no longer counts, as when its device was revoked. An approval expires a minute after the deadline.
 
         Args:
             question_id: The id from `send_question`, at most eight days ago.
             source: The `source` that it was sent with.
+            check: Called with the message and its question before any answer is accepted. Raise if it is the wrong one.
 
         Returns:
             The decision. Check that its `question` is the one that you mean.
@@ -512,7 +520,7 @@ class Room:
             NotFoundError: This user and source asked no such question, or it was deleted.
             UnavailableError: The room cannot be read to find the question. Later outages are waited out.
         """
-        return await self._asker(question_id, source).resume()
+        return await self._asker(question_id, source).resume(check)
 
     async def open_items(self, since: datetime | str | None = None) -> "OpenItems":
         """Read the room's questions and alerts, with the errors of `history`. Provisional.

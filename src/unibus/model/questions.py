@@ -3,6 +3,7 @@
 Any member can store anything there, so bad contents make a message a plain one. See Questions in the protocol.
 """
 
+import unicodedata
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -27,6 +28,13 @@ def normalize_reply(text: str) -> str:
     """Return the form in which typed replies are compared: phones capitalize, and people end sentences."""
     text = text.strip(_SPACE)
     return (text[:-1] if text.endswith((".", "!")) else text).strip(_SPACE).lower()
+
+
+def _starts_with_words(text: str, words: str) -> bool:
+    """Return whether `text` is `words`, followed by something that is neither a letter nor a number."""
+    if text == words or not text.startswith(words):
+        return False
+    return unicodedata.category(text[len(words)])[0] not in "LN"
 
 
 def list_alternatives(words: Sequence[str]) -> str:
@@ -80,12 +88,20 @@ class Question:
             reply: The text. Case, surrounding space and one final `.` or `!` are ignored.
 
         Returns:
-            The choice that it names, or the text itself if there are no choices. None if it is no answer.
+            The choice that it equals, or else the refusing choice that it begins with, as in "deny, use staging".
+            The text itself if there are no choices. None if it is no answer.
         """
         if not self.choices:
             return reply.strip(_SPACE) or None
         typed = normalize_reply(reply)
-        return next((label for label in self.choices if normalize_reply(label) == typed), None)
+        labels = {normalize_reply(label): label for label in self.choices}
+        if typed in labels:
+            return labels[typed]
+        refusals = [form for form in list(labels)[1:] if _starts_with_words(typed, form)]
+        return labels[max(refusals, key=len)] if refusals else None
+
+    def _is_refusal(self, reply: str) -> bool:
+        return self.match(reply) in self.choices[1:]
 
     def _encode(self) -> TextWithMembers:
         deadline = int(self.deadline.timestamp())

@@ -7,6 +7,7 @@ import secrets
 from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, aclosing
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ from yarl import URL
 from tests.support.builders import user
 from tests.support.gateway import AppBus, serve_gateway
 from tests.support.paths import ROOT
+from tests.support.questions import shift_asker_clock
 from tests.support.site import Site
 from unibus import Alert, Message, Profile, Room, connect
 from unibus._util.tasks import cancel_tasks
@@ -96,8 +98,11 @@ async def test_invalid_requests_ask_nothing(app_bus: AppBus, story: Story) -> No
     async with serve_gateway(app_bus, story.token) as http:
         for query in ("choice=", "choice=yes", "from=app", "wait=0", "wait=nan", "timeout=nan", "timeout=soon"):
             assert (await post(http, f"{ASK}&{query}"))[0] == 400, query
-        for text in (b"", b"x" * 2000):
+        for text in (b"", b"x" * 2000, b"Delete caf\xe9?"):
             assert (await post(http, text=text))[0] == 400
+        assert (await post(http, text=b"Run: ls" + b" " * 400_000 + b"; rm -rf /data"))[0] == 413
+        assert (await post(http, Title="Drop the database"))[0] == 400
+        assert (await post(http, f"{ASK}&message=Drop"))[0] == 400
         assert (await post(http, "/v1/ask/ops"))[0] == 400
         assert (await post(http, token=reader))[0] == 403
         for name in ("ada", "@ada", "@@ada", user("ada")):
@@ -128,8 +133,31 @@ async def test_continuing_after_a_restart(app_bus: AppBus, story: Story) -> None
             request = post(http, *change, **key)
             assert (await story.question()).id != question.id
             await cancel_tasks(request)
-        story.tokens.revoke(LONG_NAME + "1")
-        assert (await post(http, by_id, token=story.add_token(LONG_NAME + "1", user=user("ada"))))[0] == 403
+
+
+async def test_approval_is_bound_to_its_question_and_token(
+    app_bus: AppBus, story: Story, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text, key = "Deploy\u200b?\n", {"Idempotency-Key": "run 9"}
+    async with serve_gateway(app_bus, story.token) as http:
+        request = post(http, text=text, **key)
+        question = await story.question()
+        await question.reply("approve")
+        assert await request == (200, "approved")
+        by_id = f"/v1/ask/ops/{question.id}"
+        for query, body in (("", ""), (f"?from={user('ada')}", ""), ("?from=@ada&choice=approve&choice=deny", text)):
+            assert await post(http, by_id + query, body) == (200, "approved")
+        for query, body in (("", "Drop it?"), ("?from=app", ""), ("?from=ada&from=x", ""), ("?choice=a&choice=b", "")):
+            assert (await post(http, by_id + query, body))[0] == 422
+
+        with monkeypatch.context() as patch:
+            shift_asker_clock(patch, timedelta(minutes=62))
+            assert await post(http, by_id, "") == await post(http, text=text, **key) == (410, "expired")
+
+        story.tokens.revoke("deploy")
+        successor = story.add_token("deploy")
+        assert (await post(http, by_id, "", successor))[0] == 404
+        assert await post(http, f"{ASK}&wait=1", text, successor, **key) == (409, "pending")
 
 
 @pytest.mark.parametrize("noticed", [True, False], ids=["while waiting", "with the approval"])

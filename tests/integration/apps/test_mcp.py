@@ -7,6 +7,7 @@ import re
 import secrets
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from tests.support.builders import user
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.gateway import AppBus
 from tests.support.paths import ROOT
+from tests.support.questions import shift_asker_clock
 from unibus import Alert, Attachment, BotChains, Room, connect
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import new_identity
@@ -218,7 +220,7 @@ async def test_recipe_wakes_an_agent(app_bus: AppBus, tmp_path: Path) -> None:
                 worker.terminate()
 
 
-async def test_agent_asks_its_approvers(app_bus: AppBus) -> None:
+async def test_agent_asks_its_approvers(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
     from mcp import Client
 
     from unibus.apps.mcp.server import open_server
@@ -263,6 +265,9 @@ async def test_agent_asks_its_approvers(app_bus: AppBus) -> None:
         async with start("ada") as agent:
             result = await agent.call("wait_for_decision", question_id=pending["id"])
             assert (result["approved"], result["question"], result["answer"]["handle"]) == (True, "Deploy?", "ada")
+            shift_asker_clock(monkeypatch, timedelta(minutes=62))
+            result = await agent.call("wait_for_decision", question_id=pending["id"])
+            assert (result["approved"], result["status"]) == (False, "expired")
         async with start("absent") as agent:
             assert "not one of your approvers" in await agent.call("wait_for_decision", question_id=pending["id"])
             assert "no approver (absent) can write" in await agent.call("ask", text="Deploy?")

@@ -105,7 +105,7 @@ def test_signal_withdraws(script: CliUser, room: unibus.sync.Room, number: int) 
 @pytest.mark.system
 def test_bad_arguments_never_exit_with_0(script: CliUser, room: unibus.sync.Room, handle: str) -> None:
     assert script.run("ask", "--help").status == 0
-    for text in ("--help", "-h", "--text", "--json"):
+    for text in ("--help", "-h", "--text", "--json", "-"):
         assert script.run("ask", room.id, text, "--from", "alice").status == 2
     assert "--from" in script.run_error("ask", room.id, "Deploy?")
     assert "name someone else" in script.run_error("ask", room.id, "Deploy?", "--from", handle)

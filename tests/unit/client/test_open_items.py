@@ -49,7 +49,7 @@ def test_states() -> None:
     assert (state.status(NOW), state.status(LATER), state.answer) == ("open", "expired", None)
     room.deleted.add(room.add(BOB, "deny", reply_to=question).id)
     assert state.status(NOW) == "open"
-    answer, _ = [room.add(BOB, text, reply_to=question) for text in ("Approve.", "deny")]
+    answer, _ = [room.add(BOB, text, reply_to=question) for text in ("Approve.", "approve")]
     assert (state.status(NOW), state.status(LATER), state.answer) == ("answered", "expired", answer)
     room.add("ada", reply_to=question, closing={"status": "answered", "answer": answer.id})
     room.add("ada", reply_to=question, closing={"status": "withdrawn"})

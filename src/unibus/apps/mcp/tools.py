@@ -14,7 +14,7 @@ from typing import Annotated, Literal
 from cachetools import FIFOCache
 from pydantic import Field
 
-from unibus import Alert, BotChains, Client, Message, Position, Room
+from unibus import Alert, BotChains, Client, Message, Position, Question, Room
 from unibus._util.text import MARKDOWN
 from unibus.apps.mcp import results
 from unibus.apps.mcp.inbox import Inbox
@@ -228,14 +228,17 @@ class Tools:
     async def wait_for_decision(self, room: str, question_id: str, wait: Wait = 20) -> Outcome:
         """Continue to wait for a question from `ask`. An answer counts only if you call this before it expires."""
         session = await self._session()
+
+        def check_approvers(_message: Message, question: Question) -> None:
+            users = session.client.admin.directory.users
+            if any(users[user].handle not in self._approvers for user in question.approvers):
+                raise ForbiddenError("this question names someone who is not one of your approvers: ask again")
+
         try:
             async with asyncio.timeout(wait):
-                decision = await session.find(room).wait_for_decision(question_id, source=SOURCE)
+                decision = await session.find(room).wait_for_decision(question_id, source=SOURCE, check=check_approvers)
         except TimeoutError:
             return Outcome(id=question_id, more="Call wait_for_decision with this id until it is no longer pending.")
-        users = session.client.admin.directory.users
-        if any(users[user].handle not in self._approvers for user in decision.question.approvers):
-            raise ForbiddenError("this question names someone who is not one of your approvers: ask again")
         return results.outcome(decision)
 
 

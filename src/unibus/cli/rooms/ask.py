@@ -52,7 +52,7 @@ def command(
     timeout: float,
     allow_self: bool,
 ) -> None:
-    """Ask QUESTION in ROOM, wait for the first answer from someone in --from, and print it.
+    """Ask QUESTION in ROOM, wait for an answer from someone in --from, and print it.
 
     @HANDLE is your direct room with that user, and needs no --from.
 
@@ -61,6 +61,8 @@ def command(
     """
     if free and choices:
         raise click.UsageError("--text accepts any answer, so it cannot be combined with --choice")
+    if question == "-":
+        raise click.UsageError('the question is not read from standard input: pass its text, such as "$(cat FILE)"')
     cli.wait_for_bus(max(cli.timeout, timeout))
 
     async def ask() -> "unibus.Decision":

@@ -15,10 +15,9 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
-from itertools import takewhile
 from typing import Literal, Protocol, cast
 
-from unibus._errors import FrameReorderedError
+from unibus._errors import FrameInvalidError, FrameReorderedError, FrameReplayedError, OldEpochError
 from unibus._util.characters import reveal
 from unibus._util.tasks import wait_first
 from unibus.client._attention.questions import QuestionState, is_from_person
@@ -28,7 +27,7 @@ from unibus.client._logs.naming import find_user
 from unibus.client._sending.idempotency import IdempotentSender
 from unibus.client.messages import Message, Position, Receipt, RejectedFrame, StartPosition, frame_of, log_rejection
 from unibus.client.outages import retry_outages
-from unibus.errors import BusRestoredError, FrameMissingError, InvalidInputError, NotFoundError, UnibusError
+from unibus.errors import FrameMissingError, InvalidInputError, NotFoundError, UnibusError
 from unibus.model.bodies import RoomDelete
 from unibus.model.directory import Directory
 from unibus.model.headers import TextWithMembers
@@ -38,7 +37,9 @@ from unibus.model.room import VerifiedRoom
 CLOSE_TIMEOUT = 5.0  # seconds for a closing reply that approves nothing, which readers can do without
 POLL_INTERVAL = 0.25  # seconds; a timer would miss a deletion, and stand still while the machine sleeps
 MAX_HARMLESS = 20_000  # ids; if an owner deletes a later message, the question is withdrawn
-_LOSSES = (FrameMissingError, FrameReorderedError, BusRestoredError)
+APPROVAL_GRACE = timedelta(minutes=1)  # after the deadline, for a caller who has lost the response and asks again
+# These concern one sender's frames. Any other rejection, such as for a bad key or a fork, could hide anyone's answer.
+_SENDER_ERRORS = (FrameInvalidError, FrameMissingError, FrameReorderedError, FrameReplayedError, OldEpochError)
 _SEARCH_AGES = (timedelta(hours=2), MAX_TIMEOUT + timedelta(days=1))  # most questions are recent
 # What `reveal` allows in chat: direction marks, which can swap words, and blanks, which can push text off the screen.
 _MISLEADING = re.compile(r"[\u061c\u200e\u200f\u2800]|(?<=\s)[^\S \t\r\n]")
@@ -83,6 +84,8 @@ def build_question(
     """Validate the arguments of `Room.ask`, and escape what a person could not see."""
     if not isinstance(cast("object", timeout), int | float) or not 1 <= timeout <= MAX_TIMEOUT.total_seconds():
         raise InvalidInputError(f"invalid timeout {timeout!r}: use 1 to {MAX_TIMEOUT.total_seconds():.0f} seconds")
+    if any("\ud800" <= char <= "\udfff" for char in text):  # Python's stand-ins for bytes that it could not decode
+        raise InvalidInputError(f"the question {text!a:.80} is not valid UTF-8, so nobody could read it: convert it")
     is_ordered = isinstance(choices, list | tuple)  # any choice of a set could come first, and so approve
     if not is_ordered or not all(str(label).isprintable() and reveal(str(label)) == label for label in choices):
         raise InvalidInputError(f"invalid choices {choices!r:.200}: expected a list of labels with visible characters")
@@ -128,6 +131,12 @@ def _is_near_miss(state: QuestionState, message: Message) -> bool:
     return is_reply or (is_approver and message.reply_to is None)
 
 
+def _may_hide_answer(rejection: RejectedFrame, question: Question) -> bool:
+    """Return False only if the fault is confined to someone who may not answer, whose junk must block nothing."""
+    sender = rejection._publisher or rejection.sender_id
+    return sender is None or sender in question.approvers or not isinstance(rejection.error, _SENDER_ERRORS)
+
+
 class _Room(Protocol):
     id: str
 
@@ -153,7 +162,8 @@ class Asker:
         self._state: QuestionState | None = None  # once the question is read
         self._position: StartPosition = "now"
         self._harmless: set[str] = set()  # ids of the approvers' messages and frames that were no answers
-        self._doubts: dict[str | None, str] = {}  # why an answer may be lost, by its sender; None is anyone
+        self._loss: str | None = None  # why a frame that may have been an answer was not read
+        self._has_approved = False  # whether this call has told the room of an approval
         self._near_misses: dict[str, Message] = {}  # not yet explained, by the key of the explanation
         self._mistaken: set[str] = set()  # who has had a near miss; only the first is explained
 
@@ -166,12 +176,14 @@ class Asker:
             await self._close_briefly(Decision(self._id, question, "withdrawn"))
             raise
 
-    async def resume(self) -> Decision:
-        """Find the question in the room, and wait for it. It stays open if that fails or is cancelled."""
+    async def resume(self, check: Callable[[Message, Question], None] | None) -> Decision:
+        """Find the question, pass it to `check`, and wait for it. It stays open if that fails or is cancelled."""
         for age in _SEARCH_AGES:
             self._position = datetime.now(UTC) - age
             await self._read(follow=False)
             if state := self._state:
+                if check is not None:
+                    check(state.message, state.question)
                 decision = await self._recall(state)
                 return await self._wait(state.question) if decision is None else decision
         raise NotFoundError(f"you asked no question with the id {self._id!r:.60} in the last week, or it was deleted")
@@ -219,12 +231,14 @@ class Asker:
             return False
         if message.reply_to == self._id:
             state._add_reply(message)
-        if state._closing is not None or state._is_answer(message):
+        if state._is_answer(message):
             return True
         if state._is_from_asker(message) and message.reply_to == self._id:
             self._near_misses.pop(message.idempotency_key or "", None)
         if message.sender_id in state.question.approvers and len(self._harmless) < MAX_HARMLESS:
             self._harmless |= {message.id, frame_of(message).id} if frame_of(message).size == 1 else {message.id}
+        if state._closing is not None:
+            return True
         if is_new := message.sender_id not in self._mistaken and _is_near_miss(state, message):
             self._mistaken.add(message.sender_id)
             self._near_misses[self._key(message.sender_id)] = message
@@ -232,17 +246,38 @@ class Asker:
 
     def _note_loss(self, rejection: RejectedFrame) -> None:
         log_rejection(rejection)
-        if self._state and isinstance(rejection.error, _LOSSES):
-            self._doubts[rejection.sender_id] = rejection.error.message
+        if self._state is not None and _may_hide_answer(rejection, self._state.question):
+            self._loss = f"A message could not be read ({rejection.error.message})"
 
     async def _recall(self, state: QuestionState) -> Decision | None:
         """Return the decision of a closed question. Its answer must still count: it may have come from a thief."""
         await self._context.replica.catch_up(self._room.id)  # an announcement of a removal can be late
         if state._closing is None:
             return None
-        if (reply := state.answer) and reply is state._first_valid():
-            return _accept(state, reply)
-        return Decision(self._id, state.question, "expired" if state._closing.status == "expired" else "withdrawn")
+        decision = await self._confirm(state, state._closing)
+        if self._has_approved and state._closing.status == "answered" and not decision:
+            await self._reply(self._key("correction"), f"Not approved after all. {_describe(decision)}")
+        return decision
+
+    async def _confirm(self, state: QuestionState, closing: Closing) -> Decision:
+        """Check a closing against everything that was read, because a refusal can arrive while it is being sent."""
+        withdrawn = Decision(self._id, state.question, "withdrawn")
+        expired = Decision(self._id, state.question, "expired")
+        if closing.status != "answered":
+            return expired if closing.status == "expired" else withdrawn
+        reply = state._counting_answer()
+        if reply is None:
+            return withdrawn
+        decision = _accept(state, reply)
+        if decision.status == "refused":
+            return decision
+        if reply is not state.answer:
+            return withdrawn
+        if doubt := await self._find_doubt(state):
+            log.warning("not accepting the answer, because a refusal may be lost: %s", doubt)
+            return withdrawn
+        is_stale = datetime.now(UTC) > state.question.deadline + APPROVAL_GRACE
+        return expired if decision.status == "approved" and is_stale else decision
 
     async def _decide(self) -> Decision | None:
         """Close the question if it is answered. Only the room's first closing is returned, once it is read back."""
@@ -259,28 +294,36 @@ class Asker:
             return None
         decision = _accept(state, reply)
         if decision.status != "refused" and doubt:
-            log.warning("withdrawing the question, because an earlier answer may be lost: %s", doubt)
+            log.warning("withdrawing the question, because a refusal may be lost: %s", doubt)
             await self._close(Decision(self._id, state.question, "withdrawn"), f" {doubt}: ask again.")
         else:
+            self._has_approved = bool(decision)
             await self._close(decision)
         return None
 
     async def _find_doubt(self, state: QuestionState) -> str | None:
-        """Return why a refusal may have come first. It can be deleted, withheld, or voided by a removal."""
-        room, approvers = self._context.replica.rooms[self._room.id], state.question.approvers
-        for voided in takewhile(lambda reply: reply is not state.answer, state._replies):
-            if not voided.deleted and _accept(state, voided).status == "refused":
-                return f"An earlier answer from {voided.handle} no longer counts"
-        for record in await fetch_records(self._context.api, room, frame_of(state.message).room_head):
+        """Return why a refusal may be lost. It can be unreadable, deleted, withheld, or voided by a removal."""
+        room = self._context.replica.rooms[self._room.id]
+        frame = frame_of(state.message)
+        for reply in state._replies:
+            if state._is_refusal(reply) and not reply.deleted:
+                return f"An answer from {reply.handle} no longer counts"
+        # A reader skips the frames of an epoch that it had no part in, and reports nothing.
+        epochs = range(frame.envelope.epoch, room.epoch.number + 1)
+        if not all(room.has_key(self._context.user, epoch) for epoch in epochs):
+            return f"{state.message.handle} was not in the room for a time"
+        for record in await fetch_records(self._context.api, room, frame.room_head):
             body = record.body
-            if isinstance(body, RoomDelete) and body.sender in approvers and body.message_id not in self._harmless:
-                # People may take back their own words. An owner could lie about where another's message was.
-                directory = self._context.directory
-                if directory.user_of(record.device) != body.sender or record.device in directory.revoked_devices:
-                    return f"A message from {directory.handle_of(body.sender)} was deleted"
+            if not isinstance(body, RoomDelete) or body.sender not in state.question.approvers:
+                continue
+            # People may take back their own words. An owner could lie about where another's message was.
+            directory = self._context.directory
+            is_own = directory.user_of(record.device) == body.sender and record.device not in directory.revoked_devices
+            if not is_own and body.message_id not in self._harmless:
+                return f"A message from {directory.handle_of(body.sender)} was deleted"
         if not await self._room.frame_messages(state.message.position):  # retention removes the oldest first
             return "The room's retention limit has removed the question, and perhaps an answer"
-        return next((cause for sender, cause in self._doubts.items() if sender in {None, *approvers}), None)
+        return self._loss
 
     async def _explain_near_misses(self, state: QuestionState) -> None:
         question, handle_of = state.question, self._context.directory.handle_of

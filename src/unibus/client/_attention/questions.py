@@ -28,14 +28,14 @@ class QuestionState:
     message: Message
     question: Question
     _may_write: Callable[[str], bool] = field(repr=False)
-    _replies: list[Message] = field(default_factory=list, repr=False)  # the first answer of each device
+    _replies: list[Message] = field(default_factory=list, repr=False)  # each device's first answer and first refusal
     _closing: Closing | None = field(default=None, repr=False)
 
     @property
     def answer(self) -> Message | None:
         """The reply that the asker accepted or, while it has not closed the question, the one that would count now."""
         if self._closing is None:
-            return self._first_valid()
+            return self._counting_answer()
         accepted = self._closing.answer if self._closing.status == "answered" else None
         return next((reply for reply in self._replies if reply.id == accepted and not reply.deleted), None)
 
@@ -65,9 +65,17 @@ class QuestionState:
             return "decided" if self.answer else "expired" if self._closing.status == "expired" else "withdrawn"
         return "expired" if now >= self.question.deadline else "answered" if self.answer else "open"
 
-    def _first_valid(self) -> Message | None:
-        replies = (reply for reply in self._replies if not (reply.deleted or reply.device_revoked))
-        return next((reply for reply in replies if self._may_write(reply.sender_id)), None)
+    def _counting_answer(self) -> Message | None:
+        """Return the first refusal that is still valid, or else the first such answer."""
+        valid = [reply for reply in self._replies if self._is_valid(reply)]
+        refusals = [reply for reply in valid if self._is_refusal(reply)]
+        return next(iter(refusals or valid), None)
+
+    def _is_valid(self, reply: Message) -> bool:
+        return not reply.deleted and not reply.device_revoked and self._may_write(reply.sender_id)
+
+    def _is_refusal(self, reply: Message) -> bool:
+        return self.question._is_refusal(reply.text)  # noqa: SLF001 - not public
 
     def _is_from_asker(self, message: Message) -> bool:
         return (message.sender_id, message.source) == (self.message.sender_id, self.message.source)
@@ -83,5 +91,7 @@ class QuestionState:
             self._closing = closing
         elif self._is_answer(message):
             self._replies = [reply for reply in self._replies if not reply.deleted]
-            if all(reply.device_id != message.device_id for reply in self._replies):
+            earlier = [reply for reply in self._replies if reply.device_id == message.device_id]
+            is_first_refusal = self._is_refusal(message) and not any(map(self._is_refusal, earlier))
+            if not earlier or is_first_refusal:
                 self._replies.append(message)

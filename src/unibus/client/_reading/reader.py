@@ -365,8 +365,9 @@ class RoomReader:
             if error.extra["epoch"] in self._reported_links:
                 return ()
             self._reported_links.add(error.extra["epoch"])
+        publisher = frame.subject.rpartition(".")[2]
         # The original's traceback would keep the frame in memory.
-        self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, copy(error)))
+        self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, copy(error), publisher))
         return ()
 
     def _report_missing(self, frame: DeliveredFrame, sender: str, envelope: Envelope, gap: Gap) -> None:

@@ -1,18 +1,19 @@
-"""Only an approver's first answer approves, and nobody else can block a question."""
+"""Only an approver's timely answer approves, any refusal wins, and junk from others blocks no question."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import pytest_asyncio
 
+from tests.integration.e2e.attacks.poisoning import poison_key
 from tests.support.builders import identity
 from tests.support.devices import stage_theft
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer, session_of
-from tests.support.questions import Ops, Team, run_team, say, wait_for_text
+from tests.support.questions import Ops, Team, run_team, say, shift_asker_clock, wait_for_text
 from tests.support.stored_frames import read_frame
 from unibus import Alert, Decision, connect
 from unibus.client._attention.asker import Asker
@@ -137,7 +138,11 @@ async def test_own_user_cannot_forge_an_approval(ops: Ops) -> None:
         await ops.bob.send("deny", reply_to=question)
         second, outsider = [(await room.send("approve", reply_to=question)).id for room in (ops.cyd, ops.eve)]
         await ops.ada.send(closing([None, second, outsider, question][claimed]), reply_to=question)
-        assert (await ops.ada.wait_for_decision(question)).status == "withdrawn"
+        assert (await ops.ada.wait_for_decision(question)).status == "refused"
+    question = await ops.send_question()
+    outsider = (await ops.eve.send("approve", reply_to=question)).id
+    await ops.ada.send(closing(outsider), reply_to=question)
+    assert (await ops.ada.wait_for_decision(question)).status == "withdrawn"
 
 
 @pytest.mark.parametrize("changes", [{}, {"number": 1}], ids=["true record", "false frame number"])
@@ -171,7 +176,114 @@ async def test_voiding_a_denial_lets_no_approval_count(team: Team, attack: str) 
         else:
             await theft.revoke()
         statuses = [(await room.wait_for_decision(question)).status for question in questions]
-    assert statuses == ["withdrawn", "approved", "approved"]
+    assert statuses == ["withdrawn", "approved", "withdrawn"]
+
+
+async def test_denial_under_a_key_that_the_asker_lacks(team: Team) -> None:
+    ops = await Ops.create(team, history="since-join")
+
+    async def attack(question: str) -> None:
+        await poison_key(team.clients["eve"], ops.eve, victims=[team.clients["ada"].user_id])
+        await team.clients["bob"].room(ops.bob.id)
+        await ops.bob.send("deny", reply_to=question)
+        await ops.cyd.rotate()
+        await ops.cyd.send("approve", reply_to=question)
+
+    with paused_for(attack):
+        decision = await ops.ada.ask("Deploy?", ["bob", "cyd"])
+    assert decision.status == "withdrawn"
+    await assert_withdrawn(ops, decision.id, "cannot decrypt the sealed room key")
+
+
+async def test_denial_while_the_asker_is_out_of_the_room(team: Team) -> None:
+    ops = await Ops.create(team, history="since-join")
+    question = await ops.send_question()
+    await ops.cyd.remove("ada")
+    await team.clients["bob"].room(ops.bob.id)
+    await ops.bob.send("deny", reply_to=question)
+    await ops.cyd.add("ada")
+    await ops.cyd.send("approve", reply_to=question)
+    ops.ada = await team.clients["ada"].accept(ops.ada.id)
+    await assert_withdrawn(ops, question, "ada was not in the room for a time")
+
+
+async def test_corrupted_frame_of_an_approver(team: Team, ops: Ops) -> None:
+    question = await ops.send_question()
+    await inject_frame(team.bus.node, ops.bob.id, team.clients["bob"].user_id, b"once a denial")
+    await ops.cyd.send("approve", reply_to=question)
+    await assert_withdrawn(ops, question, "A message could not be read")
+
+
+@pytest.mark.parametrize(
+    "replies",
+    [
+        [("bob", "deny\nnot on a Friday"), ("cyd", "approve")],
+        [("bob", "approve"), ("cyd", "Deny, use staging")],
+        [("bob", "approve"), ("bob", "deny")],
+    ],
+)
+async def test_any_refusal_wins(ops: Ops, replies: list[tuple[str, str]]) -> None:
+    question = await ops.send_question()
+    sent = [await say(getattr(ops, handle), text, question) for handle, text in replies]
+    (refusal,) = (message for message in sent if message.text != "approve")
+    decision = await ops.ada.wait_for_decision(question)
+    assert (decision.status, decision.answer, decision.reply) == ("refused", "deny", refusal)
+    assert await ops.closings(question) == [f"Denied by {refusal.handle}."]
+
+
+async def test_refusal_just_before_the_closing_wins(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
+    question = await ops.send_question()
+    close = Asker._close  # noqa: SLF001 - the moment between deciding and saying so
+
+    async def close_after_a_denial(asker: Asker, decision: Decision) -> None:
+        await ops.cyd.send("deny", reply_to=question)
+        await close(asker, decision)
+
+    monkeypatch.setattr(Asker, "_close", close_after_a_denial)
+    await ops.bob.send("approve", reply_to=question)
+    assert (await ops.ada.wait_for_decision(question)).status == "refused"
+    texts = [message.text for message in await ops.bob.history(2)]
+    assert texts == ["Approved by bob.", "Not approved after all. Denied by cyd."]
+
+
+async def test_answer_that_is_late_only_by_the_askers_clock(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The approver and the server think that there is time, and the asker has not noticed the deadline yet."""
+    monkeypatch.setattr("unibus.client._attention.asker.POLL_INTERVAL", 2)
+
+    async def sleep_past_the_deadline(question: str) -> None:
+        await ops.bob.send("approve", reply_to=question)
+        shift_asker_clock(monkeypatch, timedelta(seconds=610))
+
+    question = await ops.send_question(timeout=600)
+    with paused_for(sleep_past_the_deadline):
+        assert (await ops.ada.wait_for_decision(question)).status == "expired"
+    assert await ops.closings(question) == ["Expired without a decision."]
+
+
+async def test_answer_that_is_late_only_by_other_clocks(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
+    shift_asker_clock(monkeypatch, timedelta(minutes=-2))
+    question = await ops.send_question(timeout=60)
+    approval = await say(ops.bob, "approve", question)
+    decision = await ops.ada.wait_for_decision(question)
+    assert decision
+    assert approval.sent_at > decision.question.deadline
+
+
+async def test_approval_expires_soon_after_the_deadline(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
+    approved, denied = await ops.send_question(timeout=600), await ops.send_question(timeout=600)
+    await ops.bob.send("approve", reply_to=approved)
+    await ops.bob.send("deny", reply_to=denied)
+    for seconds, status in ((0, "approved"), (610, "approved"), (670, "expired")):
+        shift_asker_clock(monkeypatch, timedelta(seconds=seconds))
+        assert (await ops.ada.wait_for_decision(approved)).status == status
+        assert (await ops.ada.wait_for_decision(denied)).status == "refused"
+
+
+async def test_forgotten_await_is_no_approval(ops: Ops) -> None:
+    calls = ops.ada.ask("Deploy?", ["bob"]), ops.ada.ask_text("Which?", ["bob"]), ops.ada.wait_for_decision("id")
+    for call in calls:
+        with pytest.raises(TypeError, match="write `await`"):
+            bool(call)
 
 
 async def test_retention_cannot_remove_a_denial(ops: Ops) -> None:

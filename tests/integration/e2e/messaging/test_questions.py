@@ -232,6 +232,7 @@ async def test_only_the_user_and_source_that_asked_can_wait(ops: Ops) -> None:
     ("arguments", "error"),
     [
         ({"text": " \n"}, "empty"),
+        ({"text": "Delete caf\udce9?"}, "not valid UTF-8"),
         ({"text": f"Restart?{' ' * 1700}And drop the database?"}, "readable as a whole"),
         ({"text": "Restart?" + "\n" * 22 + "And drop the database?"}, "readable as a whole"),
         ({"text": "Restart?" + "\u200b" * 300}, "readable as a whole"),

@@ -43,7 +43,11 @@ export function readQuestion({ fields, payload }, sentAt) {
 export function answerValue(choices, payload) {
   const reply = payload.toString("utf-8");
   if (choices.length === 0) return trim(reply) || null;
-  return choices.find((choice) => normalForm(choice) === normalForm(reply)) ?? null;
+  const typed = normalForm(reply);
+  const exact = choices.find((choice) => normalForm(choice) === typed);
+  const begins = (form) => typed.startsWith(form) && /^[^\p{L}\p{N}]/u.test(typed.slice(form.length));
+  const refusals = choices.slice(1).filter((choice) => begins(normalForm(choice)));
+  return exact ?? refusals.sort((a, b) => normalForm(b).length - normalForm(a).length)[0] ?? null;
 }
 
 /**
@@ -52,18 +56,21 @@ export function answerValue(choices, payload) {
  */
 export function questionState(asking, later, logs, now) {
   const { choices, approvers, deadline } = asking.question;
+  const refuses = ({ payload }) => choices.slice(1).includes(answerValue(choices, payload));
   const answers = [];
   let closing = null;
   for (const reply of later.filter(({ id, fields }) => fields.reply_to === asking.id && !logs.isDeleted(id))) {
     if (reply.sender === asking.sender && readSource(reply) === readSource(asking)) closing = readClosing(reply);
     if (closing) break;
     const isEligible = approvers.includes(reply.sender) && readSource(reply) === null && !reply.fields.bot_depth;
-    const isFirst = answers.every(({ device }) => device !== reply.device);
+    const earlier = answers.filter(({ device }) => device === reply.device);
+    const isFirst = earlier.length === 0 || (refuses(reply) && !earlier.some(refuses));
     if (isEligible && isFirst && answerValue(choices, reply.payload) !== null) answers.push(reply);
   }
   const counts = ({ sender, device }) => logs.mayWrite(sender) && !logs.isRevoked(device);
   const isAccepted = ({ id }) => closing.status === "answered" && id === closing.answer;
-  const answer = answers.find(closing ? isAccepted : counts)?.id ?? null;
+  const valid = answers.filter(counts);
+  const answer = (closing ? answers.find(isAccepted) : (valid.find(refuses) ?? valid[0]))?.id ?? null;
   if (logs.isDeleted(asking.id)) return { status: "withdrawn", answer };
   if (closing && answer) return { status: "decided", answer };
   if (closing) return { status: closing.status === "expired" ? "expired" : "withdrawn", answer };

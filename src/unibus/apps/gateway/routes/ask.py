@@ -1,24 +1,29 @@
 """Handlers that ask people a question. Only an approval gets a 2xx, and nothing is sent before the outcome.
 
-The room holds all state. A question is closed only by a request that is still waiting for it.
+The room holds all state. A question is closed only by a request that is still waiting for it. Its idempotency key
+begins with a digest of the token's secret, because a name can be given to another token.
 """
 
 import asyncio
 import math
+import secrets
 import time
-from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
 
 from aiohttp import hdrs, web
 from pydantic import BaseModel, Field
 
-from unibus import Decision, Room
+from unibus import Client, Decision, Message, Question, Room
+from unibus._util.characters import reveal
 from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import cancel_on_shutdown
-from unibus.apps.gateway.access import WAIT_LOAD, AccessControl
+from unibus.apps.gateway.access import WAIT_LOAD, AccessControl, read_secret
 from unibus.apps.gateway.bus import Bus
+from unibus.apps.gateway.formats.ntfy import parse_options
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, hash_values
 from unibus.apps.gateway.tokens import Token
-from unibus.errors import ForbiddenError, InvalidInputError
+from unibus.errors import ConstraintError, ForbiddenError, InvalidInputError, NotFoundError, TooLargeError
 
 CHECK_INTERVAL = 0.25  # seconds between checks of a waiting token
 # Clients and proxies retry none of these by default, as they do 408 and 429.
@@ -28,6 +33,16 @@ _STATUSES = {"approved": 200, "pending": 409, "expired": 410, "refused": 412, "w
 class _Times(BaseModel):
     timeout: float = 3600
     wait: float = Field(math.inf, ge=1)  # it takes a moment to find the question in the room
+
+
+@dataclass(frozen=True, slots=True)
+class _Asked:
+    """What a request says about its question. One that continues by id may leave out any part."""
+
+    text: str
+    approvers: list[str]  # handles or ids
+    choices: list[str]
+    key_prefix: str
 
 
 class AskRoutes:
@@ -47,10 +62,13 @@ class AskRoutes:
         self._access.charge_reads(token, 1)
         cancel_on_shutdown(request)
         with self._access.reserve(token, WAIT_LOAD, waiting=True):
-            question_id = request.match_info.get("id") or await self._send(request, token, room, times.timeout)
+            asked = await self._read(request, token)
+            await self._access.authorize(request, token, "write", [room.id])  # the body may have been held back
+            question_id = request.match_info.get("id") or await self._send(request, token, room, asked, times.timeout)
             check_access = await self._access.authorize(request, token, "write", [room.id])
             end = time.monotonic() + times.wait
-            waiting = asyncio.create_task(room.wait_for_decision(question_id, source=token.source))
+            check = partial(_check_same_question, asked, await self._bus.client())
+            waiting = asyncio.create_task(room.wait_for_decision(question_id, source=token.source, check=check))
             try:
                 while time.monotonic() < end and not (await asyncio.wait([waiting], timeout=CHECK_INTERVAL))[0]:
                     check_access()  # so that the room shows no approval for a revoked token
@@ -59,29 +77,53 @@ class AskRoutes:
                 await cancel_tasks(waiting)
         if decision is not None:
             await self._access.authorize(request, token, "write", [room.id])
-            _refuse_own_user(token, decision.question.approvers)  # an earlier token with this name may have asked
         return _respond(request, question_id, decision)
 
-    async def _send(self, request: web.Request, token: Token, room: Room, timeout: float) -> str:
+    async def _read(self, request: web.Request, token: Token) -> _Asked:
+        """Read the whole question, or raise. The caller must not act on anything that the approver was not shown."""
+        options = parse_options([*request.headers.items(), *request.query.items()])
+        if unseen := sorted(options.keys() & {"title", "message"}):
+            raise InvalidInputError(f"a question has no {unseen[0]} parameter, so nobody would see it: use the body")
+        body = await self._access.read_body(request, token, MAX_TEXT_BYTES)
+        if len(body) > MAX_TEXT_BYTES:
+            raise TooLargeError(f"the question has over {MAX_TEXT_BYTES} bytes, too many to show: shorten it")
+        try:
+            text = body.decode()
+        except UnicodeDecodeError as error:
+            raise InvalidInputError(f"the question is not valid UTF-8 at byte {error.start}: convert it") from error
         approvers = [handle.lstrip("@") for handle in request.query.getall("from", [])]
-        if not approvers:
+        return _Asked(text, approvers, request.query.getall("choice", []), hash_values(read_secret(request)))
+
+    async def _send(self, request: web.Request, token: Token, room: Room, asked: _Asked, timeout: float) -> str:
+        if not asked.approvers:
             raise InvalidInputError("say who may answer: add ?from=HANDLE to the URL")
-        _refuse_own_user(token, approvers)
-        choices = request.query.getall("choice", ["approve", "deny"])
-        text = (await self._access.read_body(request, token, MAX_TEXT_BYTES)).decode(errors="backslashreplace")
-        key = request.headers.get("Idempotency-Key")
-        key = hash_values(token.name, room.id, key, text, sorted(approvers), choices) if key else None
-        await self._access.authorize(request, token, "write", [room.id])  # the body may have been held back
+        if token.user in asked.approvers or token.handle in asked.approvers:  # their identity may be where the token is
+            raise ForbiddenError(
+                f"token {token.name!r} is for {token.handle}, who cannot also answer: name someone else"
+            )
+        choices = asked.choices or ["approve", "deny"]
+        key = request.headers.get("Idempotency-Key") or secrets.token_hex()
+        key = asked.key_prefix + hash_values(room.id, key, asked.text, sorted(asked.approvers), choices)
         sending = room.send_question(
-            text, approvers, choices=choices, timeout=timeout, source=token.source, idempotency_key=key
+            asked.text, asked.approvers, choices=choices, timeout=timeout, source=token.source, idempotency_key=key
         )
         return (await self._bus.call(sending)).id
 
 
-def _refuse_own_user(token: Token, approvers: Sequence[str]) -> None:
-    """Raise if handles or ids name the token's user, whose identity is likely to be where the token is."""
-    if token.user in approvers or token.handle in approvers:
-        raise ForbiddenError(f"token {token.name!r} is for {token.handle}, who cannot also answer: name someone else")
+def _check_same_question(asked: _Asked, client: Client, message: Message, question: Question) -> None:
+    """Raise unless this token asked the question, and it has every part that the request names."""
+    if not (message.idempotency_key or "").startswith(asked.key_prefix):
+        raise NotFoundError(f"question {message.id} was asked by another token with this name, or by 0.2.0: ask again")
+    ids = {user.handle: user.id for user in client.admin.directory.users.values()}
+    approvers = {ids.get(name, name) for name in asked.approvers}
+    differences = {
+        "text": asked.text and reveal(asked.text.strip()) != question.text,
+        "from": approvers and approvers != set(question.approvers),
+        "choice": asked.choices and tuple(asked.choices) != question.choices,
+    }
+    for part, differs in differences.items():
+        if differs:
+            raise ConstraintError(f"question {message.id} has another {part}: repeat its request, or ask a new one")
 
 
 def _respond(request: web.Request, question_id: str, decision: Decision | None) -> web.Response:

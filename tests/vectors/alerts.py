@@ -27,6 +27,10 @@ def _alert(status: str | None, text: str = "Full", sender: str = ADA, source: ob
     return {"sender": sender, "fields": {name: it for name, it in fields.items() if it is not None}, "payload": text}
 
 
+def _later(message: Json, seconds: int) -> Json:
+    return message | {"stored_at": SENT_AT + seconds}
+
+
 def _reply(target: int, text: str = "ack", **fields: object) -> Json:
     return {"sender": BOB, "fields": {"reply_to": message_id(target), **fields}, "payload": text}
 
@@ -47,6 +51,7 @@ def _conversations() -> list[Json]:
     question: Json = {"sender": ADA, "fields": {"status": "firing", "question": MEMBER}, "payload": "Deploy?"}
     stolen: Json = {"device": REVOKED}
     ack, untouched, changed = _reply(0), (0, 0, 0, None), (0, 2, 2, None)
+    hour = 3600
     return [
         _conversation("firing", [firing], untouched),
         _conversation("urgent without a status", [urgent], untouched),
@@ -76,4 +81,16 @@ def _conversations() -> list[Json]:
         _conversation("relayed", [firing, _reply(0, source="ci"), _reply(0, "resolved", source=False)], untouched),
         _conversation("a revoked device", [firing, ack | stolen, _reply(0, "resolved") | stolen], untouched),
         _conversation("acknowledged after a revoked device", [firing, ack | stolen, ack], (0, 0, 0, 2)),
+        _conversation("a repeat just within 20 hours", [firing, ack, _later(firing, 20 * hour - 1)], (0, 0, 2, 1)),
+        _conversation("a recurrence after 20 hours", [firing, ack, _later(firing, 20 * hour)], changed),
+        _conversation(
+            "repeats do not delay a recurrence",
+            [firing, _later(firing, 19 * hour), _later(firing, 21 * hour), _later(ack, 21 * hour)],
+            changed,
+        ),
+        _conversation(
+            "a recurrence starts the next 20 hours",
+            [firing, _later(firing, 24 * hour), _later(firing, 43 * hour)],
+            (0, 1, 2, None),
+        ),
     ]

@@ -6,6 +6,7 @@ from typing import Any
 
 from tests.vectors.test_vectors import Case, cases, load
 from unibus import Message, OpenItems, Position, Question
+from unibus.client._checkpoint import Checkpoint
 from unibus.client.messages import FrameInfo, closing_of, encode_message, status_of
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
@@ -38,8 +39,10 @@ def at(seconds: int) -> datetime:
 def read(case: Case, room: Any = None) -> Message:
     fields = dump_json(case["fields"])
     block, payload = split_headers(MessageWithHeaders(len(fields).to_bytes(2) + fields + case["payload"].encode()))
-    frame = FrameInfo(case.get("id", "").removesuffix("-0"), Envelope(1, DeviceId(case.get("device", "")), b"", 0))
     sent_at = at(load("questions.json", "sent_at"))
+    checkpoint = Checkpoint(1, case.get("stored_at", int(sent_at.timestamp())) * 10**6)
+    envelope = Envelope(1, DeviceId(case.get("device", "")), b"", 0)
+    frame = FrameInfo(case.get("id", "").removesuffix("-0"), envelope, checkpoint)
     return Message("", case.get("sender", ""), "", payload, sent_at, Position(1, 0), block, frame, room)
 
 

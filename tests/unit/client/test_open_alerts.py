@@ -1,6 +1,7 @@
 """Open alerts survive floods, false clocks, and being saved. The rules for single messages are in `alerts.json`."""
 
 import asyncio
+import json
 from collections.abc import AsyncGenerator
 from datetime import UTC, datetime, timedelta
 
@@ -139,6 +140,82 @@ async def test_looking_back_is_bounded_and_says_where_it_stopped(monkeypatch: py
     assert items.gaps(NOW + timedelta(days=8)) == []
 
 
+async def test_daily_failure_is_news_each_day_also_after_saving() -> None:
+    room = Stored()
+    failure = room.send(days=3, status="firing")
+    for days in (2, 1):
+        room.send("ack", "", days + 0.9, reply_to=failure.id)
+        room.send(days=days + 0.5, status="firing")
+        saved = room.items.save(NOW)
+        failure = room.send(days=days, status="firing")
+        for items in (room.items, await loading.restore(room, saved), await loading.look_back(room)):
+            assert summary(items) == [(room.stored[0], failure, failure, None)]
+
+
+@pytest.mark.parametrize(
+    ("text", "sources", "count"),
+    [("Slow", 1, MAX_PER_SOURCE), ("Slow", MAX_PER_SENDER, MAX_PER_SENDER), ("a" * (MAX_SENDER_BYTES // 10), 1, 12)],
+    ids=["source", "sender", "bytes"],
+)
+def test_storm_does_not_evict_its_cause(text: str, sources: int, count: int) -> None:
+    room = Stored()
+    cause = room.send(f"{text}, and more", status="firing", priority="5", source="cause" if sources > 1 else "0")
+    room.send("ack", "", reply_to=cause.id)
+    for number in range(count):
+        room.send(text, str(number), status="firing", source=str(number % sources))
+    assert room.items.gaps(NOW)
+    assert room.items.waiting("bob", NOW, None)[0].message == cause
+
+
+def test_full_list_drops_a_routine_newcomer_and_then_an_acknowledged_alert() -> None:
+    room = Stored()
+    urgent = [room.send(name=str(number), status="firing", priority="5") for number in range(MAX_PER_SOURCE)]
+    room.send(name="routine", status="firing")
+    assert [state.message for state in room.items.waiting("bob", NOW, None)] == urgent
+    room.send("ack", "", reply_to=urgent.pop(7).id)
+    urgent.append(room.send(name="one more", status="firing", priority="5"))
+    assert [state.message for state in room.items.waiting("bob", NOW, None)] == urgent
+
+
+async def test_removed_alerts_are_reported_for_a_week() -> None:
+    room = Stored()
+    _, _, deleted, closed = [room.send(name=name, days=2, status="firing") for name in "abcd"]
+    room.send("resolved", "", days=2, reply_to=closed.id)
+    saved = room.items.save(NOW)
+    room.deleted.add(deleted.id)
+    assert room.items.gaps(NOW, 3 * 86400) == []
+    assert room.items.gaps(NOW, 86400) == ["retention removed 2 open alerts from ada"]
+    assert room.items.gaps(NOW + timedelta(days=7), 86400) == []
+    room.stored.clear()
+    items = await loading.restore(room, (await loading.restore(room, saved)).save(NOW))
+    assert items.gaps(NOW) == ["retention or a restore removed 2 open alerts from ada"]
+    assert items.gaps(NOW + timedelta(days=8)) == []
+
+
+async def test_the_start_of_the_search_is_saved() -> None:
+    room = Stored()
+    room.send(days=6, status="firing")
+    assert (await loading.restore(room, (await loading.look_back(room)).save(NOW))).searched_since is None
+    room = Stored()
+    old = room.send(days=8, status="firing")
+    items = await loading.look_back(room)
+    assert items.searched_since
+    assert items.searched_since > stored_at(old)
+    assert (await loading.restore(room, items.save(NOW))).searched_since == items.searched_since
+
+
+async def test_state_that_0_2_0_saved_is_read() -> None:
+    room = Stored()
+    gone, kept = [room.send(name=name, status="firing") for name in "ab"]
+    saved = json.loads(room.items.save(NOW))
+    older = {name: saved[name] for name in ("position", "stored_at", "messages", "alerts", "gaps")}
+    room.stored.remove(gone)
+    items = await loading.restore(room, json.dumps(older))
+    assert summary(items) == [(kept, kept, kept, None)]
+    assert items.gaps(NOW) == ["retention or a restore removed 1 open alert from an unknown sender"]
+    assert items.searched_since
+
+
 def test_large_alerts_hide_only_themselves() -> None:
     room, text = Stored(), "a" * (MAX_SENDER_BYTES // 5)
     kept = {room.add("bob", text, status="firing"), room.send(status="firing")}
@@ -185,7 +262,7 @@ def test_flood_hides_only_its_own_and_never_in_silence() -> None:
     assert room.items.gaps(NOW) == []
     room.send(name="one more", status="firing")
     room.send(name="one more", status="resolved")
-    assert room.items.gaps(NOW) == ["ada had so many open items that older ones are not listed"]
+    assert room.items.gaps(NOW) == ["ada had so many open items that some are not listed"]
     for number in range(MAX_PER_SENDER):
         room.send(name=str(number), status="firing", source=f"token {number % 10}")
     assert len(summary(room.items)) == len(room.items.alerts) == MAX_PER_SENDER + 1

@@ -1,12 +1,14 @@
 """The life of one series of alerts: it opens, is acknowledged, changes and is resolved. No I/O or clocks."""
 
 from dataclasses import dataclass, field
+from datetime import timedelta
 
 from unibus._util.alerts import URGENT, read_priority
-from unibus.client.messages import Message, status_of
+from unibus.client.messages import Message, frame_of, status_of
 from unibus.model.questions import normalize_reply
 
 MAX_REPEATS = 100  # to which a reply still counts, besides the first
+RECURRENCE = timedelta(hours=20)  # under a day, so that each failure of a daily job is a change
 _RESOLVE = {"resolve", "resolved"}
 COMMANDS = {"ack", "acknowledge", "acknowledged", *_RESOLVE}
 
@@ -22,6 +24,12 @@ def _content(message: Message) -> tuple[object, ...]:
     return headers.get("title", ""), message.data, read_priority(headers), status_of(message)
 
 
+def _is_recurrence(message: Message, changed: Message) -> bool:
+    """Go by the server's times, which are the same for every reader and which no sender can choose."""
+    elapsed = frame_of(message).checkpoint.stored_at - frame_of(changed).checkpoint.stored_at
+    return timedelta(microseconds=elapsed) >= RECURRENCE
+
+
 def _unless_void(reply: Message | None) -> Message | None:
     """Drop a reply that was deleted or may be a thief's."""
     return None if reply is None or reply.deleted or reply.device_revoked else reply
@@ -33,7 +41,7 @@ class AlertState:
 
     Attributes:
         first: The message that opened it.
-        changed: The latest message that was news. Those after it are identical repeats.
+        changed: The latest message that was news. Those after it are identical repeats, within 20 hours.
         message: The latest message, apart from the one that resolved it. Reply to it with "ack" or "resolved".
     """
 
@@ -62,7 +70,7 @@ class AlertState:
         return self.resolution is None and not self.message.deleted
 
     def _update(self, message: Message) -> None:
-        if _content(message) == _content(self.message):
+        if _content(message) == _content(self.message) and not _is_recurrence(message, self.changed):
             self._repeats = [*self._repeats, message.id][-MAX_REPEATS:]
         else:
             self.changed, self._repeats, self._acknowledgement = message, [], None

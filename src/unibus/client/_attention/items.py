@@ -3,16 +3,18 @@
 # ruff: noqa: SLF001 - the states' transitions are not public
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from typing import TypeVar
 
-from pydantic import AwareDatetime, BaseModel
+from pydantic import AwareDatetime, BaseModel, Field
 
+from unibus._util.alerts import read_priority
 from unibus.client._attention.alerts import COMMANDS, AlertState, opens_series
 from unibus.client._attention.questions import QuestionState, is_from_person
 from unibus.client.messages import START, Message, Position, frame_of, status_of
 from unibus.model.questions import normalize_reply
+from unibus.model.sizes import pluralize
 
 MAX_PER_SOURCE, MAX_PER_SENDER = 100, 500  # questions, and alerts, of one room
 MAX_SENDER_BYTES, SMALL_BYTES = 4 * 2**20, 2048  # small ones are bounded by their number
@@ -30,6 +32,9 @@ class SavedItems(BaseModel):
     # Each series' ids: of its first, changed and latest message, its acknowledgement and resolution, and its repeats.
     alerts: list[tuple[tuple[str, str, str, str | None, str | None], list[str]]]
     gaps: dict[str, AwareDatetime]
+    # 0.2.0 writes neither of these, and ignores them.
+    senders: dict[str, tuple[str, str]] = {}  # the user id and handle, by the id of each series' latest message
+    searched_since: AwareDatetime | None = Field(default_factory=lambda: datetime.now(UTC) - LOOK_BACK)
 
 
 def stored_at(message: Message) -> datetime:
@@ -40,6 +45,23 @@ def stored_at(message: Message) -> datetime:
 def is_relevant(message: Message) -> bool:
     """Return whether a message could change any item."""
     return bool(message.reply_to or message.question or "sequence-id" in message.headers) or opens_series(message)
+
+
+def describe_removed(handles: Iterable[str], cause: str) -> list[str]:
+    """Return a sentence for each sender, given the handle of each open alert that is no longer stored."""
+    counts = Counter(handles)
+    return [f"{cause} removed {pluralize(count, 'open alert')} from {handle}" for handle, count in counts.items()]
+
+
+def _has_expired(message: Message, now: datetime, max_age: int | None) -> bool:
+    return bool(max_age and (now - stored_at(message)).total_seconds() >= max_age)
+
+
+def _importance(state: AlertState | QuestionState) -> tuple[int, bool]:
+    """Order alerts by priority, and then the acknowledged ones below the others. Questions are all equal."""
+    if isinstance(state, QuestionState):
+        return 0, True
+    return read_priority(state.message.headers), state.acknowledgement is None
 
 
 def _is_open(state: AlertState | QuestionState, now: datetime) -> bool:
@@ -57,7 +79,8 @@ class OpenItems:
     """The state of a room's questions and alerts, computed from its messages. Provisional.
 
     `Room.open_items` returns one that has read the room. Of each kind, it keeps 100 items for each sender and source,
-    and 500 or 4 MiB for each sender, so a flood hides only its own. Closed items are forgotten first.
+    and 500 or 4 MiB for each sender, so a flood hides only its own. Closed items are forgotten first, and then
+    those of the lowest priority.
 
     Args:
         may_write: The room's `Room.may_write`.
@@ -65,11 +88,13 @@ class OpenItems:
     Attributes:
         questions: The open and the recently closed questions, oldest first, by message id.
         alerts: The open and the recently closed series, oldest first, by `series_of`.
+        searched_since: Items from before this time may be missing. None if no older messages were left out.
     """
 
     def __init__(self, may_write: Callable[[str], bool]) -> None:
         self.questions: dict[str, QuestionState] = {}
         self.alerts: dict[str, AlertState] = {}
+        self.searched_since: datetime | None = None
         self._may_write = may_write
         self._last: Message | None = None
         self._gaps: dict[str, datetime] = {}  # each sentence, and the time of the latest message that it may hide
@@ -81,9 +106,9 @@ class OpenItems:
 
     @staticmethod
     def series_of(message: Message) -> str:
-        """Return a key that the messages of one sender, source and sequence id share, or else the message's id."""
+        """Return a key that the messages of one room, sender, source and sequence id share, or else the message id."""
         name = message.headers.get("sequence-id")
-        return f"{message.sender_id} {message.source!r} {name}" if name else message.id
+        return f"{message.room_id} {message.sender_id} {message.source!r} {name}" if name else message.id
 
     @staticmethod
     def is_command(message: Message) -> bool:
@@ -100,8 +125,8 @@ class OpenItems:
         if (question := message.question) is None:
             self._add_alert(message)
         elif message.id not in self.questions:
-            self._make_space(self.questions, message)
             self.questions[message.id] = QuestionState(message, question, self._may_write)
+            self._limit_count(self.questions, message)
         if message.footprint > SMALL_BYTES:
             self._limit_bytes(self.alerts, message)
             self._limit_bytes(self.questions, message)
@@ -112,7 +137,7 @@ class OpenItems:
         Args:
             user_id: The person's id.
             now: The current time, with a time zone.
-            max_age: That of `Room.retention`. Older items are left out.
+            max_age: That of `Room.retention`. Older items are left out, and `gaps` says so.
 
         Returns:
             The unanswered questions that they may answer, and then the open alerts.
@@ -122,11 +147,20 @@ class OpenItems:
             *(state for state in questions if user_id in state.question.approvers and state.status(now) == "open"),
             *(state for state in self.alerts.values() if state.is_open),
         ]
-        return [state for state in states if not max_age or (now - stored_at(state.message)).total_seconds() < max_age]
+        return [state for state in states if not _has_expired(state.message, now, max_age)]
 
-    def gaps(self, now: datetime) -> list[str]:
-        """Return a sentence for each reason why `waiting` may be incomplete at `now`."""
-        return [text for text, at in self._gaps.items() if now - at < LOOK_BACK]
+    def gaps(self, now: datetime, max_age: int | None = None) -> list[str]:
+        """Return a sentence for each reason why `waiting` may be incomplete. Each lasts for seven days.
+
+        Args:
+            now: The current time, with a time zone.
+            max_age: That of `Room.retention`, to report the open alerts that have passed it.
+        """
+        alerts = [state.message for state in self.alerts.values() if state.is_open]
+        expired = [message for message in alerts if _has_expired(message, now, max_age)]
+        handles = [message.handle for message in expired if not _has_expired(message, now - LOOK_BACK, max_age)]
+        recorded = [text for text, at in self._gaps.items() if now - at < LOOK_BACK]
+        return recorded + describe_removed(handles, "retention")
 
     def save(self, now: datetime) -> str:
         """Return a text from which `Room.open_items` continues. It has positions and ids, but no content.
@@ -136,6 +170,7 @@ class OpenItems:
         """
         questions = (state for state in self.questions.values() if _is_open(state, now))
         messages, alerts = [item for state in questions for item in (state.message, *state._replies)], []
+        senders = {}
         for state in self.alerts.values():
             # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
             reply = None if state._end else state.resolution
@@ -143,22 +178,29 @@ class OpenItems:
                 parts = state.first, state.changed, state.message, state.acknowledgement, state.resolution
                 messages += filter(None, parts)
                 alerts.append(([part and part.id for part in parts], state._repeats))
+                senders[state.message.id] = (state.message.sender_id, state.message.handle)
         saved = {"messages": {item.id: item.position.sequence for item in messages}, "alerts": alerts}
         end = {"position": self.position, "stored_at": stored_at(self._last) if self._last else _EPOCH}
-        return SavedItems.model_validate({**saved, **end, "gaps": self._gaps}).model_dump_json()
+        missing = {"gaps": self._gaps, "senders": senders, "searched_since": self.searched_since}
+        return SavedItems.model_validate({**saved, **end, **missing}).model_dump_json()
 
-    def _make_space(self, states: dict[str, _State], new: Message) -> None:
+    def _limit_count(self, states: dict[str, _State], new: Message) -> None:
+        """Drop one item if `new` has opened one too many. That can be the new item itself."""
         own = {key: state for key, state in states.items() if state.message.sender_id == new.sender_id}
-        now, source, sources = stored_at(new), new.source, {key: state.message.source for key, state in own.items()}
-        crowded = [key for key in own if sources[key] == source]
-        if len(crowded) < MAX_PER_SOURCE and len(own) < MAX_PER_SENDER:
+        sources = {key: state.message.source for key, state in own.items()}
+        counts = Counter(sources.values())
+        now = stored_at(new)
+        if counts[new.source] > MAX_PER_SOURCE:
+            crowded = [key for key in own if sources[key] == new.source]
+        elif len(own) > MAX_PER_SENDER:
+            crowded = list(own)
+        else:
             return
-        crowded = crowded if len(crowded) >= MAX_PER_SOURCE else list(own)
         victim = next((key for key in crowded if not _is_open(own[key], now)), None)
         if victim is None:
-            counts = Counter(sources[key] for key in crowded)
-            victim = max(crowded, key=lambda key: counts[sources[key]])  # the oldest of the busiest source
-            self._gaps[f"{new.handle} had so many open items that older ones are not listed"] = now
+            # The least important of the busiest source, and of several such, the oldest.
+            victim = min(crowded, key=lambda key: (-counts[sources[key]], _importance(own[key])))
+            self._gaps[f"{new.handle} had so many open items that some are not listed"] = now
         del states[victim]
 
     def _limit_bytes(self, states: dict[str, _State], new: Message) -> None:
@@ -168,11 +210,13 @@ class OpenItems:
                 sizes[key] = sum(part.footprint for part in _parts(state) if part.sender_id == new.sender_id)
                 sources[state.message.source] += sizes[key]
 
-        def rank(key: str) -> tuple[bool, int, int]:
-            return not _is_open(states[key], now), sources[states[key].message.source], sizes[key]
+        def rank(key: str) -> tuple[bool, int, tuple[int, bool], int]:
+            state = states[key]
+            return _is_open(state, now), -sources[state.message.source], _importance(state), -sizes[key]
 
         while sources.total() > MAX_SENDER_BYTES:
-            state = states.pop(victim := max(sizes, key=rank))
+            victim = min(sizes, key=rank)
+            state = states.pop(victim)
             sources[state.message.source] -= sizes.pop(victim)
             if _is_open(state, now):
                 self._gaps[f"{new.handle} had such large open items that some are not listed"] = now
@@ -192,6 +236,6 @@ class OpenItems:
         elif state and state.is_open:
             state._update(message)
         elif opens_series(message):
-            if self.alerts.pop(series, None) is None:
-                self._make_space(self.alerts, message)
+            self.alerts.pop(series, None)  # a series that reopens becomes the newest
             self.alerts[series] = AlertState(message, message, message)
+            self._limit_count(self.alerts, message)

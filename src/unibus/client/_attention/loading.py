@@ -3,14 +3,14 @@
 # ruff: noqa: SLF001 - same package
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Container
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 from typing import Protocol
 
 from unibus._util.tasks import for_each
 from unibus.client._attention.alerts import AlertState
-from unibus.client._attention.items import LOOK_BACK, OpenItems, SavedItems, is_relevant, stored_at
+from unibus.client._attention.items import LOOK_BACK, OpenItems, SavedItems, describe_removed, is_relevant, stored_at
 from unibus.client.messages import START, Message, Position
 from unibus.errors import InvalidInputError
 
@@ -21,6 +21,8 @@ _CONCURRENCY = 4
 
 class _Room(Protocol):
     def may_write(self, user_id: str) -> bool: ...
+
+    def _is_deleted(self, sender_id: str, message_id: str) -> bool: ...
 
     async def history(self, limit: int, before: Position | None = None, *, max_bytes: int = 0) -> list[Message]: ...
 
@@ -38,10 +40,12 @@ async def look_back(room: _Room) -> OpenItems:
         found += (message for message in reversed(page) if is_relevant(message) and stored_at(message) >= since)
         count, size = count + len(page), size + sum(message.footprint for message in page)
         if stored_at(page[0]) < since:
+            items.searched_since = since
             break
         if count >= MAX_MESSAGES or size >= MAX_BYTES:
             end = stored_at(page[0])
             items._gaps[f"only the messages since {end.astimezone():%Y-%m-%d %H:%M} were searched"] = end
+            items.searched_since = end
             break
         page = await _read_before(room, page[0].position)
     for message in reversed(found):
@@ -59,7 +63,9 @@ async def _read_before(room: _Room, before: Position) -> list[Message]:
 
 async def read_since(room: _Room, since: datetime) -> OpenItems:
     """Read everything since a time."""
-    return await _read_on(room, OpenItems(room.may_write), since, START)
+    items = OpenItems(room.may_write)
+    items.searched_since = since if since.timestamp() > 0 else None
+    return await _read_on(room, items, since, START)
 
 
 async def restore(room: _Room, saved: str) -> OpenItems:
@@ -70,6 +76,7 @@ async def restore(room: _Room, saved: str) -> OpenItems:
         raise InvalidInputError(f"invalid saved items {saved!r:.80}: expected the result of OpenItems.save") from error
     items, found = OpenItems(room.may_write), dict[str | None, Message]()
     items._gaps = state.gaps
+    items.searched_since = state.searched_since
 
     async def fetch(sequence: int) -> None:
         # The id tells whether it is still that message: a restored bus uses positions again.
@@ -87,7 +94,21 @@ async def restore(room: _Room, saved: str) -> OpenItems:
             items.alerts[items.series_of(last)] = series
         elif first:
             items._add_alert(first)
+    for sentence in describe_removed(_list_removed(room, state, found), "retention or a restore"):
+        items._gaps[sentence] = datetime.now(UTC)
     return await _read_on(room, items, state.stored_at, state.position)
+
+
+def _list_removed(room: _Room, state: SavedItems, found: Container[str | None]) -> list[str]:
+    """Return the sender's handle for each alert that was saved as open, and is gone although nobody deleted it."""
+    handles = []
+    for (first, changed, latest, _, resolution), _ in state.alerts:
+        if resolution or first in found or changed in found or latest in found:
+            continue
+        sender_id, handle = state.senders.get(latest, ("", "an unknown sender"))
+        if not room._is_deleted(sender_id, latest):
+            handles.append(handle)
+    return handles
 
 
 async def _read_on(room: _Room, items: OpenItems, since: datetime, after: Position) -> OpenItems:

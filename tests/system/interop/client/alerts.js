@@ -2,6 +2,7 @@
 
 import { normalForm, readQuestion, readSource } from "./questions.js";
 
+const RECURRENCE_SECONDS = 20 * 3600;
 const PRIORITIES = new Map(Object.entries({ min: 1, low: 2, high: 4, max: 5, urgent: 5, 1: 1, 2: 2, 4: 4, 5: 5 }));
 
 /** Return "firing", "resolved" or null for a message from `splitHeaders`. */
@@ -10,6 +11,9 @@ export const readStatus = ({ fields: { status } }) => (["firing", "resolved"].in
 const priority = ({ fields }) => PRIORITIES.get(fields.headers?.priority) ?? 3;
 const content = (it) =>
   JSON.stringify([it.fields.headers?.title ?? "", it.payload.toString("hex"), priority(it), readStatus(it)]);
+
+const isRepeat = (series, message) =>
+  content(series.latest) === content(message) && message.storedAt - series.change.storedAt < RECURRENCE_SECONDS;
 
 function applyReply(open, reply) {
   if (readSource(reply) !== null || reply.fields.bot_depth) return;
@@ -28,14 +32,17 @@ function applyAlert(open, message) {
   const [series, status] = [open.get(key), readStatus(message)];
   const changed = { change: message, latest: message, repeats: [], acknowledgement: null };
   if (status === "resolved") open.delete(key);
-  else if (series && content(series.latest) === content(message)) {
+  else if (series && isRepeat(series, message)) {
     series.latest = message;
     series.repeats.push(message.id);
   } else if (series) Object.assign(series, changed);
   else if (status || priority(message) === 5) open.set(key, { first: message, ...changed });
 }
 
-/** Return the open series, given a room's messages that are not deleted. Each has `id`, `sender`, `device` and `sentAt`. */
+/**
+ * Return the open series, given a room's messages that are not deleted. Each has `id`, `sender`, `device`, `sentAt` and
+ * `storedAt`, in Unix seconds.
+ */
 export function openSeries(messages, revokedDevices) {
   const open = new Map();
   for (const message of messages) {

@@ -4,7 +4,7 @@ import asyncio
 import secrets
 import subprocess
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -22,18 +22,22 @@ from tests.support.bus import RunningBus, run_bus
 from tests.support.phones import ReminderClock
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.ui import account_of, call, session_for, wait_phase
-from unibus import Client, Position, Room
+from unibus import Alert, Client, Position, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.menu import install_menu_entry
 from unibus.apps.ui.notifications.outlet import Outlet
 from unibus.apps.ui.server import serve_ui
 from unibus.apps.ui.session import Session
+from unibus.client._attention import alerts, loading
+from unibus.client._attention.items import stored_at
 from unibus.client._sending.outbox import Outbox
+from unibus.errors import LimitReachedError
 from unibus.profiles import join_profile
 
 pytestmark = pytest.mark.system
 URGENT = {"priority": "5"}
+FAILURE = Alert("failed", priority=5, sequence_id="backup", status="firing")
 SERVICE = "org.freedesktop.Notifications"
 
 
@@ -215,6 +219,116 @@ async def test_a_series_notifies_only_of_news(team: Team) -> None:
             assert take(offline) == ([("ada in ops", "I do")] if expected else [])
             assert phone.peek() is offline.peek() is None
     assert "disk" not in session.preferences.model_dump_json()
+
+
+async def launch_and_take(team: Team) -> list[str]:
+    """Run the interface until it has read everything. Like a phone, take each notice as soon as it is due."""
+    bodies = list[str]()
+
+    def is_done() -> bool:
+        is_complete = feed.unread.complete
+        bodies.extend(notice.body for notice in session.local_outlet.take())
+        return is_complete and session.local_outlet.peek() is None
+
+    async with run_session(team) as session:
+        feed = session.feeds[team.bob.id]
+        await wait_until(is_done)
+    return bodies
+
+
+async def bury(room: Room) -> None:
+    """Send more messages than a feed keeps, none of which notifies at the level "mentions"."""
+    await asyncio.gather(*(room.send_nowait("routine") for _ in range(110)))
+
+
+@pytest.fixture
+async def slow_team(team: Team, monkeypatch: pytest.MonkeyPatch) -> Team:
+    """The interface has run once, at the level "mentions", and from now on takes a while to load its open items."""
+    async with run_session(team) as session:
+        session.preferences.notification_levels[team.bob.id] = "mentions"
+        await wait_until(lambda: session.feeds[team.bob.id].items.complete)
+    restore = loading.restore
+
+    async def restore_slowly(room: Room, saved: str) -> Any:
+        await asyncio.sleep(0.5)
+        return await restore(room, saved)
+
+    monkeypatch.setattr(loading, "restore", restore_slowly)
+    return team
+
+
+async def test_a_restart_does_not_notify_of_a_repeat(slow_team: Team) -> None:
+    alert = await slow_team.bob.send(FAILURE)
+    await asyncio.gather(*(slow_team.bob.send_nowait(FAILURE) for _ in range(220)))
+    assert await launch_and_take(slow_team) == ["failed"]
+    await slow_team.ada.send("ack", reply_to=alert)
+    await bury(slow_team.bob)
+    await slow_team.bob.send(FAILURE)
+    for _launch in range(2):
+        assert await launch_and_take(slow_team) == []
+
+
+async def test_a_recurrence_notifies_after_a_restart(slow_team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    alert = await slow_team.bob.send(FAILURE)
+    [first] = await slow_team.bob.history(1)
+    await slow_team.ada.send("ack", reply_to=alert)
+    await bury(slow_team.bob)
+    await slow_team.bob.send(FAILURE)
+    assert await launch_and_take(slow_team) == []
+    await slow_team.bob.send(FAILURE)
+    [last] = await slow_team.bob.history(1)
+    monkeypatch.setattr(alerts, "RECURRENCE", stored_at(last) - stored_at(first))  # as if 20 hours had passed
+    assert await launch_and_take(slow_team) == ["failed"]
+    assert await launch_and_take(slow_team) == []
+
+
+async def test_alerts_notify_although_the_open_items_cannot_be_loaded(
+    team: Team, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(_room: Room) -> None:
+        raise LimitReachedError("the room is flooded")
+
+    monkeypatch.setattr(loading, "look_back", fail)
+    await team.bob.send(FAILURE)
+    assert await launch_and_take(team) == ["failed"]
+
+
+async def test_a_storm_does_not_displace_the_notice_of_its_cause(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("unibus.apps.ui.session.RECENT_BYTES", 400_000)
+    async with run_session(team) as session:
+        await send(session, team.ada, "large " + "a" * 90_000, priority="5", sequence_id="disk")
+        await send(session, team.bob, *["noise " + "a" * 50_000] * 10, priority="5")
+        await send(session, team.bob, f"cause @{team.handle}", priority="4", sequence_id="db")
+        await send(session, team.bob, *[f"effect @{team.handle}"] * 110)
+        assert {"large", "cause"} <= {body.split()[0] for _, body in take(session.local_outlet)}
+
+
+async def test_needs_attention_keeps_rooms_apart_and_says_what_is_missing(
+    team: Team, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def wait_for_page(condition: Callable[[Any], bool]) -> Any:
+        while not condition(page := await (await http.get("/api/attention")).json()):  # noqa: ASYNC110 - polls HTTP
+            await asyncio.sleep(0.05)
+        return page
+
+    monkeypatch.setattr(loading, "LOOK_BACK", timedelta(0))
+    other = await team.admin.create_room("other")
+    await other.add(team.handle)
+    await other.send("too old to be searched")
+    async with serve_ui(team.account) as link, session_for(link) as http:
+        await wait_phase(http, "ready")
+        await wait_for_page(lambda page: page["since"] and not page["gaps"])
+        alert = await team.ada.send(FAILURE, source="ci")
+        await team.bob.send("ack", reply_to=alert)
+        await other.send(FAILURE, source="ci")
+        page = await wait_for_page(lambda page: len(page["messages"]) == 2 and "bob" in str(page["states"]))
+        owners = {message["room"]: page["states"][message["item"]]["handle"] for message in page["messages"]}
+        assert owners == {team.ada.id: "bob", other.id: None}
+
+        await other.set_retention(max_age=3600, max_bytes=None)
+        monkeypatch.setattr("unibus.client._attention.items.stored_at", lambda item: stored_at(item) - timedelta(1))
+        page = await wait_for_page(lambda page: len(page["messages"]) == 1)
+        assert page["gaps"] == ["other: retention removed 1 open alert from ada"]
 
 
 async def test_reminders(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -117,6 +117,7 @@ class RoomFeed:
             await asyncio.sleep(RETRY_INTERVAL)
             if self.unread.level == "none":
                 continue
+            await self.items.attempted.wait()  # or repeats would displace the message that they repeat
             with suppress(UnibusError):  # `_run` meets and reports the same error
                 async with aclosing(self.room.messages(position, follow=False, on_rejected=self._on_rejected)) as rest:
                     pause_at = time.monotonic() + SCAN_SLICE
@@ -129,8 +130,7 @@ class RoomFeed:
                             await asyncio.sleep(SCAN_PAUSE)
                             pause_at = time.monotonic() + SCAN_SLICE
                 position = end
-        if self._items_loader and older.question_positions():  # a question that has ended must not notify
-            await asyncio.wait([self._items_loader])
+        await self.items.attempted.wait()  # no cursor may pass the messages that wait for this
         self.unread.prepend(older)
         self._on_change()
 
@@ -141,16 +141,17 @@ class RoomFeed:
             while self.room.role and not self.items.complete:
                 try:
                     await self.items.load_open(self._preferences.open_items.get(self.room.id))
-                except InvalidInputError:  # not from this version
-                    self._preferences.open_items.pop(self.room.id, None)
-                    await asyncio.sleep(RETRY_INTERVAL)
-                except UnibusError:  # `_run` meets and reports the same error
+                except UnibusError as error:  # `_run` meets and reports the same error
+                    if isinstance(error, InvalidInputError):  # not from this version
+                        self._preferences.open_items.pop(self.room.id, None)
+                    self.items.attempted.set()
                     await asyncio.sleep(RETRY_INTERVAL)
             self._on_change()
 
         if self._items_loader is not None:
             self._items_loader.cancel()
         self._items_loader = asyncio.create_task(load(), name=f"open items {self.room.id}")
+        self._items_loader.add_done_callback(lambda _: self.items.attempted.set())
 
     def save_items(self) -> None:
         """Put the ids of the open items into the preferences, so that they outlast this launch."""

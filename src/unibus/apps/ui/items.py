@@ -13,9 +13,12 @@ class RoomItems:
     Attributes:
         state: It knows only the feed's latest messages until `complete`.
         complete: `load_open` has finished.
+        attempted: Set once `load_open` has finished or failed. Notifications wait for this, and not for `complete`,
+            so that a lasting error cannot silence them.
     """
 
     def __init__(self, room: Room, user: str, read: Callable[[Position], Awaitable[list[Message]]]) -> None:
+        self.attempted = asyncio.Event()
         self._room = room
         self._user = user
         self._read = read
@@ -53,6 +56,12 @@ class RoomItems:
             return []
         return self.state.waiting(self._user, datetime.now(UTC), self._room.retention.max_age)
 
+    def gaps(self) -> list[str]:
+        """Return a sentence for each reason why `waiting` may be incomplete."""
+        if not self.complete:
+            return ["still being read"]
+        return self.state.gaps(datetime.now(UTC), self._room.retention.max_age)
+
     def has_ended(self, message: Message) -> bool:
         """Return whether a message is a question that is known to need no answer."""
         if state := self.state.questions.get(message.id):
@@ -70,7 +79,7 @@ class RoomItems:
         alerts = [
             (item.message.position, item.is_open, not item.acknowledgement) for item in self.state.alerts.values()
         ]
-        return str(hash((self.complete, *questions, *alerts)))
+        return str(hash((self.complete, *questions, *alerts, *self.gaps())))
 
     async def load(self, start: Position, positions: set[Position]) -> list[QuestionState | AlertState]:
         """Return the states of the items from `start` to the last of `positions`, where they can be known."""

@@ -3,9 +3,11 @@
 import math
 import time
 from collections import Counter, deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from itertools import chain, takewhile
+from operator import attrgetter
 from typing import get_args
 
 from unibus import Client, Message, OpenItems, Position, Room
@@ -36,7 +38,7 @@ def classify(message: Message, *, mentioned: bool) -> Kind:
 
 def series_tag(message: Message) -> str | None:
     """Return the tag that the notices of a series share, or None without a sequence id."""
-    return f"{message.room_id} {OpenItems.series_of(message)}" if message.headers.get("sequence-id") else None
+    return OpenItems.series_of(message) if message.headers.get("sequence-id") else None
 
 
 def _is_acknowledgement(message: Message) -> bool:
@@ -51,30 +53,15 @@ class Entry:
     Attributes:
         series: Set if it has a sequence id.
         old: It is history of a room that is new to this interface, and only counted.
+        stored: It is from before this launch.
         sent: By outlet, the tag with which it was notified.
     """
 
     message: Message
     series: str | None
     old: bool
+    stored: bool = False
     sent: dict[str, str] = field(default_factory=dict)
-
-
-def _append(entries: deque[Entry], entry: Entry, max_bytes: int) -> None:
-    """Keep at most `MAX_COUNT`. A flood displaces only its source's own messages, and replaced ones first.
-
-    Beyond `max_bytes`, the largest of the earlier messages go.
-    """
-    while sum(item.message.footprint for item in entries) > max_bytes:
-        entries.remove(max(entries, key=lambda item: item.message.footprint))
-    entries.append(entry)
-    if len(entries) > MAX_COUNT:
-        [(sender, _)] = Counter(item.message.sender_id for item in entries).most_common(1)
-        own = [item for item in entries if item.message.sender_id == sender]
-        [(source, _)] = Counter(item.message.source for item in own).most_common(1)
-        own = [item for item in own if item.message.source == source]
-        latest = {item.series: item for item in own if item.series}
-        entries.remove(next((item for item in own if item.series and latest[item.series] is not item), own[0]))
 
 
 class Unread:
@@ -127,11 +114,41 @@ class Unread:
                 del typed[min(typed, key=typed.__getitem__)]
             return
         mentioned = message.reply_to in typed or asks_user(message, self._user) or mentions_user(message, self._handle)
-        # Repeats are left out here too, or they would displace the message that they repeat.
-        if not self._is_settled(message) and (mentioned or not _is_acknowledgement(message)):
+        # Repeats are left out here too, or they would displace the message that they repeat. But until the series'
+        # last change is known, what looks like a repeat may be a recurrence.
+        is_settled = self._items.complete and self._is_settled(message)
+        if not is_settled and (mentioned or not _is_acknowledgement(message)):
             old = stored and self._is_new and message.sent_at < self._history_before
             entries = self._entries[classify(message, mentioned=mentioned)]
-            _append(entries, Entry(message, series_tag(message), old), self._max_bytes)
+            self._append(entries, Entry(message, series_tag(message), old, stored))
+
+    def _append(self, entries: deque[Entry], entry: Entry) -> None:
+        """Keep at most `MAX_COUNT`, of which the earlier ones fit into the limit in bytes."""
+        while sum(item.message.footprint for item in entries) > self._max_bytes:
+            entries.remove(self._least_important(entries, lambda message: message.footprint))
+        entries.append(entry)
+        if len(entries) > MAX_COUNT:
+            entries.remove(self._least_important(entries, lambda _: 1))
+
+    def _least_important(self, entries: deque[Entry], cost: Callable[[Message], int]) -> Entry:
+        """Choose among the messages of the costliest sender and source, so that a flood displaces only its own.
+
+        Those that their series no longer needs go first. Then the lowest priority, the highest cost and the oldest do.
+        """
+        own = list(entries)
+        for origin in (attrgetter("sender_id"), attrgetter("source")):
+            totals = Counter[str | None]()
+            for entry in own:
+                totals[origin(entry.message)] += cost(entry.message)
+            [(costliest, _)] = totals.most_common(1)
+            own = [entry for entry in own if origin(entry.message) == costliest]
+        news = {entry.series: entry for entry in own if entry.series and not self._is_settled(entry.message)}
+
+        def rank(entry: Entry) -> tuple[bool, int, int]:
+            is_needed = entry.series is None or news.get(entry.series) is entry
+            return is_needed, read_priority(entry.message.headers), -cost(entry.message)
+
+        return min(own, key=rank)
 
     def _is_settled(self, message: Message) -> bool:
         """Return whether a message is known to be no news: a repeat, or an alert that was acknowledged or resolved."""
@@ -146,7 +163,7 @@ class Unread:
         """Add the rest of the unread history."""
         for kind, entries in older._entries.items():  # noqa: SLF001 - the same class
             for entry in self._entries[kind]:
-                _append(entries, entry, self._max_bytes)
+                self._append(entries, entry)
             self._entries[kind] = entries
         # A sender chooses the time, so old history ends at the first message that is not old.
         ordered = sorted(chain(*self._entries.values()), key=lambda entry: entry.message.position)
@@ -168,10 +185,6 @@ class Unread:
             entries.popleft()
         return [entry for entry in entries if not (entry.message.deleted or self._is_settled(entry.message))]
 
-    def question_positions(self) -> set[Position]:
-        """Return where the unread questions are that may be open."""
-        return {entry.message.position for kind in KINDS for entry in self._list(kind) if entry.message.question}
-
     def count_important(self) -> int:
         """Return the number of unread mentions and urgent alerts."""
         return sum(not self._preferences.has_read(entry.message) for kind in IMPORTANT for entry in self._list(kind))
@@ -185,6 +198,8 @@ class Unread:
         latest = {entry.series: entry for entry in sorted(in_series, key=lambda entry: entry.message.position)}
 
         def is_wanted(entry: Entry) -> bool:
+            if entry.series and entry.stored and not self._items.attempted.is_set():
+                return False  # it may repeat an alert that is not loaded yet
             return latest.get(entry.series, entry) is entry and not (
                 entry.old or self._preferences.has_read(entry.message)
             )

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
 from typing import TypeVar
 
 from aiohttp import web
@@ -94,11 +93,12 @@ async def _list_waiting(call: Call) -> AttentionView:
     items = [item for feed in feeds for item in feed.items.waiting()]
     gaps = [f"{len(items) - MAX_LISTED:,} more are not listed"] if len(items) > MAX_LISTED else []
     for feed in feeds:
-        reasons = feed.items.state.gaps(datetime.now(UTC)) if feed.items.complete else ["still being read"]
-        gaps += (f"{feed.unread.label}: {reason}" for reason in filter(None, [feed.error, *reasons]))
+        gaps += (f"{feed.unread.label}: {reason}" for reason in filter(None, [feed.error, *feed.items.gaps()]))
+    starts = filter(None, (feed.items.state.searched_since for feed in feeds))
+    since = max((start.timestamp() for start in starts), default=None)
     listed = choose_listed(items, MAX_LISTED)
     states, messages = state_views(listed), [item.message for item in listed]
-    return AttentionView(messages=await _render(call, messages), states=states, gaps=gaps)
+    return AttentionView(messages=await _render(call, messages), states=states, gaps=gaps, since=since)
 
 
 class _Lookup(Params):

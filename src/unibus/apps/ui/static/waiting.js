@@ -4,7 +4,7 @@ import { useLiveResource } from "./api.js";
 import { Message, PendingMessage } from "./chat/message.js";
 import { discard, useOutbox } from "./chat/outbox.js";
 import { Empty, ErrorText, Header, html, isTouch, Loading, useWindowEvent } from "./components.js";
-import { comparePositions } from "./format.js";
+import { comparePositions, formatDate } from "./format.js";
 
 const RETURN_MS = 10_000; // in which a phone that comes back has reconnected
 
@@ -14,7 +14,7 @@ export function NeedsAttention({ state }) {
   const rooms = Object.fromEntries(state.rooms.map((room) => [room.id, room]));
   const versions = state.rooms.map((room) => `${room.items} ${room.head} ${room.error}`);
   const items = useLiveResource("attention", `${versions} ${state.waiting} ${state.error}`);
-  const { messages = [], states, gaps = [] } = items.data ?? {};
+  const { messages = [], states, gaps = [], since } = items.data ?? {};
   const outbox = useOutbox();
   const arrived = ({ room, position }) => position && comparePositions(position, rooms[room]?.last) <= 0;
   useEffect(() => {
@@ -43,6 +43,7 @@ export function NeedsAttention({ state }) {
         !(items.error || state.error || listed.length || gaps.length || state.problems.length) &&
         html`<${Empty} icon="check" title="Nothing needs you" />`
       }
+      ${since && html`<p><small>Searched back to ${formatDate(since)}. Older alerts are not listed.</small></p>`}
     </div>`;
 }
 

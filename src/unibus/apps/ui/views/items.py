@@ -41,6 +41,7 @@ class AttentionView(View):
     messages: list[MessageView]
     states: StateViews
     gaps: list[str]
+    since: float | None  # in some room, the messages before this time were not searched
 
 
 def is_taken(item: QuestionState | AlertState) -> bool:

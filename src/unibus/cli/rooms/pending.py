@@ -26,8 +26,8 @@ _RECENT_MESSAGES = 50
 def command(cli: CliContext, since: str | None) -> None:
     """List the questions that you may answer, the open alerts, and problems of the system.
 
-    It looks back seven days, or continues from what this profile's web interface has saved. Exits with status 1 if a
-    room cannot be read.
+    It looks back seven days, or continues from what this profile's web interface has saved, and says where it left
+    out older messages. Exits with status 1 if a room cannot be read.
     """
     from unibus.apps.ui.preferences import Preferences
     from unibus.apps.ui.problems import fetch_problems
@@ -55,7 +55,7 @@ def command(cli: CliContext, since: str | None) -> None:
             for state in loaded[room.id].waiting(client.user_id, now, room.retention.max_age):
                 _print_item(name, state, as_json=cli.json, may_reply=room.may_write(client.user_id))
                 count += 1
-            for gap in loaded[room.id].gaps(now):
+            for gap in loaded[room.id].gaps(now, room.retention.max_age):
                 cli.print_result({"type": "incomplete", "room": name, "text": gap}, f"incomplete: in {name}, {gap}")
         notices = await fetch_problems(client) if client.user_id in client.admin.directory.admins else []
         problems = [f"{notice.title}: {with_global_options(notice.body)}" for notice in notices]
@@ -63,9 +63,22 @@ def command(cli: CliContext, since: str | None) -> None:
             cli.print_result({"type": "problem", "text": text}, f"problem: {sanitize(text)}")
         if not (count or problems or cli.json):
             print_line("found nothing that needs you")
+        _note_limits({room: loaded[room.id] for room in rooms if room.id in loaded})
 
     cli.run_with_client(show)
     click.get_current_context().exit(1 if errors else 0)
+
+
+def _note_limits(loaded: dict[unibus.Room, unibus.OpenItems]) -> None:
+    """Say in which rooms an older alert could be open without being listed."""
+    starts = {room: items.searched_since for room, items in loaded.items() if items.searched_since}
+    if starts:
+        names = ", ".join(room.name for room in starts)
+        start = format_time(max(starts.values()).timestamp())
+        print_note(f"searched back to {start} in {names}: use --since start to find older alerts")
+    limited = [room.name for room in loaded if room.retention.max_age or room.retention.max_bytes]
+    if limited:
+        print_note(f"retention removes old messages in {', '.join(limited)}, including alerts that are still open")
 
 
 def list_phone_problems(profile: unibus.Profile) -> list[str]:

@@ -1,9 +1,10 @@
 """`unibus pending`, and the problems of the system that it shares with the web interface."""
 
 import asyncio
+import re
 import shlex
 import time
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.problems import find_problems
 from unibus.apps.ui.session import Session
 from unibus.cli.rooms.pending import check_reply
+from unibus.client._attention import loading
 from unibus.client._config.identity_file import save_identity
 from unibus.model.headers import TextWithMembers
 from unibus.server.data_dir import DataDir
@@ -96,6 +98,29 @@ async def test_from_the_list_to_an_empty_one(tmp_path: Path, monkeypatch: pytest
             await wait_until(lambda: not session.problems())
         finally:
             await cancel_tasks(task)
+
+
+@pytest.mark.system
+async def test_it_says_how_far_it_looked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with run_bus(tmp_path / "data", users=["ada"]) as bus, bus.connect_as("ada") as client:
+        ada = CliUser(tmp_path / "ada", bus.url)
+        save_identity(identity("ada"), ada.identity)
+        room = await client.create_room("ops")
+        await room.send(Alert("db1", priority=5))
+        assert "searched" not in (await asyncio.to_thread(ada.run, "pending")).err
+
+        monkeypatch.setattr(loading, "LOOK_BACK", timedelta(0))  # as if the interface first ran eight days later
+        saved = (await room.open_items()).save(datetime.now(UTC))
+        Preferences(open_items={room.id: saved}).save(Path(f"{Profile('ada', bus.url, ada.identity).state_path}.ui"))
+        await room.set_retention(max_age=30 * 86400, max_bytes=None)
+        result = await asyncio.to_thread(ada.run, "pending")
+        searched, retention = result.err.splitlines()
+        assert "db1" not in result.out
+        assert re.fullmatch("searched back to .{16} in ops: use --since start to find older alerts", searched)
+        assert retention.startswith("retention removes old messages in ops")
+        result = await asyncio.to_thread(ada.run, "pending", "--since", "start")
+        assert "db1" in result.out
+        assert "searched" not in result.err
 
 
 async def test_reply_without_an_effect_gets_a_warning(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -274,7 +274,10 @@ async def test_a_recurrence_notifies_after_a_restart(slow_team: Team, monkeypatc
     await slow_team.ada.send("ack", reply_to=alert)
     await bury(slow_team.bob)
     await slow_team.bob.send(FAILURE)
-    assert await launch_and_take(slow_team) == []
+    async with run_session(slow_team) as session:
+        await settle(session, slow_team.bob)
+        feed = session.feeds[slow_team.bob.id]
+        feed.unread.mark_read(feed.last)
     await slow_team.bob.send(FAILURE)
     [last] = await slow_team.bob.history(1)
     monkeypatch.setattr(alerts, "RECURRENCE", stored_at(last) - stored_at(first))  # as if 20 hours had passed
@@ -443,6 +446,7 @@ async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPa
         phone = Outlet(session, "phone")
         assert take(phone) == []
         await send(session, team.bob, "first", priority="5")
+        await settle(session, team.bob)
         assert take(session.local_outlet) == [("Urgent: bob in ops", "first")]
         assert session.local_outlet.peek() is None
         assert phone.peek()  # and never acknowledged

@@ -1,5 +1,6 @@
 """The public `Room` class: messages, signals, members and files."""
 
+import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext, suppress
 from datetime import datetime
@@ -39,7 +40,7 @@ from unibus.client.messages import (
 )
 from unibus.client.values import Retention, TransferProgress, ignore_progress
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import InvalidInputError, NotFoundError, RollbackError, VerificationError
+from unibus.errors import InvalidInputError, NotFoundError, RollbackError, UnibusError, VerificationError
 from unibus.model.bodies import History, RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.directory.hosting import require_unhosted
 from unibus.model.questions import DEFAULT_CHOICES, DEFAULT_TIMEOUT, Question
@@ -463,9 +464,20 @@ class Room:
             UnibusError: The question could not be sent; see `send`.
             TypeError: The call was used as a condition without `await`.
         """
+        from unibus.client._attention.asker import CLOSE_TIMEOUT
+
         question = await self._build_question(text, approvers, choices, timeout, allow_self=allow_self)
         extend_timeout(timeout)
-        receipt = await self.send(question._encode())  # noqa: SLF001 - not public
+        await self._outbox.wait_writable()
+        sending = self.send_nowait(question._encode())  # noqa: SLF001 - not public
+        try:
+            receipt = await sending
+        except BaseException:
+            if not sending.withdraw():  # it may be stored, and nobody should answer in vain
+                with suppress(UnibusError, TimeoutError):
+                    receipt = await asyncio.wait_for(sending, CLOSE_TIMEOUT)
+                    await self._asker(receipt.id).withdraw(question)
+            raise
         return await self._asker(receipt.id).wait(receipt, question)
 
     @must_await

@@ -173,8 +173,12 @@ class Asker:
         try:
             return await self._wait(question)
         except BaseException:
-            await self._close_briefly(Decision(self._id, question, "withdrawn"))
+            await self.withdraw(question)
             raise
+
+    async def withdraw(self, question: Question) -> None:
+        """Tell the room that nobody waits for an answer, if that is possible within `CLOSE_TIMEOUT`."""
+        await self._close_briefly(Decision(self._id, question, "withdrawn"))
 
     async def resume(self, check: Callable[[Message, Question], None] | None) -> Decision:
         """Find the question, pass it to `check`, and wait for it. It stays open if that fails or is cancelled."""

@@ -3,7 +3,7 @@
 import asyncio
 import signal
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Generator
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +14,7 @@ import unibus.sync
 from tests.support.builders import identity
 from tests.support.clients import TIMEOUT
 from tests.support.questions import Ops, Team, run_team, say, wait_for_text
-from unibus import Bot, Decision, Message
+from unibus import Bot, Decision, Message, PublishFuture
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.profiles import Profile
 from unibus.errors import InvalidInputError, NotFoundError, UnavailableError
@@ -99,6 +99,18 @@ async def test_cancelling_withdraws(ops: Ops) -> None:
     await ops.bob.send("approve", reply_to=question)
     assert await ops.closings(question) == ["Withdrawn."]
     assert (await ops.ada.wait_for_decision(question)).status == "withdrawn"
+
+
+async def test_cancelling_before_the_acknowledgement_withdraws(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
+    def cancel_once_stored(sending: PublishFuture) -> Generator[Any, None, None]:
+        monkeypatch.undo()
+        yield from sending.__await__()
+        raise asyncio.CancelledError
+
+    monkeypatch.setattr(PublishFuture, "__await__", cancel_once_stored)
+    with pytest.raises(asyncio.CancelledError):
+        await ops.ada.ask("Too quick?", ["bob"])
+    assert await ops.closings((await wait_for_text(ops.bob, "Too quick?")).id) == ["Withdrawn."]
 
 
 async def test_ctrl_c_withdraws(team: Team, ops: Ops) -> None:

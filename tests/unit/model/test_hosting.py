@@ -5,9 +5,10 @@ import pytest
 from tests.support.builders import SIGNED_AT, first_identity
 from tests.support.devices import Machine
 from tests.support.world import World
+from unibus.crypto.devices import SEED_BYTES
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import DecodedToken
-from unibus.model.bodies import InviteCreate, LogNote, Role, StrictModel
+from unibus.model.bodies import InviteCreate, LogNote, Role, StrictModel, UserLock, UserRevoke
 from unibus.model.directory.hosting import hosted_note
 from unibus.model.records import read_record
 
@@ -91,4 +92,70 @@ def test_host_keeps_only_the_keys_that_it_was_given() -> None:
     laptop.revoke(gran)
     world.add(rooms["later"], "gran")
     assert marked() == ["stays", "removed", "invited"]
+    assert world.directory.host_of(GRAN) is None
+
+
+def hosted() -> tuple[World, Machine]:
+    """Return a world, and the device of gran that her host holds."""
+    world = invited()
+    append(world, "ada", hosted_note(KEY.public, HOST))
+    return world, join(world)
+
+
+@pytest.mark.parametrize("maker", ["first", "spare"])
+def test_recovery_code_of_the_host_keeps_the_mark(maker: str) -> None:
+    world, first = hosted()
+    spare = first.add("spare")
+    code = {"first": first, "spare": spare}[maker].add(None)
+    laptop = spare.add("laptop")
+    laptop.revoke(first, spare)
+    assert world.directory.host_of(GRAN) == HOST
+
+    room = world.create_room("later")
+    world.add(room, "gran")
+    world.remove(room, "gran")
+    assert world.rooms[room].past_hosts(world.directory) == {GRAN: HOST}
+
+    successor = Machine(world)
+    code.append(code.keys.replace_recovery_key(world.directory, successor.card_for(GRAN), world.random(SEED_BYTES)))
+    laptop.revoke(laptop.add("tablet"))
+    assert world.directory.host_of(GRAN) == HOST
+    successor.revoke(laptop)
+    recovered = successor.add("recovered")
+    recovered.revoke(recovered.add("other"))
+    assert world.directory.host_of(GRAN) == HOST
+    append(world, "ada", UserRevoke(user=GRAN))
+    assert world.directory.host_of(GRAN) is None
+
+
+@pytest.mark.parametrize("linker", ["first", "spare"])
+def test_further_device_of_the_host_keeps_the_mark_until_it_is_revoked(linker: str) -> None:
+    world, first = hosted()
+    spare = first.add("spare")
+    laptop = {"first": first, "spare": spare}[linker].add("laptop")
+    laptop.revoke(first)
+    assert world.directory.host_of(GRAN) == HOST
+    another = spare.add("another")
+    laptop.revoke(spare)
+    assert world.directory.host_of(GRAN) == HOST
+    laptop.revoke(another)
+    assert world.directory.host_of(GRAN) is None
+
+
+def test_keys_that_the_new_computer_added_do_not_keep_the_mark() -> None:
+    world, first = hosted()
+    first.revoke(first.add("abandoned"))
+    assert world.directory.host_of(GRAN) == HOST
+    laptop = first.add("laptop")
+    laptop.add("desktop").add(None)
+    laptop.revoke(first)
+    assert world.directory.host_of(GRAN) is None
+
+
+def test_lock_keeps_the_mark_until_the_user_key_is_replaced() -> None:
+    world, first = hosted()
+    laptop = first.add("laptop")
+    append(world, "ada", UserLock(user=GRAN, devices=[GRAN]))
+    assert world.directory.host_of(GRAN) == HOST
+    laptop.revoke()
     assert world.directory.host_of(GRAN) is None

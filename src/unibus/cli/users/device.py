@@ -13,7 +13,15 @@ import unibus
 from unibus._errors import InviteExpiredError, InviteRevokedError
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, format_table, format_time, local_time, print_json, print_note
+from unibus.cli.output import (
+    examples,
+    format_table,
+    format_time,
+    local_time,
+    print_json,
+    print_note,
+    with_global_options,
+)
 from unibus.cli.prompts import ask
 from unibus.cli.start import exit_on_interrupt
 from unibus.cli.users import join, recovery
@@ -243,6 +251,9 @@ def revoke(
             warning = ["", *_format_code_warning(code, result.handle)] if code else []
             rooms = format_rooms(result, of_devices=True)
             cli.print_result(None, f"revoked {', '.join(result.devices)}", *rooms, *warning)
+        if host := client.find_user(result.handle).host:
+            reason = "you have a device or recovery code that this device did not add: see unibus device list"
+            print_note(with_global_options(f"your rooms still say that {host} can read them, because {reason}"))
         return result if interactive else await review_devices(cli, nullcontext(client), result, since), code
 
     result, code = cli.run_with_client(revoke_devices)

@@ -31,7 +31,7 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
-from unibus.model.directory.hosting import apply_note
+from unibus.model.directory.hosting import apply_note, apply_rekey
 from unibus.model.directory.rules import check_directory_record
 from unibus.model.directory.state import (
     FIRST_DEVICE_NAME,
@@ -132,6 +132,7 @@ class Directory(DirectoryState):
                 self._add_device(record, RECOVERY_NAME)
         if isinstance(record.body, UserRekey):
             self._add_user_key(record, record.body)
+            apply_rekey(self, self.devices[record.device], record.sequence)
 
     def _add_invite(self, record: Record, body: InviteCreate) -> None:
         if body.handle is not None:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.errors import ConstraintError
 from unibus.model.bodies import LogNote
-from unibus.model.directory.state import DirectoryState
+from unibus.model.directory.state import DeviceEntry, DirectoryState
 
 _NAME = "hosted"
 # Members read this, so it has no characters that could hide or imitate a name.
@@ -35,3 +35,21 @@ def apply_note(state: DirectoryState, signer: str, note: LogNote) -> None:
         return
     if (invite.inviter, invite.role, invite.used_by, invite.host) == (signer, "member", None, None):
         state.invites[key] = replace(invite, host=origin)
+
+
+def apply_rekey(state: DirectoryState, signer: DeviceEntry, sequence: int) -> None:
+    """End a user's hosting if the device that has just replaced their user key accounts for all their remaining keys.
+
+    The host may have kept any other device or recovery code, even one that added the signer. A recovery key proves
+    nothing by signing, because the host may have made it.
+    """
+    user = state.users[signer.user]
+    if state.host_of(user.user) is None or signer.is_recovery or signer.id.nkey == user.user:
+        return
+    own = {signer.id}
+    for device in state.devices_of(user.user):  # oldest first, so one pass follows whole chains
+        if device.added_by in own:
+            own.add(device.id)
+        if device.revoked is None and device.id not in own:
+            return
+    state.users[user.user] = replace(user, moved=sequence)

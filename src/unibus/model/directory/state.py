@@ -28,6 +28,7 @@ class UserEntry:
         admitted: Sequence number of the directory record that added the user.
         revoked: Sequence number of the record that revoked the user, or None if active.
         first_host: The origin of the web host that their invite named, even if they have left it; see `host_of`.
+        moved: Sequence number of the record with which they left that host; see `apply_rekey`.
     """
 
     user: str
@@ -37,6 +38,7 @@ class UserEntry:
     admitted: int
     revoked: int | None = None
     first_host: str | None = None
+    moved: int | None = None
 
     @property
     def fingerprint(self) -> str:
@@ -213,8 +215,9 @@ class DirectoryState:
         return self.user_key(user, after).generation < self.user_key(user, through).generation
 
     def host_of(self, user: str) -> str | None:
-        """Return the origin of the web host that holds the user's first device, until that device is revoked."""
-        return self.users[user].first_host if self.active_user_of(DeviceId(user)) else None
+        """Return the origin of the web host that may hold a key of the user, until they move out or are revoked."""
+        entry = self.users[user]
+        return entry.first_host if entry.moved is None and entry.revoked is None else None
 
     def is_admin(self, user: str) -> bool:
         """Return whether `user` is an active admin."""

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from itertools import zip_longest
 
 from unibus.crypto.heads import Head
-from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.roomkey import EpochRef
 from unibus.model.bodies import History, RoomAdd, RoomCreate, RoomRemove, RoomRetention, RoomRole, RoomTopic
 from unibus.model.directory.state import DirectoryState
@@ -205,7 +204,7 @@ class RoomState:
             if host := directory.users[user].first_host:
                 # Someone who has moved out is added with a new epoch, whose key the host cannot open.
                 first_epoch = self.epochs[self.epoch_at(intervals[0])]
-                moved = directory.devices[DeviceId(user)].revoked
+                moved = directory.users[user].moved
                 if moved is None or first_epoch.directory_sequence < moved:
                     hosts[user] = host
         return hosts

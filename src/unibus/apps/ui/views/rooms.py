@@ -86,7 +86,7 @@ def change_views(room: Room, changes: list[RoomChange], directory: DirectorySnap
     former_hosts = room.former_hosts
     for user in directory.users.values():
         host, moved_at = former_hosts.get(user.handle), directory.devices[user.id].revoked_at
-        if host and moved_at and user.id not in directory.revoked_users:
+        if host and moved_at and not user.host and user.id not in directory.revoked_users:
             entries.append((moved_at.timestamp(), _MOVED.format(user.handle, host.removeprefix("https://"))))
     entries.sort(key=lambda entry: entry[0])
     return [ChangeView(sequence=number, at=at, text=text) for number, (at, text) in enumerate(entries)]

@@ -45,8 +45,13 @@ def describe_link(handle: str, host: URL, rooms: list[Room]) -> list[str]:
     return [
         f"{host} will hold the keys of {handle}. Whoever controls it can write and approve as {handle}, "
         "and read their direct messages and every room that they are added to.",
-        *(f"In {room.name}, it can read {_HISTORY[room.history_policy]}." for room in rooms),
+        *map(describe_history, rooms),
     ]
+
+
+def describe_history(room: Room) -> str:
+    """Say how much of a room a new member's host can read."""
+    return f"In {room.name}, it can read {_HISTORY[room.history_policy]}."
 
 
 async def create_link(

@@ -1,5 +1,6 @@
 """`unibus room`: manage rooms and their members."""
 
+import sys
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -23,10 +24,10 @@ from unibus.cli.output import (
 from unibus.cli.text_arguments import TextCommand
 from unibus.cli.users.invite import parse_duration
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
-from unibus.errors import NotFoundError, VerificationError
+from unibus.errors import InvalidInputError, NotFoundError, VerificationError
 
 if TYPE_CHECKING:
-    from unibus import Client, History, Room, RoomInvitation, RoomRole
+    from unibus import Client, History, Room, RoomInvitation, RoomRole, User
 
 
 @click.group("room")
@@ -134,12 +135,17 @@ def show(cli: CliContext, room: str) -> None:
     show_default=True,
     help="Readers cannot send. Owners manage the room's members.",
 )
+@click.option("--yes", is_flag=True, help="Add a hosted user without asking.  [default: if there is no terminal]")
 @pass_cli
-def add(cli: CliContext, room: str, handle: str, role: "RoomRole") -> None:
+def add(cli: CliContext, room: str, handle: str, role: "RoomRole", yes: bool) -> None:
     """Add a user to a room.
 
     Unless you are an admin, this invites them, and they become a member with `unibus room accept`.
+
+    A hosted user's web host can read the room too, so on a terminal this asks first.
     """
+    if not yes and sys.stdin.isatty() and sys.stderr.isatty():
+        _confirm_host(cli, room, handle)
 
     async def run(target: "Room") -> bool:
         before = target.invited
@@ -152,6 +158,22 @@ def add(cli: CliContext, room: str, handle: str, role: "RoomRole") -> None:
         cli.print_result({"room": room, "invited": handle, "role": role}, text)
     else:
         cli.print_result({"room": room, "added": handle, "role": role}, f"added {handle} to {room} as {role}")
+
+
+def _confirm_host(cli: CliContext, room: str, handle: str) -> None:
+    """If the user is hosted, say what their host would get, and raise `InvalidInputError` unless that is confirmed."""
+    from unibus.apps._invite_links import describe_history
+
+    async def fetch(client: "Client") -> "tuple[Room, User]":
+        return await client.room(room), client.find_user(handle)
+
+    target, user = cli.run_with_client(fetch)
+    if user.host is None:
+        return
+    print_note(f"{user.host} holds the keys of {user.handle}. Whoever controls it can write and approve as them.")
+    print_note(sanitize(describe_history(target)))
+    if not click.confirm(f"Add {user.handle}?", err=True):
+        raise InvalidInputError(f"{user.handle} was not added")
 
 
 @command.command("remove")

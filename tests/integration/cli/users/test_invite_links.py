@@ -85,8 +85,24 @@ def test_hosted_user_is_marked_until_and_after_moving_out(
         succeed(ada, "room", "add", later, "gran")
         terminal.wait_for(mark)
     assert asyncio.run(list_room_over_mcp(ada, family))["hosts"] == [host]
+    with on_terminal(ada, "room", "add", other, "gran") as terminal:
+        terminal.wait_for(f"{host} holds the keys of gran")
+        terminal.wait_for(f"In {other}, it can read everything, including all earlier messages")
+        terminal.answer("Add gran?", "")
+        assert terminal.finish() == 1
+    assert ada.run_ok("room", "show", other) == before
+    ada.run_ok("room", "remove", later, "gran")
+    (gran_id,) = [user["user"] for user in ada.run_json("user", "list") if user["handle"] == "gran"]
+    with on_terminal(ada, "room", "add", later, gran_id) as terminal:
+        terminal.answer("Add gran?", "y")
+        assert terminal.finish() == 0
+    ada.run_ok("room", "remove", later, "gran")
+    with on_terminal(ada, "room", "add", later, "gran", "--yes") as terminal:
+        assert terminal.finish() == 0
     add_user("grandson")
-    assert mark in succeed(ada, "room", "add", family, "grandson").err
+    with on_terminal(ada, "room", "add", family, "grandson") as terminal:
+        terminal.wait_for(mark)
+        assert terminal.finish() == 0
 
     for refused in (
         "user role gran admin",
@@ -99,7 +115,10 @@ def test_hosted_user_is_marked_until_and_after_moving_out(
 
     laptop = CliUser(tmp_path / "laptop")
     link(gran, laptop, "laptop")
-    succeed(laptop, "device", "revoke", "first")
+    link(gran, CliUser(tmp_path / "spare"), "spare")
+    assert f"still say that {host} can read" in succeed(laptop, "device", "revoke", "first", "--keep=spare").err
+    assert mark in ada.run_ok("room", "show", family)
+    assert "still say" not in succeed(laptop, "device", "revoke", "spare").err
     (shown,) = ada.run_json("room", "show", family)
     assert (shown["hosts"], shown["former_hosts"]) == ({}, {"gran": host})
     assert f"earlier messages are readable by {host}" in ada.run_ok("room", "show", family)

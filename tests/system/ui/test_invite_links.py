@@ -10,7 +10,7 @@ from tests.support.bus import RunningBus
 from tests.support.devices import random_identity
 from tests.support.hosted import serve_https
 from tests.support.pki import LocalCA
-from tests.system.ui.pages import Chat, check_variants, press, see, submit, visit
+from tests.system.ui.pages import Chat, check_screen, check_variants, press, see, submit, visit
 from unibus import connect
 from unibus.client.setup.join import redeem_token
 from unibus.crypto.invites import read_token
@@ -64,3 +64,25 @@ async def test_link_and_mark(chat: Chat, node: RunningBus, tmp_path: Path, monke
     await see(page, f"gran no longer uses {host}")
     await check_variants(page, "moved-out", f"Earlier messages are readable by {host}")
     await see(page, "End-to-end encrypted")
+
+
+@pytest.mark.parametrize("width", [390, 1280])
+async def test_unread_bar_leaves_the_mark_visible(chat: Chat, node: RunningBus, width: int) -> None:
+    page, handle = chat.page, f"aunt{width}"
+    await page.set_viewport_size({"width": width, "height": 800})
+    async with node.connect_as("ada") as ada:
+        token = await ada.admin.invite_user(handle=handle, host="https://chat.example.org")
+    await redeem_token(read_token(token.text), random_identity(), None)
+    await page.evaluate("location.hash = '/attention'")
+    await expect(page.locator(".timeline")).to_have_count(0)
+    await chat.room.add(handle)
+    await asyncio.gather(*(chat.room.send_nowait(f"message {number}") for number in range(150)))
+    await page.evaluate(f"location.hash = '/{chat.room.id}'")
+    await see(page, "Mark as read")
+    await check_screen(page, f"unread-and-mark-{width}", "Readable by chat.example.org")
+    mark = await page.locator(".readers").bounding_box()
+    bar = await page.locator(".notice", has_text="Mark as read").bounding_box()
+    assert mark
+    assert bar
+    assert bar["y"] == pytest.approx(mark["y"] + mark["height"], abs=1)
+    await page.get_by_role("button", name="Mark as read").click()  # nothing covers the bar either

@@ -69,10 +69,12 @@ const Intro = ({ room }) => html`
   </div>`;
 
 const UnreadBar = ({ room, store }) => html`
-  <div class="row notice info unread-bar">
-    <span class="grow">${formatUnread(room.unread)} unread</span>
-    <button class="quiet" onClick=${() => store.showUnread()}>First unread</button>
-    <button class="quiet" onClick=${() => store.markRead()}>Mark as read</button>
+  <div class="unread-bar">
+    <div class="row notice info">
+      <span class="grow">${formatUnread(room.unread)} unread</span>
+      <button class="quiet" onClick=${() => store.showUnread()}>First unread</button>
+      <button class="quiet" onClick=${() => store.markRead()}>Mark as read</button>
+    </div>
   </div>`;
 
 /** Return the outbox entries that the timeline has not reached, and discard the others. */

@@ -42,7 +42,10 @@ def list_users(cli: CliContext) -> None:
 @click.argument("handle")
 @pass_cli
 def reset(cli: CliContext, handle: str) -> None:
-    """Cut off all of a user's browsers and links at once, and print a new link. Their history stays."""
+    """Cut off all of a user's browsers and links at once, and print a new link.
+
+    Their history stays. All their rooms notify again, because a thief could have silenced them.
+    """
     from unibus.apps.ui.phones.pairing import RESET_LIFETIME
 
     code, link = _open_user(cli, handle)[1].reset()
@@ -52,6 +55,7 @@ def reset(cli: CliContext, handle: str) -> None:
         {"handle": handle, "url": link, "code": code, "seconds": RESET_LIFETIME},
         link,
         f"it works once, for a day. whoever uses it can read all history of {handle}, and write and approve as them",
+        "any rooms that were silenced notify again",
     )
 
 

@@ -16,7 +16,7 @@ from unibus._errors import StartupError
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.hosted import command as hosted_command
 from unibus.cli.output import examples, format_time, print_note, print_qr, sanitize, with_global_options
-from unibus.errors import ConstraintError, InvalidInputError, UnavailableError
+from unibus.errors import ConstraintError, InvalidInputError, UnavailableError, UnibusError
 
 if TYPE_CHECKING:
     from unibus import Client
@@ -154,9 +154,33 @@ def list_phones(cli: CliContext) -> None:
 @click.argument("name")
 @pass_cli
 def unpair(cli: CliContext, name: str) -> None:
-    """Cut a phone off at once, or cancel its code."""
+    """Cut a phone off at once, or cancel its code.
+
+    It then lists the rooms whose notifications are silenced, because a thief could have done that.
+    """
     _open_pairings(cli).remove(name)
     cli.print_result({"unpaired": name}, f"unpaired {sanitize(name)}")
+    _note_silenced(cli)
+
+
+def _note_silenced(cli: CliContext) -> None:
+    from unibus.apps.ui.preferences import Preferences
+
+    try:
+        preferences = Preferences.load(Path(f"{cli.profile.state_path}.ui"))
+    except UnibusError as error:  # the phone is cut off all the same
+        print_note(f"cannot tell which rooms are silenced: {error.message}")
+        return
+    if not preferences.describe_silenced(None):
+        return
+    labels = None
+    with suppress(UnibusError):  # unpairing needs no bus
+        labels = {room.id: room.name for room in cli.run_with_client(lambda client: client.rooms())}
+    if silenced := preferences.describe_silenced(labels):
+        print_note(sanitize(silenced))
+        print_note(
+            "whoever had the phone could have chosen this: change it in the web interface, at the top of each room"
+        )
 
 
 def _open_pairings(cli: CliContext) -> "Pairings":

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
@@ -16,19 +17,21 @@ from aiohttp import ClientError, ClientSession
 from tests.support.advice import advised
 from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import CliUser
+from tests.support.devices import random_identity
 from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones
 from tests.support.ui import account_of, call, wait_phase
-from unibus import Client, Profile
+from unibus import Client, Profile, connect
 from unibus._facade import new_identity, read_token, redeem_token
 from unibus.admin import new_recovery_code
 from unibus.apps.ui import hosting, spool
 from unibus.apps.ui.account import Account
-from unibus.apps.ui.feed import HOSTED_RECENT_BYTES
+from unibus.apps.ui.feed import HOSTED_RECENT_BYTES, RETRY_INTERVAL
 from unibus.apps.ui.phones.pairing import MAX_HOSTED_BROWSERS, HostedPairings, hosted_profile, hosted_profiles
-from unibus.apps.ui.public import COOKIE
+from unibus.apps.ui.public import ATTEMPT_BURST, COOKIE, POLL_INTERVAL
 from unibus.apps.ui.routes import routes
 from unibus.errors import ForbiddenError
 from unibus.model.headers import TextWithMembers
+from unibus.profiles import accept_rollback
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 OWN_ROUTES = [("GET", "session"), ("POST", "subscribe"), ("GET", "browsers"), ("POST", "browsers/add")]
@@ -126,7 +129,7 @@ async def test_link_works_until_a_cookie_is_used(site: Site, gran: ClientSession
         assert (await site.enter(path, token, gran.headers["Cookie"]))[0] == 409
     lost, kept = [(await site.enter("join", token))[2] for _ in range(2)]
     assert [(await fetch(browser, "GET", "session"))[0] for browser in (lost, kept)] == [401, 200]
-    assert [(await site.enter(path, token))[0] for path in ("host", "invite", "join")] == [200, 403, 403]
+    assert [(await site.enter(path, token))[0] for path in ("host", "invite", "join")] == [403, 403, 403]
     assert (await wait_phase(kept, "ready"))["me"]["handle"] == "kid"
 
     await site.ada.admin.revoke_user("kid")
@@ -136,6 +139,95 @@ async def test_link_works_until_a_cookie_is_used(site: Site, gran: ClientSession
 
     await until(is_signed_out)
     assert (await site.enter("host", token))[0] == 403
+
+
+async def test_link_has_a_rate_limit_from_any_address(site: Site) -> None:
+    token = await site.invite("eager")
+    statuses = [(await site.enter(path, token))[0] for path in ("host", "invite", "join") * ATTEMPT_BURST]
+    assert set(statuses[:ATTEMPT_BURST]) == {200}
+    assert set(statuses[ATTEMPT_BURST:]) - {200} == {429}
+
+
+@pytest.mark.parametrize("end", ["revoked", "moved", "still-marked"])
+async def test_keys_are_deleted_once_the_directory_revokes_them(site: Site, gran: ClientSession, end: str) -> None:
+    token = await site.invite(end)
+    browser = (await site.enter("join", token))[2]
+    await wait_phase(browser, "ready")
+    await call(browser, "preferences/set_theme", theme="dark")  # which is saved when the session ends
+    profile = hosted_profile(site.profile, read_token(token).id)
+    if end == "revoked":
+        await site.ada.admin.revoke_user(end)
+    else:
+        laptop = random_identity()
+        async with connect(profile=profile) as first:
+            await first.devices.add("laptop", laptop)
+            if end == "still-marked":
+                await first.devices.set_recovery_code(new_recovery_code())
+        async with connect(site.bus.url, laptop) as moved:
+            await moved.devices.revoke("first")
+            assert bool(moved.user.host) == (end == "still-marked")
+
+    async def is_deleted() -> bool:
+        return profile not in hosted_profiles(site.profile)
+
+    await until(is_deleted)
+    assert (await fetch(browser, "GET", "session"))[0] == 401
+    assert {(await site.enter(path, token))[0] for path in ("host", "invite", "join")} == {403}
+    assert list(profile.identity.parent.glob(f"*{profile.identity.stem}*")) == []
+    await call(gran, "session")
+
+
+@pytest.mark.system
+async def test_keys_outlast_a_node_that_has_lost_their_user(tmp_path: Path) -> None:
+    async with run_bus(tmp_path / "data", users=["ada", "bob"], process=True) as bus:
+        account = account_of("bob", bus.url, tmp_path)
+        assert account.profile
+        await bus.stop()
+        await asyncio.to_thread(shutil.copytree, bus.data_dir, tmp_path / "old")
+        await bus.start()
+        async with serve_phones(account, host_users=1) as ui:
+            async with bus.connect_as("ada") as ada:
+                browser = await Site(bus, ada, ui, account.profile).join("late")
+            (late,) = hosted_profiles(account.profile)
+            await bus.stop()
+            await asyncio.to_thread(shutil.rmtree, bus.data_dir)
+            (tmp_path / "old").rename(bus.data_dir)
+            await bus.start()
+            await wait_state(ui.local, lambda state: state["warnings"])
+            await accept_rollback(lambda _: asyncio.sleep(0, True), account.profile)
+            await wait_state(ui.local, lambda state: not state["warnings"] and not state["error"])
+            await asyncio.sleep(2 * RETRY_INTERVAL)  # the host has looked at the restored directory
+            assert late.identity.exists()
+            await call(browser, "session")
+
+
+async def test_reset_clears_silenced_rooms(site: Site, tmp_path: Path) -> None:
+    account = account_of("bob", site.bus.url, tmp_path)
+    assert account.profile
+    room = await site.ada.create_room("alarms")
+    path = f"rooms/{room.id}/notifications/set_level"
+
+    async def wait_level(browser: ClientSession, level: str) -> None:
+        await wait_state(browser, lambda state: [room["level"] for room in state["rooms"]] == [level])
+
+    async with serve_phones(account, host_users=1) as ui:
+        host = replace(site, ui=ui)
+        thief = await host.join("uncle")
+        await room.add("uncle")
+        await wait_level(thief, "all")
+        await call(thief, path, level="none")
+        pairings = HostedPairings(*hosted_profiles(account.profile))
+        phone = (await host.enter("pair?confirm", pairings.reset()[0]))[2]
+        await wait_level(phone, "all")
+        await call(phone, path, level="mentions")
+    async with serve_phones(Account(account.profile), host_users=1) as ui:  # a reset applies only once
+        phone = await ui.browser(phone.headers["Cookie"])
+        await wait_level(phone, "mentions")
+        await asyncio.sleep(2 * POLL_INTERVAL)
+        await wait_level(phone, "mentions")
+    code = pairings.reset()[0]  # while the host is stopped
+    async with serve_phones(Account(account.profile), host_users=1) as ui:
+        await wait_level((await replace(site, ui=ui).enter("pair?confirm", code))[2], "all")
 
 
 async def test_no_route_reaches_another_user(site: Site, gran: ClientSession) -> None:
@@ -303,6 +395,7 @@ async def test_handle_that_is_invited_again_ends_the_user_whom_a_restore_lost(si
 
         await until(can_join)
     assert not pairings.handle  # or `reset` could pick this one, and leave a thief signed in
+    assert lost.identity.exists()  # no record has revoked it
 
 
 async def test_joining_survives_a_kill_at_each_step(site: Site, tmp_path: Path) -> None:

@@ -12,9 +12,11 @@ from typing import Any
 import pytest
 
 from tests.support.bus import RunningBus, run_bus
+from tests.support.cli import CliUser
+from tests.support.cli_devices import succeed
 from tests.support.phones import ORIGIN, Interface, serve_phones, subscribe
 from tests.support.push_service import PushService, run_push_service
-from tests.support.ui import account_of, call
+from tests.support.ui import account_of, call, wait_phase
 from unibus import connect
 from unibus.admin import new_recovery_code
 from unibus.apps.ui.account import Account
@@ -58,6 +60,28 @@ def test_public_addresses() -> None:
     private = "10.0.0.1 169.254.169.254 100.64.0.1 224.0.0.1 fe80::1 fd00::1 64:ff9b::a00:1 2002:a00:1:: ::10.0.0.1"
     assert [host for host in private.split() if is_public(host)] == []
     assert all(map(is_public, ("8.8.8.8", "2606:4700::1", "64:ff9b::808:808")))
+
+
+async def test_silenced_rooms_are_named_after_a_theft(site: Site, tmp_path: Path) -> None:
+    assert site.account.profile
+    silenced = "Silenced, even for urgent alerts: ops. Only mentions and urgent alerts: chat."
+    async with site.serve() as ui:
+        thief = await ui.pair("thief")
+        (ops,) = (await wait_phase(thief, "ready"))["rooms"]
+        chat = await call(ui.local, "rooms", name="chat")
+        await call(thief, f"rooms/{ops['id']}/notifications/set_level", level="none")
+        await call(thief, f"rooms/{chat}/notifications/set_level", level="mentions")
+        assert await call(ui.local, "phones/unpair", name="thief") == {"silenced": silenced}
+        phone = await ui.pair("phone")
+        subscriber = site.service.subscribe((await call(phone, "session"))["push_key"])
+        await call(phone, "subscribe", **subscriber.to_json())
+        assert (await subscriber.receive())["body"] == f"Notifications are on. {silenced}"
+        await ui.pair("tablet")
+    bob = CliUser(tmp_path / "home", site.node.url)
+    bob.environment["UNIBUS_IDENTITY"] = str(site.account.profile.identity)
+    assert silenced in succeed(bob, "ui", "unpair", "phone").err
+    await site.node.stop()
+    assert f"urgent alerts: {ops['id']}." in succeed(bob, "ui", "unpair", "tablet").err
 
 
 async def test_hostile_endpoints_and_senders(site: Site) -> None:

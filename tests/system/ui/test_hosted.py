@@ -159,8 +159,7 @@ async def test_story_in_chromium(story: Story, node: RunningBus, tmp_path: Path)
             assert await operate("--json", "ui", "hosted", "list") == ""
             await asyncio.to_thread(laptop.run_ok, "send", "family", "from my laptop")
             assert "hello all" in (await asyncio.to_thread(laptop.run, "tail", "family", "--no-follow", "-n", "50")).out
-            (identity,) = story.ada.home.glob("*.hosted/*.nk")
-            assert (await asyncio.to_thread(story.ada.run, "--identity", str(identity), "room", "list")).status
+            assert list(story.ada.home.glob("*.hosted/*")) == []
     assert errors == []
 
 

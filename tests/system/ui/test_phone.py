@@ -24,8 +24,9 @@ from tests.support.push_service import PushService, run_push_service
 from tests.support.ui import account_of, call, session_for, wait_phase
 from tests.support.webkit import launch_webkit
 from tests.system.ui.conftest import TIMEOUT_MS
-from tests.system.ui.pages import bodies, check_screen, composer, press, see, visit
-from unibus import Client, Decision, Room
+from tests.system.ui.pages import Chat, bodies, check_screen, composer, press, see, submit, visit
+from unibus import Client, Decision, Profile, Room
+from unibus.apps.ui.phones.pairing import Pairings
 from unibus.deploy.ports import free_ports
 from unibus.deploy.services.caddy import render_site
 from unibus.deploy.services.units import Service
@@ -331,3 +332,17 @@ async def test_pairing_and_chat_in_webkit(story: Story, tmp_path: Path) -> None:
         await webkit.find("[alt='Preview of photo.png']")
         await asyncio.to_thread(story.ada.run_ok, "ui", "unpair", "phone")
         await webkit.find(".pair")
+
+
+@pytest.mark.slow
+async def test_unpairing_names_the_silenced_rooms(chat: Chat, node: RunningBus, tmp_path: Path) -> None:
+    page = chat.page
+    pairings = Pairings(Profile("ada", node.url, tmp_path / "ada.nk"))
+    pairings.publish("https://chat.example.org")
+    pairings.add("stolen")
+    await press(page, "Notifications: every message")
+    await page.get_by_label("Notify me of").select_option(label="Nothing")
+    await submit(page, "Save")
+    await visit(page, "Devices")
+    await press(page, "Unpair stolen", "Unpair")
+    await check_screen(page, "unpaired", "Silenced, even for urgent alerts: ops.")

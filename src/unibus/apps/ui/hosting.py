@@ -4,8 +4,10 @@ The owner's verified directory decides who is hosted, never a token or the node'
 """
 
 import asyncio
+import glob
 import logging
-from collections.abc import AsyncIterator, Iterator
+import shutil
+from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
 
@@ -13,19 +15,30 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from unibus import Profile
+from unibus._errors import describe_os_error
 from unibus._facade import DecodedToken, load_identity, new_identity, read_token, redeem_token, tls_context_for
+from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import cancel_tasks
-from unibus.admin import Invite
+from unibus.admin import DirectorySnapshot, Invite
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.feed import RETRY_INTERVAL
 from unibus.apps.ui.phones.pairing import Browser, HostedPairings, hosted_directory, hosted_profile, hosted_profiles
 from unibus.apps.ui.phones.webpush import PushSender
-from unibus.apps.ui.public import ACCESS, PublicAccess, PublicOptions, route_of, with_cookie
+from unibus.apps.ui.public import (
+    ACCESS,
+    ATTEMPT_BURST,
+    ATTEMPT_RATE,
+    PublicAccess,
+    PublicOptions,
+    charge,
+    route_of,
+    with_cookie,
+)
 from unibus.apps.ui.routes.table import BROWSER, SPOOL
 from unibus.apps.ui.session import Session
 from unibus.apps.ui.spool import Spool
 from unibus.apps.ui.trust import explain_plainly
-from unibus.errors import InvalidInputError, TooLargeError, UnibusError
+from unibus.errors import InvalidInputError, KeyStoreError, TooLargeError, UnibusError
 
 # For each user.
 MAX_OPEN_REQUESTS = 48
@@ -44,6 +57,25 @@ def _plain_errors() -> Iterator[None]:
         raise type(error)(explain_plainly(error)) from error
     except web.HTTPRequestEntityTooLarge as error:
         raise TooLargeError("this is too long: send it in parts, or as a file") from error
+
+
+def _is_held(directory: DirectorySnapshot, user_id: str) -> bool:
+    """Return whether a user's first device is hosted and still works. `User.host` alone can outlast that device."""
+    user = directory.users.get(user_id)
+    return bool(user and user.host) and directory.devices[user_id].revoked_at is None
+
+
+def _delete_files(profile: Profile) -> None:
+    """Delete a hosted user's files. The identity goes last, so that the next start finishes an interrupted run."""
+    state = profile.state_path
+    try:
+        for path in [*state.parent.glob(f"*{glob.escape(state.name)}*"), profile.identity]:
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink(missing_ok=True)
+    except OSError as error:
+        raise KeyStoreError(f"cannot delete the revoked key {profile.identity}: {describe_os_error(error)}") from error
 
 
 class HostedAccess(PublicAccess):
@@ -71,6 +103,15 @@ class HostedAccess(PublicAccess):
 
     def _follow_device(self) -> None:
         """Unpair nobody when the node rejects the user: they could not pair again by themselves."""
+
+    def _follow_pairings(self) -> Mapping[str, Browser]:
+        """Also clear the notification levels after a reset. This process owns them, so the command cannot."""
+        preferences = self.session.preferences
+        last_reset = self.pairings.last_reset
+        if preferences.last_reset != last_reset:
+            preferences.last_reset = last_reset
+            preferences.notification_levels.clear()
+        return super()._follow_pairings()
 
     async def _dispatch(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         if len(self._in_flight) > MAX_OPEN_REQUESTS:
@@ -104,6 +145,7 @@ class Host:
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._problems: dict[str, str] = {}
         self._admitting = asyncio.Lock()
+        self._attempts = TokenBuckets(ATTEMPT_RATE, ATTEMPT_BURST, max_keys=10_000)  # by invite
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes that hosting adds to the public listener."""
@@ -164,20 +206,37 @@ class Host:
             await asyncio.sleep(RETRY_INTERVAL)
 
     async def _follow_directory(self, invite: str) -> None:
-        users = self._owner.client.admin.directory.users
-        if (user := users.get(self._user_ids[invite])) and user.host:
-            access = self._serve(invite)
-            access.pairings.set_handle(user.handle)
-            if access.session.account.rejected:
-                access.session.account.retry()
-        # Revoked, moved out, or lost in a restore and invited again. An interrupted join has no handle yet.
-        elif (old := self.users.get(invite)) and (user or old.pairings.handle in {it.handle for it in users.values()}):
+        directory = self._owner.client.admin.directory
+        user_id = self._user_ids[invite]
+        user = directory.users.get(user_id)
+        old = self.users.get(invite)
+        if user and _is_held(directory, user_id):
+            self._resume(invite, user.handle)
+        elif user and directory.devices[user_id].revoked_at:  # a signed record, which no node can make up
+            await self._stop(invite)
+            await asyncio.to_thread(_delete_files, hosted_profile(self._profile, invite))
+            del self._user_ids[invite]
+            _log.info("deleted the keys of %s, who was revoked or has moved out", user.handle)
+        # Lost in a restore and invited again. The keys stay, because a node can hide a user. An interrupted join has
+        # no handle yet.
+        elif old and (user or old.pairings.handle in {other.handle for other in directory.users.values()}):
             old.pairings.set_handle("")
-            self.users.pop(invite).disconnect()
+            await self._stop(invite)
+
+    def _resume(self, invite: str, handle: str) -> HostedAccess:
+        access = self._serve(invite)
+        access.pairings.set_handle(handle)
+        if access.session.account.rejected:
+            access.session.account.retry()
+        return access
+
+    async def _stop(self, invite: str) -> None:
+        if access := self.users.pop(invite, None):
+            access.disconnect()
             await cancel_tasks(self._tasks.pop(invite))
 
     async def _check(self, request: web.Request) -> tuple[DecodedToken, Invite]:
-        """Return the request's token and its invite, if an admin has made that for this host."""
+        """Return the request's token and its invite, if an admin has made that for this host and its link works."""
         try:
             token = read_token(request.headers.get("X-Invite", ""))
         except InvalidInputError:
@@ -188,6 +247,10 @@ class Host:
         invite = client.admin.directory.invites.get(token.id)
         if token.user or token.bus != client.id or invite is None or invite.host != self._options.origin:
             raise web.HTTPForbidden(text="this link is not an invite for this site: ask for a new one")
+        works = invite.state == "open" or HostedPairings(hosted_profile(self._profile, token.id)).is_invited
+        if not works or invite.expires_at < datetime.now(UTC):
+            raise web.HTTPForbidden(text=_SPENT)
+        charge(self._attempts, token.id)  # the guard counts only the requests that fail
         return token, invite
 
     async def _admit(self, token: DecodedToken) -> HostedAccess:
@@ -200,7 +263,7 @@ class Host:
                 invite = directory.invites.get(token.id)
                 if not invite or invite.state != "open" or invite.expires_at < datetime.now(UTC):
                     raise web.HTTPForbidden(text=_SPENT)
-                hosted = [user for user in map(directory.users.get, self._user_ids.values()) if user and user.host]
+                hosted = [user_id for user_id in self._user_ids.values() if _is_held(directory, user_id)]
                 if len(hosted) >= self._options.host_users:
                     raise web.HTTPConflict(text=f"this site is full, with {len(hosted)} people: ask whoever runs it")
                 identity = (load_identity if profile.identity.exists() else new_identity)(profile.identity)
@@ -209,10 +272,11 @@ class Host:
                 tls = tls_context_for(profile)
                 await redeem_token(token, identity, None, url=profile.url, state=profile.state_path, tls=tls)
                 await client.users()
-            await self._follow_directory(token.id)
-        if token.id not in self.users:
-            raise web.HTTPForbidden(text=_SPENT)
-        return self.users[token.id]
+                directory = client.admin.directory
+            user_id = self._user_ids[token.id]
+            if not _is_held(directory, user_id):
+                raise web.HTTPForbidden(text=_SPENT)
+            return self._resume(token.id, directory.users[user_id].handle)
 
     async def _host(self, request: web.Request) -> web.Response:
         """Join for the admin's program, which then adds the rooms. It gets no cookie."""
@@ -222,18 +286,14 @@ class Host:
 
     async def _describe(self, request: web.Request) -> web.Response:
         with _plain_errors():
-            token, invite = await self._check(request)
-            works = invite.state == "open" or (token.id in self.users and self.users[token.id].pairings.is_invited)
-        if not works or invite.expires_at < datetime.now(UTC):
-            raise web.HTTPForbidden(text=_SPENT)
+            _, invite = await self._check(request)
         return web.json_response({"handle": invite.handle, "inviter": invite.inviter})
 
     async def _join(self, request: web.Request) -> web.Response:
         with _plain_errors():
-            token, invite = await self._check(request)
-            if invite.expires_at > datetime.now(UTC) and (
-                cookie := (await self._admit(token)).pairings.redeem_invite()
-            ):
+            token, _ = await self._check(request)
+            access = await self._admit(token)
+            if cookie := access.pairings.redeem_invite():
                 return with_cookie(cookie, {})
         raise web.HTTPForbidden(text=_SPENT)
 

@@ -1,6 +1,7 @@
 """What the interface remembers between launches. It is the same in every browser and on every port."""
 
 import logging
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal, Self
 
@@ -14,6 +15,7 @@ START = Position(0, 0)
 Theme = Literal["system", "light", "dark"]
 NotificationLevel = Literal["all", "mentions", "none"]
 LOCAL_OUTLET = "local"
+_SILENCED = {"none": "Silenced, even for urgent alerts", "mentions": "Only mentions and urgent alerts"}
 _FORMAT = FileFormat("preferences file", "settings, read marks and the list of compared fingerprints start empty")
 _log = logging.getLogger(__name__)
 
@@ -30,6 +32,7 @@ class Preferences(BaseModel):
         typed: By room and message id, the positions of this user's latest messages, to recognize replies to them.
         open_items: By room, the result of `OpenItems.save`.
         invite_rooms: By open invite, the rooms to which its user will be added.
+        last_reset: The id of the last `unibus ui hosted reset` that has cleared the notification levels.
     """
 
     theme: Theme = "system"
@@ -45,11 +48,27 @@ class Preferences(BaseModel):
     open_items: dict[str, str] = {}
     invite_rooms: dict[str, list[str]] = {}
     verified: set[str] = set()
+    last_reset: str = ""
 
     def has_read(self, message: Message) -> bool:
         """Return whether the user has read a message, in any browser."""
         room = message.room_id
         return message.position <= self.read.get(room, START) or message.position in self.opened.get(room, ())
+
+    def describe_silenced(self, labels: Mapping[str, str] | None) -> str:
+        """Say which rooms do not notify of every message, or return "" if all do.
+
+        Args:
+            labels: The names of the user's rooms, by id. If they are not known, ids are shown.
+        """
+        if labels is None:
+            labels = {room: room for room in self.notification_levels}
+        sentences = []
+        for level, heading in _SILENCED.items():
+            rooms = sorted(label for room, label in labels.items() if self.notification_levels.get(room) == level)
+            if rooms:
+                sentences.append(f"{heading}: {', '.join(rooms)}.")
+        return " ".join(sentences)
 
     @classmethod
     def load(cls, path: Path) -> Self:

@@ -29,7 +29,7 @@ from unibus.errors import KeyStoreError, UnibusError
 
 COOKIE = "__Host-unibus"  # with this prefix, a sibling subdomain cannot set it
 PAGE_HEADER = "X-Requested-With"  # no other origin can send it, even one that gets the cookie sent along
-ATTEMPT_RATE, ATTEMPT_BURST = 0.1, 10  # codes per second and address, or subscriptions per second and browser
+ATTEMPT_RATE, ATTEMPT_BURST = 0.1, 10  # per second: codes by address, subscriptions by browser, uses by invite link
 # In seconds.
 COOKIE_LIFETIME = 400 * 86400  # the most that browsers allow
 COOKIE_RENEWAL = 30 * 86400  # other responses omit the cookie, so that one that goes astray does not give it away
@@ -113,13 +113,19 @@ class PublicAccess:
             while True:
                 paired: Mapping[str, Browser] = {}
                 try:
-                    self._follow_device()
-                    self._delivery.update(paired := self.pairings.browsers())
+                    paired = self._follow_pairings()
                 except UnibusError as error:
                     if error.message != reported:
                         _log.warning("no phone is served: %s", reported := error.message)
                 self.disconnect(keep=paired)
                 await asyncio.sleep(POLL_INTERVAL)
+
+    def _follow_pairings(self) -> Mapping[str, Browser]:
+        """Apply changes to the pairing file, and return its browsers."""
+        self._follow_device()
+        paired = self.pairings.browsers()
+        self._delivery.update(paired)
+        return paired
 
     def disconnect(self, keep: Collection[str] = ()) -> None:
         """End the requests of all browsers but those with these ids."""
@@ -163,7 +169,7 @@ class PublicAccess:
     async def subscribe(self, request: web.Request) -> web.Response:
         """Save the browser's push subscription, if it works."""
         browser: Browser = request[BROWSER]
-        _charge(self._attempts, browser.id)  # each attempt posts to a URL of the caller's choice
+        charge(self._attempts, browser.id)  # each attempt posts to a URL of the caller's choice
         subscription = Subscription.model_validate_json(await request.read()).without_unknown()
         await self._delivery.confirm(subscription)
         self.pairings.update(browser.id, subscription=subscription, problem=None)
@@ -218,7 +224,7 @@ class PublicGuard:
             raise web.HTTPUnauthorized(text="this browser is not paired")
         # The proxy appends the last address. With one limit for all, a stranger could keep the user from pairing.
         forwarded = ",".join(request.headers.getall(hdrs.X_FORWARDED_FOR, ()))
-        _charge(self._attempts, address := address_key(forwarded.rpartition(",")[2].strip()) or "")
+        charge(self._attempts, address := address_key(forwarded.rpartition(",")[2].strip()) or "")
         response = await handler(request)
         self._attempts.refund(address, time.monotonic())  # it was no guess, and a household shares its address
         return response
@@ -243,7 +249,8 @@ def route_of(request: web.Request) -> str:
     return resource.canonical.removeprefix("/api/") if resource else ""
 
 
-def _charge(attempts: TokenBuckets, key: str) -> None:
+def charge(attempts: TokenBuckets, key: str) -> None:
+    """Count an attempt, and refuse the request if there have been too many."""
     if delay := attempts.acquire_or_delay(key, time.monotonic()):
         raise web.HTTPTooManyRequests(text=f"too many attempts: try again in {delay + 1:.0f} s")
 

@@ -257,6 +257,11 @@ class Session:
         for watcher in self._watchers:
             watcher.set()
 
+    def describe_silenced(self) -> str:
+        """Say which rooms do not notify of every message, or return "" if all do."""
+        labels = {room: feed.unread.label for room, feed in self.feeds.items() if feed.room.role}
+        return self.preferences.describe_silenced(labels if self._client else None)
+
     def problems(self) -> list[Notice]:
         """Return the problems of the system itself, which "Needs attention" lists."""
         return list(filter(None, [self._outage(), *self.phone_problems, *self._node_problems.values()]))

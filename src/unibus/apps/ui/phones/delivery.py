@@ -83,7 +83,8 @@ class PushDelivery:
 
     async def confirm(self, subscription: Subscription) -> None:
         """Prove that a new subscription works, to the user too. Raises like `PushSender.send`."""
-        await self._send(subscription, Notice("", "unibus", "Notifications are on.", "subscribed"))
+        body = f"Notifications are on. {self._session.describe_silenced()}".rstrip()
+        await self._send(subscription, Notice("", "unibus", body, "subscribed"))
 
     def send_last(self, browsers: Iterable[Browser], notice: Notice) -> None:
         """Try once to tell browsers why they are no longer paired."""

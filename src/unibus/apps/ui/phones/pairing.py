@@ -58,6 +58,7 @@ class _Content(BaseModel):
     browsers: dict[str, Browser] = {}  # by id
     handle: str = ""  # of a hosted user, for as long as they are hosted
     invited: bool = False  # a hosted user's invite link still works
+    last_reset: str = ""  # a new id for each reset of a hosted user
 
 
 class Pairings:
@@ -144,6 +145,11 @@ class HostedPairings(Pairings):
         """Whether the invite link works, unless it has expired."""
         return self._file.load().invited
 
+    @property
+    def last_reset(self) -> str:
+        """An id that each `reset` changes, or "" before the first."""
+        return self._file.load().last_reset
+
     def set_invited(self, *, invited: bool) -> None:
         """Let the invite link work, or end that."""
         if self.is_invited != invited:
@@ -182,6 +188,7 @@ class HostedPairings(Pairings):
         """Unpair all browsers, cancel all codes and the invite link, and return a new code and its link."""
         with self._file.edit() as content:
             content.browsers, content.invited = {}, False
+            content.last_reset = secrets.token_hex(8)
             return _add_code(content, "Browser 1", RESET_LIFETIME)
 
 

@@ -33,5 +33,6 @@ async def _pair(call: Call, params: _Phone) -> dict[str, str]:
 
 
 @routes.post("/api/phones/unpair")
-async def _unpair(call: Call, params: _Phone) -> None:
+async def _unpair(call: Call, params: _Phone) -> dict[str, str]:
     _pairings(call).remove(params.name)
+    return {"silenced": call.session.describe_silenced()}

@@ -39,9 +39,20 @@ const addPhone = (origin) =>
     action: async ({ name }) => showCode(name.trim(), origin, await post("phones/pair", { name })),
   });
 
+async function cutOff(name) {
+  const { silenced } = await post("phones/unpair", { name });
+  if (!silenced) return;
+  openDialog({
+    title: "Check your notifications",
+    body: html`
+    <p class="notice warn">${silenced}</p>
+    <p>Whoever had ${name} could have chosen this. To change it, use the button at the top of each room.</p>`,
+  });
+}
+
 const unpair = (name) =>
   confirmDanger(`Unpair ${name}?`, "It is cut off at once. It holds no key, so none has to change.", "Unpair", () =>
-    post("phones/unpair", { name }),
+    cutOff(name),
   );
 
 function Status({ used_at, notifications, problem }) {

@@ -10,7 +10,10 @@ def alert_vectors() -> Json:
     """Build `alerts.json`."""
     bad: list[object] = [None, "", "Firing", "firing ", "ok", 1, True, ["firing"], {"status": "firing"}]
     return {
-        "comment": "Every frame was sent at `sent_at`. `open` lists the series that are open in the end, oldest first.",
+        "comment": (
+            "Every frame was sent at `sent_at`, unless its message has its own. "
+            "`open` lists the series that are open in the end, oldest first."
+        ),
         "sent_at": SENT_AT,
         "revoked": [REVOKED],
         "statuses": [
@@ -18,7 +21,7 @@ def alert_vectors() -> Json:
             *({"comment": f"bad: {it!r}", "fields": {"status": it}, "status": None} for it in bad),
             {"comment": "an application's header", "fields": {"headers": {"status": "firing"}}, "status": None},
         ],
-        "conversations": _conversations(),
+        "conversations": [*_conversations(), *_delayed_conversations()],
     }
 
 
@@ -76,4 +79,43 @@ def _conversations() -> list[Json]:
         _conversation("relayed", [firing, _reply(0, source="ci"), _reply(0, "resolved", source=False)], untouched),
         _conversation("a revoked device", [firing, ack | stolen, _reply(0, "resolved") | stolen], untouched),
         _conversation("acknowledged after a revoked device", [firing, ack | stolen, ack], (0, 0, 0, 2)),
+    ]
+
+
+def _started(status: str, started_at: object, sent_at: int = SENT_AT) -> Json:
+    alert = _alert(status)
+    alert["fields"]["started_at"] = started_at
+    return alert | {"sent_at": sent_at}
+
+
+def _delayed_conversations() -> list[Json]:
+    now = SENT_AT * 1000
+    first, second, third = now - 3, now - 2, now - 1
+    success = _started("resolved", second)
+    early_failure = _started("firing", first)
+    late_failure = _started("firing", third)
+    hour_ahead = _started("firing", now + 3_600_000, SENT_AT + 3600)
+    far_ahead = _started("firing", now + 3_600_001, SENT_AT + 3601)
+    untouched = (0, 0, 0, None)
+    bad: list[object] = [None, -1, now + 1, 2**53 - 1, str(first), True, [first], {}]
+    return [
+        _conversation("resolved after it started", [early_failure, success]),
+        _conversation("resolved before it started", [late_failure, success], untouched),
+        _conversation("resolved as it started", [_started("firing", second), success], untouched),
+        _conversation("resolved too early, and then again", [late_failure, success, _started("resolved", now)]),
+        _conversation("a repeat started later", [early_failure, late_failure, success], (0, 0, 1, None)),
+        _conversation("an overtaken repeat", [late_failure, early_failure, success], (0, 0, 1, None)),
+        _conversation("a failure without a start", [_alert("firing"), success], untouched),
+        _conversation("a resolution without a start", [hour_ahead, _alert("resolved")]),
+        _conversation("a clock that was an hour ahead", [hour_ahead, success], untouched),
+        _conversation("a clock that was further ahead", [far_ahead, success]),
+        _conversation("and then failed again", [far_ahead, late_failure, success], (0, 0, 1, None)),
+        *(
+            _conversation(f"a resolution's bad start: {value!r}", [hour_ahead, _started("resolved", value)])
+            for value in bad
+        ),
+        *(
+            _conversation(f"a failure's bad start: {value!r}", [_started("firing", value), success], untouched)
+            for value in bad
+        ),
     ]

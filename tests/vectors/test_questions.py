@@ -39,7 +39,7 @@ def read(case: Case, room: Any = None) -> Message:
     fields = dump_json(case["fields"])
     block, payload = split_headers(MessageWithHeaders(len(fields).to_bytes(2) + fields + case["payload"].encode()))
     frame = FrameInfo(case.get("id", "").removesuffix("-0"), Envelope(1, DeviceId(case.get("device", "")), b"", 0))
-    sent_at = at(load("questions.json", "sent_at"))
+    sent_at = at(case.get("sent_at", load("questions.json", "sent_at")))
     return Message("", case.get("sender", ""), "", payload, sent_at, Position(1, 0), block, frame, room)
 
 

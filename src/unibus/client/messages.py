@@ -148,6 +148,7 @@ class SendOptions(TypedDict, total=False):
     headers: Mapping[str, str] | None
     source: str | None
     status: AlertStatus | None
+    started_at: datetime | None
     bot_depth: int | None
 
 
@@ -175,6 +176,7 @@ def encode_message(
     headers: Mapping[str, str] | None = None,
     source: str | None = None,
     status: AlertStatus | None = None,
+    started_at: datetime | None = None,
     bot_depth: int | None = None,
 ) -> bytes:
     """Serialize the arguments of `Room.send`."""
@@ -193,6 +195,8 @@ def encode_message(
         raise InvalidInputError(f"invalid status {status!r:.40}: expected firing or resolved")
     if status == "resolved" and not (headers or {}).get("sequence-id"):
         raise InvalidInputError("a resolved alert needs the sequence_id of the alert that fired, or it closes nothing")
+    if not isinstance(started_at, datetime | None):
+        raise InvalidInputError(f"invalid started_at {started_at!r:.40}: expected a datetime")
     fields: dict[str, object] = {
         "content_type": content_type or None,
         **({} if reply_to is None else _reply_fields(reply_to)),
@@ -201,6 +205,7 @@ def encode_message(
         "headers": dict(headers) if headers else None,
         "source": source,
         "status": status,
+        "started_at": started_at and int(started_at.timestamp() * 1000),
         **(data.members if isinstance(data, TextWithMembers) else {}),
         **({} if bot_mark is None else {"bot_depth": bot_mark.depth, "bot_chain": bot_mark.chain}),
         **({"bot_depth": bot_depth} if bot_depth else {}),
@@ -447,6 +452,15 @@ def status_of(message: Message) -> AlertStatus | None:
     """Return `Alert.status`, without the cost of checking the alert's links."""
     block = message._block  # noqa: SLF001 - same module
     return read_status(block.status) if block else None
+
+
+def started_at_of(message: Message) -> datetime | None:
+    """Return when the sender began trying to send `message`, if it names a time that is not after `sent_at`."""
+    block = message._block  # noqa: SLF001 - same module
+    value = block.started_at if block else None
+    if type(value) is not int or not 0 <= value <= round(message.sent_at.timestamp() * 1000):
+        return None
+    return from_unix_ms(value)
 
 
 def closing_of(message: Message) -> Closing | None:

@@ -195,7 +195,9 @@ class Room:
                 that run at the same time do not see each other's later keys. At most 50,000 keys are remembered.
             **options: Headers, which are encrypted with the payload: `content_type`, `reply_to` (a message, its
                 receipt or its id), `attachment` (a `Blob` of this room), `headers` (your own, a mapping of strings),
-                `source` (if you relay what someone else wrote, a name for them), `status` (as in an `Alert`) and
+                `source` (if you relay what someone else wrote, a name for them), `status` (as in an `Alert`),
+                `started_at` (provisional, the time of your first attempt if you retry an alert, so that a delayed
+                resolution cannot close a later failure) and
                 `bot_depth` (provisional, if you relay what a bot wrote; see `Message.bot_depth`).
 
         Returns:

@@ -68,6 +68,7 @@ class HeaderBlock(StrictModel):
     question: object = None
     closing: object = None
     status: object = None
+    started_at: object = None
 
 
 class TextWithMembers(str):

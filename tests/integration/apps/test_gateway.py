@@ -12,7 +12,7 @@ import ssl
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +26,7 @@ from tests.support.builders import identity
 from tests.support.bus import run_bus
 from tests.support.gateway import AppBus, populate, run_gateway, serve_gateway
 from tests.support.pki import LocalCA
-from unibus import Room, connect
+from unibus import Alert, Room, connect
 from unibus.apps._web import LIMITS
 
 
@@ -212,6 +212,40 @@ async def test_only_its_own_token_changes_a_series(http: aiohttp.ClientSession, 
     key = {"Idempotency-Key": "status"}
     for status, expected_status in (("firing", 200), ("firing", 200), ("resolved", 422)):
         assert (await post(http, "/ops/job?p=2", data="x", headers=key | {"Status": status}))[0] == expected_status
+
+
+async def test_the_stream_keeps_series_apart(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
+    phone = bearer(app_bus.add_token("phone", "--read=ops", "--write=ops"))
+
+    async def notifications() -> list[str]:
+        """Return what an ntfy app shows."""
+        shown = {}
+        async with http.get(f"/ops/json?poll=1&since={start}", headers=phone) as response:
+            for event in map(json.loads, (await response.text()).splitlines()):
+                shown[event.get("sequence_id", event["id"])] = event.get("message")
+        keys[:] = shown
+        return [text for text in shown.values() if text]
+
+    keys: list[str] = []
+    start = await ops.send("start")
+    await post(http, "/ops/db", data="down")
+    chat = await ops.send("chat")
+    assert await notifications() == ["down", "chat"]
+    for name in ("db", str(chat), *keys):
+        (await http.delete(f"/ops/{name}", headers=phone, raise_for_status=True)).close()
+        await ops.send("", headers={"sequence-id": name}, source="writer")
+    assert await notifications() == ["down", "chat"]
+    (await http.delete("/ops/db", raise_for_status=True)).close()
+    await post(http, "/ops/own", data="own", headers=phone)
+    assert (await notifications(), keys[-1]) == (["chat", "own"], "own")
+
+    start = await ops.send("start")
+    success = Alert("worked", sequence_id="job", status="resolved")
+    await ops.send(Alert("failed", sequence_id="job", status="firing"))
+    await ops.send(success, started_at=datetime.now(UTC) - timedelta(minutes=1))
+    assert await notifications() == ["failed", "worked"]
+    await ops.send(success)
+    assert await notifications() == ["worked", "worked"]
 
 
 async def test_an_unusable_part_is_named_and_the_rest_delivered(http: aiohttp.ClientSession, ops: Room) -> None:

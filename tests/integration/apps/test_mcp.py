@@ -198,6 +198,7 @@ async def test_markdown_and_alerts(app_bus: AppBus) -> None:
             Alert("full", title="Disk", priority=5, sequence_id="db", status="firing"),
             Alert("free", sequence_id="db", status="resolved"),
         ]
+        assert [message.source for message in (text, *alerts)] == [None, "mcp", "mcp"]  # a script's series has none
 
 
 @pytest.mark.system

@@ -7,7 +7,7 @@ import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partialmethod
 from pathlib import Path
 from typing import Any
@@ -215,6 +215,20 @@ async def test_a_series_notifies_only_of_news(team: Team) -> None:
             assert take(offline) == ([("ada in ops", "I do")] if expected else [])
             assert phone.peek() is offline.peek() is None
     assert "disk" not in session.preferences.model_dump_json()
+
+
+async def test_a_delayed_resolution_does_not_replace_a_later_failure(team: Team) -> None:
+    headers = URGENT | {"sequence-id": "job"}
+    earlier = datetime.now(UTC) - timedelta(minutes=1)
+    async with run_session(team) as session:
+        phone, offline = Outlet(session, "phone"), Outlet(session, "offline")
+        assert take(phone) == take(offline) == []
+        await team.bob.send("failed", headers=headers, status="firing")
+        await settle(session, team.bob)
+        assert take(phone) == [("Urgent: bob in ops", "failed")]
+        await team.bob.send("fine", headers=headers, status="resolved", started_at=earlier)
+        await settle(session, team.bob)
+        assert (take(phone), take(offline)) == ([], [("Urgent: bob in ops", "failed")])
 
 
 async def test_reminders(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -70,14 +70,22 @@ async def test_send_retry_waits_for_a_restart(tmp_path: Path) -> None:
         ada = CliUser(tmp_path / "ada", first.url)
         ada.run_ok("init", "ada", "--token-file", str(first.data_dir / "bootstrap-token"))
         ada.run_ok("room", "create", "ops")
-    patient = ada.start("send", "ops", "--retry", "1m", "waited")
+    patient = ada.start("send", "ops", "--retry", "1m", "--resolved", "job", "waited")
     assert first.url in ada.run_error("send", "ops", "--retry", "7s", "gave up")  # outlasts a send without --retry
+    patient.send_signal(signal.SIGSTOP)
+    assert "--retry" in ada.run_error("send", "ops", "impatient")
     second = Daemon(await fork(first.data_dir, "--http-bind", first.url.removeprefix("http://")), first.data_dir)
     try:
+        ada.run_ok("send", "ops", "--retry", "1m", "--firing", "job", "overtook")
+        patient.send_signal(signal.SIGCONT)
         assert ada.finish(patient).out.startswith("sent ")
-        (message,) = ada.run_json("tail", "ops", "--since", "start", "--no-follow")
-        assert message["text"] == "waited"
+        messages = ada.run_json("tail", "ops", "--since", "start", "--no-follow")
+        assert [message["text"] for message in messages] == ["overtook", "waited"]
+        assert "overtook" in ada.run("pending").out
+        ada.run_ok("send", "ops", "--resolved", "job")
+        assert "overtook" not in ada.run("pending").out
     finally:
+        patient.send_signal(signal.SIGCONT)
         await second.stop()
 
 

@@ -10,7 +10,8 @@ const read = ({ fields, payload = "" }) => splitHeaders(addHeaders(fields, Buffe
 
 testEach("alerts", "statuses", (vector) => assert.equal(readStatus(read(vector)), vector.status));
 testEach("alerts", "conversations", ({ messages, open }) => {
-  const series = openSeries(messages.map((message) => ({ ...message, ...read(message), sentAt })), revoked);
+  const parse = (message) => ({ ...message, ...read(message), sentAt: message.sent_at ?? sentAt });
+  const series = openSeries(messages.map(parse), revoked);
   const names = ["first", "change", "latest", "acknowledgement"];
   const ids = (state) => Object.fromEntries(names.map((name) => [name, state[name]?.id ?? null]));
   assert.deepEqual(series.map(ids), open);

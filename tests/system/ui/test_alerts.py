@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -47,6 +47,17 @@ async def answer(page: Page, text: str, label: str) -> None:
     button = card(page, text).get_by_role("button", name=label, exact=True)
     await expect(button).to_be_enabled()
     await button.click()
+
+
+async def test_a_delayed_resolution_leaves_the_card_open(chat: Chat) -> None:
+    page, room = chat
+    earlier = datetime.now(UTC) - timedelta(minutes=1)
+    await room.send(firing("Job", "it failed"))
+    await room.send(Alert("it worked", sequence_id="Job", status="resolved"), started_at=earlier)
+    await expect(card(page, "it worked")).to_contain_text("Still open")
+    await page.get_by_role("button", name="Show the latest update").click()
+    await page.locator(".earlier").get_by_role("button", name="Resolve", exact=True).click()
+    await expect(card(page, "it worked")).to_contain_text("Closed by ada")
 
 
 async def test_series_in_the_timeline(chat: Chat) -> None:

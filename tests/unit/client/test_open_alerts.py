@@ -75,6 +75,17 @@ def test_saving_changes_nothing(events: list[tuple[str, str | int | None]], cut:
     assert (summary(restored), restored.position) == (summary(room.items), room.items.position)
 
 
+async def test_the_latest_start_of_a_series_is_saved() -> None:
+    room = Stored()
+    for started_at in (1, 4, 2):  # of these, the one that started last is not fetched again
+        room.send(status="firing", started_at=started_at)
+    saved = room.items.save(NOW)
+    room.send(status="resolved", started_at=3)
+    assert summary(await loading.restore(room, saved))
+    room.send(status="resolved", started_at=5)
+    assert not summary(await loading.restore(room, saved))
+
+
 async def test_saved_alert_stays_open_until_its_messages_are_gone() -> None:
     room = Stored()
     first, update = room.send(days=400, status="firing"), room.send("Fuller", days=300)

@@ -15,6 +15,7 @@ from unibus import Attachment, Blob, Message, Position
 from unibus._util.alerts import DEFAULT_PRIORITY, parse_priority, read_actions, read_priority, strip_links
 from unibus._util.text import shorten
 from unibus.apps.gateway.formats.ntfy import EVENT_HEADER, MAX_SEQUENCE_ID_LENGTH, split_list
+from unibus.apps.gateway.formats.payload import hash_values
 from unibus.errors import InvalidInputError
 
 Event = dict[str, Any]
@@ -23,6 +24,7 @@ START = Position(0, 0)
 _NAMED_STARTS: dict[str, Since] = {"none": "none", "now": "none", "latest": "latest", "all": START}
 _DURATION_PART = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?(ms|[smhd])[a-z]*+")
 _FOREIGN_ID = re.compile(r"[-_A-Za-z0-9]{10,12}")  # from an ntfy server that had this address before
+_SCOPED_ID = re.compile(r"[0-9a-f]{32}:")
 _SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _MAX_TIME = 2**33
 _OPTIONAL_FIELDS = ("title", "tags", "click", "icon", "actions", "attachment", "sequence_id")
@@ -127,6 +129,19 @@ def describe_message(topic: str, message: Message, files_url: URL) -> Event:
     if message.attachment is not None:
         event["attachment"] = describe_file(message.attachment, files_url)
     return event
+
+
+def scope_sequence_id(event: Event, sender_id: str, source: str) -> Event:
+    """Keep a message from replacing or deleting the notifications of other senders and sources in ntfy's apps.
+
+    The apps know a notification only by its sequence id, or else by its id. So that gets a prefix, unless the message
+    is from the subscriber's own token, which `sender_id` and `source` name, and does not imitate a prefix.
+    """
+    origin = event["sender"], event.get("source")
+    name = event.get("sequence_id") or event["id"]
+    if origin == (sender_id, source) and not _SCOPED_ID.match(name):
+        return event
+    return event | {"sequence_id": f"{hash_values(*origin)}:{name}"}
 
 
 def encode_event(event: Event, max_bytes: int, files_url: Callable[[], URL]) -> bytes:

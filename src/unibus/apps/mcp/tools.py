@@ -25,7 +25,7 @@ MAX_ATTACHMENT_BYTES = 16 * 2**20
 MAX_REMEMBERED = 200  # replies, and messages that the agent may reply to
 CUTOFF_NOTICE = "I stopped answering: this chain of bot replies has reached my --max-bot-depth. A person can continue."
 NOTICE_DEPTH = 1000  # the highest --max-bot-depth, so that no bot answers the notice
-SOURCE = "mcp"  # keeps the agent's questions apart from those of a guard that has the same identity
+SOURCE = "mcp"  # keeps the agent's questions and series apart from those of scripts that have the same identity
 Wait = Annotated[float, Field(ge=1, le=45, description="Seconds that this call waits.")]  # clients allow about 60
 Timeout = Annotated[float, Field(gt=0, le=600, description="Seconds to wait.")]
 Offset = Annotated[int, Field(description="The character to start at. A negative value counts from the end.")]
@@ -182,7 +182,12 @@ class Tools:
         parent = self._messages.get(reply_to or "")
         cause = parent or self._prompt
         with nullcontext() if cause is None else self._chains.handling(cause):
-            receipt = await target.send(data, reply_to=parent or reply_to or None, content_type=content_type)
+            receipt = await target.send(
+                data,
+                reply_to=parent or reply_to or None,
+                content_type=content_type,
+                source=SOURCE if sequence_id else None,
+            )
         session.inbox.acknowledge()
         return SentMessage(id=receipt.id, position=str(receipt))
 

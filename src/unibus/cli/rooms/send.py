@@ -10,10 +10,12 @@ import re
 import select
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import Future
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
@@ -92,6 +94,7 @@ def command(  # noqa: C901 - a branch for each option
 
     Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first failure.
     """
+    read_start = _start_timer()
     if whole and text:
         raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
     if reply_to is not None and not re.fullmatch(_facade.MESSAGE_ID, reply_to):
@@ -131,6 +134,8 @@ def command(  # noqa: C901 - a branch for each option
         if notes:
             messages = (b"\n".join(filter(None, (line, *map(os.fsencode, notes)))) async for line in messages)
         options["attachment"] = None if file is None else await upload_file(cli, target, Path(file))
+        if (firing or resolved) and (text or whole or file):  # a stream's lines can be much later than the command
+            options["started_at"] = read_start()
         count, receipt = await send_all(target, messages, lambda: _diagnose_stall(cli, client), **options)
         if receipt and count == 1 and reply_to and not is_job_reply:  # jobs must stay cheap
             from unibus.cli.rooms.pending import check_reply
@@ -149,6 +154,18 @@ def command(  # noqa: C901 - a branch for each option
         print_line(f"sent {position}")
     else:
         print_line(f"sent {count} messages, the last at {position}" if count else "nothing to send")
+
+
+def _start_timer() -> Callable[[], datetime]:
+    """Return a function that tells when this was called, even if the clock was ahead and has been corrected since."""
+    started_at = time.time()
+    monotonic_start = time.monotonic()
+
+    def read_start() -> datetime:
+        elapsed = time.monotonic() - monotonic_start  # without any time in suspend, hence the minimum
+        return datetime.fromtimestamp(min(started_at, time.time() - elapsed), UTC)
+
+    return read_start
 
 
 async def open_room(client: "Client", name: str) -> "Room":

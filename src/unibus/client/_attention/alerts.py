@@ -1,12 +1,14 @@
 """The life of one series of alerts: it opens, is acknowledged, changes and is resolved. No I/O or clocks."""
 
 from dataclasses import dataclass, field
+from datetime import datetime, timedelta
 
 from unibus._util.alerts import URGENT, read_priority
-from unibus.client.messages import Message, status_of
+from unibus.client.messages import Message, started_at_of, status_of
 from unibus.model.questions import normalize_reply
 
 MAX_REPEATS = 100  # to which a reply still counts, besides the first
+MAX_CLOCK_LEAD = timedelta(hours=1)  # well above the time for which a signed frame is retried
 _RESOLVE = {"resolve", "resolved"}
 COMMANDS = {"ack", "acknowledge", "acknowledged", *_RESOLVE}
 
@@ -20,6 +22,10 @@ def opens_series(message: Message) -> bool:
 def _content(message: Message) -> tuple[object, ...]:
     headers = message.headers
     return headers.get("title", ""), message.data, read_priority(headers), status_of(message)
+
+
+def _start(message: Message) -> datetime:
+    return started_at_of(message) or message.sent_at
 
 
 def _unless_void(reply: Message | None) -> Message | None:
@@ -44,6 +50,10 @@ class AlertState:
     _acknowledgement: Message | None = field(default=None, repr=False)
     _resolution: Message | None = field(default=None, repr=False)  # a person's reply
     _end: Message | None = field(default=None, repr=False)  # its sender's alert, which outlasts a void reply
+    _started_at: datetime = field(init=False, repr=False)  # the latest start of its messages, in whatever order
+
+    def __post_init__(self) -> None:
+        self._started_at = _start(self.message)
 
     @property
     def acknowledgement(self) -> Message | None:
@@ -67,6 +77,21 @@ class AlertState:
         else:
             self.changed, self._repeats, self._acknowledgement = message, [], None
         self.message = message
+        if not self._is_overtaken(message):
+            self._started_at = _start(message)
+
+    def _is_overtaken(self, message: Message) -> bool:
+        """Return whether a message started no later than one that was stored before it.
+
+        A start long after `message` was signed is from a clock that was ahead. It must not keep the series open.
+        """
+        return _start(message) <= self._started_at and self._started_at - message.sent_at <= MAX_CLOCK_LEAD
+
+    def _add_resolution(self, message: Message) -> None:
+        if started_at_of(message) and self._is_overtaken(message):
+            return
+        if self.is_open or self._end is None:
+            self._end = message
 
     def _is_current(self, message_id: str) -> bool:
         """Return whether a reply to this message counts. One to an earlier message must not silence what came later."""

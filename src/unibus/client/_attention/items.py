@@ -30,6 +30,7 @@ class SavedItems(BaseModel):
     # Each series' ids: of its first, changed and latest message, its acknowledgement and resolution, and its repeats.
     alerts: list[tuple[tuple[str, str, str, str | None, str | None], list[str]]]
     gaps: dict[str, AwareDatetime]
+    started_at: dict[str, AwareDatetime] = {}  # of each series, by the id of its latest message
 
 
 def stored_at(message: Message) -> datetime:
@@ -136,6 +137,7 @@ class OpenItems:
         """
         questions = (state for state in self.questions.values() if _is_open(state, now))
         messages, alerts = [item for state in questions for item in (state.message, *state._replies)], []
+        starts = {}
         for state in self.alerts.values():
             # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
             reply = None if state._end else state.resolution
@@ -143,9 +145,10 @@ class OpenItems:
                 parts = state.first, state.changed, state.message, state.acknowledgement, state.resolution
                 messages += filter(None, parts)
                 alerts.append(([part and part.id for part in parts], state._repeats))
+                starts[state.message.id] = state._started_at
         saved = {"messages": {item.id: item.position.sequence for item in messages}, "alerts": alerts}
         end = {"position": self.position, "stored_at": stored_at(self._last) if self._last else _EPOCH}
-        return SavedItems.model_validate({**saved, **end, "gaps": self._gaps}).model_dump_json()
+        return SavedItems.model_validate({**saved, **end, "gaps": self._gaps, "started_at": starts}).model_dump_json()
 
     def _make_space(self, states: dict[str, _State], new: Message) -> None:
         own = {key: state for key, state in states.items() if state.message.sender_id == new.sender_id}
@@ -188,7 +191,7 @@ class OpenItems:
     def _add_alert(self, message: Message) -> None:
         series = self.series_of(message)
         if (state := self.alerts.get(series)) and status_of(message) == "resolved":
-            state._end = message if state.is_open else state._end or message
+            state._add_resolution(message)
         elif state and state.is_open:
             state._update(message)
         elif opens_series(message):

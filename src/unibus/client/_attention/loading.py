@@ -84,6 +84,7 @@ async def restore(room: _Room, saved: str) -> OpenItems:
         first, changed, latest, *replies = map(found.get, parts)  # any of them may be gone
         if last := latest or changed:
             series = AlertState(first or changed or last, changed or last, last, repeats, *replies)
+            series._started_at = state.started_at.get(last.id, series._started_at)
             items.alerts[items.series_of(last)] = series
         elif first:
             items._add_alert(first)

@@ -3,6 +3,7 @@
 import { normalForm, readQuestion, readSource } from "./questions.js";
 
 const PRIORITIES = new Map(Object.entries({ min: 1, low: 2, high: 4, max: 5, urgent: 5, 1: 1, 2: 2, 4: 4, 5: 5 }));
+const MAX_CLOCK_LEAD_MS = 3_600_000;
 
 /** Return "firing", "resolved" or null for a message from `splitHeaders`. */
 export const readStatus = ({ fields: { status } }) => (["firing", "resolved"].includes(status) ? status : null);
@@ -10,6 +11,12 @@ export const readStatus = ({ fields: { status } }) => (["firing", "resolved"].in
 const priority = ({ fields }) => PRIORITIES.get(fields.headers?.priority) ?? 3;
 const content = (it) =>
   JSON.stringify([it.fields.headers?.title ?? "", it.payload.toString("hex"), priority(it), readStatus(it)]);
+
+const hasStart = ({ fields: { started_at: start }, sentAt }) =>
+  Number.isInteger(start) && start >= 0 && start <= sentAt * 1000;
+const startOf = (message) => (hasStart(message) ? message.fields.started_at : message.sentAt * 1000);
+const isOvertaken = (message, series) =>
+  startOf(message) <= series.start && series.start <= message.sentAt * 1000 + MAX_CLOCK_LEAD_MS;
 
 function applyReply(open, reply) {
   if (readSource(reply) !== null || reply.fields.bot_depth) return;
@@ -27,12 +34,15 @@ function applyAlert(open, message) {
   const key = name ? JSON.stringify([message.sender, readSource(message), name]) : message.id;
   const [series, status] = [open.get(key), readStatus(message)];
   const changed = { change: message, latest: message, repeats: [], acknowledgement: null };
+  const overtaken = series && isOvertaken(message, series);
+  if (status === "resolved" && hasStart(message) && overtaken) return;
+  if (series && !overtaken) series.start = startOf(message);
   if (status === "resolved") open.delete(key);
   else if (series && content(series.latest) === content(message)) {
     series.latest = message;
     series.repeats.push(message.id);
   } else if (series) Object.assign(series, changed);
-  else if (status || priority(message) === 5) open.set(key, { first: message, ...changed });
+  else if (status || priority(message) === 5) open.set(key, { first: message, start: startOf(message), ...changed });
 }
 
 /** Return the open series, given a room's messages that are not deleted. Each has `id`, `sender`, `device` and `sentAt`. */

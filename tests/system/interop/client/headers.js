@@ -24,6 +24,7 @@ const FIELDS = {
   question: any,
   closing: any,
   status: any,
+  started_at: any,
 };
 
 /** Return a message for `sealFrame`, which flags it because of its `hasHeaders` property. */

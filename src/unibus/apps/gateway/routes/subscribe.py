@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from aiohttp import WSCloseCode, hdrs, web
 
-from unibus import Position, RejectedFrame
+from unibus import Message, OpenItems, Position, RejectedFrame
 from unibus._errors import StorageUnavailableError, describe_os_error
 from unibus._util.tasks import wait_first
 from unibus.apps._web import ServerSentEvent, cancel_on_shutdown
@@ -59,6 +59,8 @@ class _Subscription:
         rejections: deque[RejectedFrame] = deque(maxlen=MAX_PENDING_WARNINGS)
         files = {room_id: files_url(self.request, room_id) for room_id in self.topics}
         rooms = {room.id: room for room in self.feed.starts}
+        items = {room.id: OpenItems(room.may_write) for room in self.feed.starts}
+        user_id = (await self.bus.client()).user_id
 
         def on_rejected(rejection: RejectedFrame) -> None:
             _log.warning("%s in %s: %s", rejection.summary, self.topics[rejection.room_id], rejection.error.message)
@@ -70,6 +72,9 @@ class _Subscription:
                     rejection = rejections.popleft()
                     await send(self.status("warning") | {"error": rejection.error.code, "message": rejection.summary})
                 event = events.describe_message(self.topics[message.room_id], message, files[message.room_id])
+                if "sequence_id" in event and not _track_series(items[message.room_id], message):
+                    del event["sequence_id"]  # or it would replace the notification of the failure
+                event = events.scope_sequence_id(event, user_id, self.token.source)
                 if message.bot:
                     self.bus.bot_depths[message.id] = message.bot_depth
                 if message.device_revoked:
@@ -220,6 +225,14 @@ class SubscribeRoutes:
         except OSError as error:
             raise StorageUnavailableError(f"cannot buffer the download: {describe_os_error(error)}") from error
         return response
+
+
+def _track_series(items: OpenItems, message: Message) -> bool:
+    """Apply a message to `items`. Return False for a resolution that leaves its series open, because it is older."""
+    items.add(message)
+    state = items.alerts.get(items.series_of(message))
+    is_resolution = message.alert is not None and message.alert.status == "resolved"
+    return not (is_resolution and state and state.is_open)
 
 
 def _authorize_topics(request: web.Request, token: Token) -> dict[str, str]:

@@ -139,8 +139,8 @@ class Unread:
             return self._items.has_ended(message)
         if message.position <= state.message.position:
             return bool(state.acknowledgement or state.resolution) or message.position > state.changed.position
-        late = state.resolution is not None and state.resolution.id != message.id
-        return late and classify(message, mentioned=False) == "resolved"
+        has_closed = state.resolution is not None and state.resolution.id == message.id
+        return not has_closed and classify(message, mentioned=False) == "resolved"
 
     def prepend(self, older: "Unread") -> None:
         """Add the rest of the unread history."""
@@ -189,6 +189,8 @@ class Unread:
                 entry.old or self._preferences.has_read(entry.message)
             )
 
+        if not self._items.complete:  # a resolution may turn out to be older than the failure
+            found.pop("resolved", None)
         return {kind: list(filter(is_wanted, entries)) for kind, entries in found.items()}
 
     def unattended(self, now: float) -> dict[Message, float]:

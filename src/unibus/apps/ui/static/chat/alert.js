@@ -39,6 +39,8 @@ function Duration({ since, until }) {
 /** Return a message's `label`, `tone` and `state`. The series' state does not cover a message that came after it. */
 export function judge(message, series) {
   const resolved = message.alert.status === "resolved";
+  if (resolved && series?.open && comparePositions(message.position, series.position) > 0)
+    return { state: series, label: "Still open", tone: "warn" }; // it started before the failure
   const covered = series && (resolved ? !series.open : comparePositions(message.position, series.position) <= 0);
   const state = covered ? series : null;
   const [label, tone] = PRIORITIES[message.alert.priority] ?? [];

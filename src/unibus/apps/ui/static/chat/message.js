@@ -126,7 +126,8 @@ export function Message(props) {
       html`
       <div class="earlier">${earlier.toReversed().map(
         (item) => html`<${Message} key=${item.id} room=${room} store=${store} message=${item} onReveal=${onReveal}
-          canDelete=${canDelete} transfers=${transfers} dated />`,
+          canDelete=${canDelete} transfers=${transfers} dated
+          ...${status?.open && status.id === item.id ? { status, onReply } : {}} />`,
       )}</div>`
     }`,
     [

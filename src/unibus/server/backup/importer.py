@@ -25,7 +25,7 @@ from unibus.model.records import DIRECTORY
 from unibus.model.sizes import format_size
 from unibus.server.backup.archive import Manifest, stream_state
 from unibus.server.backup.contents import BusContents, ReadBlob
-from unibus.server.backup.record_import import compare_snapshots, copy_records, target_log_name
+from unibus.server.backup.record_import import compare_snapshots, copy_records, index_by_log, target_log_name
 from unibus.server.backup.restore_log import record_restore
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.interfaces import MessageImporter
@@ -155,8 +155,9 @@ async def _start(contents: BusContents, target: ImportTarget, now: int) -> tuple
         raise StorageUnavailableError(f"node {entry.node} is importing: wait for it, or restart it with --import")
     with read_snapshot(contents.records, checked=True) as snapshot:
         _, genesis, _ = next(snapshot.entries(DIRECTORY))
+        index_entries = index_by_log(snapshot)[DIRECTORY]  # there may be no later record to bring them
     try:
-        await store.append(Append(DIRECTORY, 1, genesis))
+        await store.append(Append(DIRECTORY, 1, genesis, {}, index_entries))
     except PositionConflictError as error:
         await store.sync()
         (first,) = await store.entries(DIRECTORY, 0, 1)

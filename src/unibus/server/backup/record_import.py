@@ -14,6 +14,7 @@ from unibus.errors import ConstraintError
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.backup.restore_log import RESTORE_LOG
 from unibus.server.services.migration_log import MIGRATION_LOG
+from unibus.server.services.room_index import is_known_index_key
 from unibus.server.store.interface import Append, PositionConflictError, Store
 from unibus.server.store.sqlite.snapshot import SnapshotReader
 
@@ -33,6 +34,16 @@ def target_log_name(log: str, bus: str, reserved_prefix: str | None) -> str | No
     return f"{log}@{bus[:8]}" if reserved_prefix and log.startswith(reserved_prefix) else log
 
 
+def index_by_log(source: SnapshotReader) -> defaultdict[str, dict[str, bytes]]:
+    """Group the index entries by the log with which they are imported."""
+    logs = {log for log, _, _ in source.heads()}
+    index_entries = defaultdict[str, dict[str, bytes]](dict)
+    for name, value in source.index_entries():
+        log = room_log(name.rpartition("/")[2])
+        index_entries[log if log in logs else DIRECTORY][name] = value  # a newer unibus may index more than rooms
+    return index_entries
+
+
 async def copy_records(
     source: SnapshotReader, store: Store, rename: RenameLog, batch_size: int, progress: Callable[[], object]
 ) -> None:
@@ -42,10 +53,7 @@ async def copy_records(
         StorageUnavailableError: The store cannot be written.
     """
     lengths = {log: length for log, length, _ in source.heads()}
-    index_entries: dict[str, dict[str, bytes]] = defaultdict(dict)
-    for name, value in source.index_entries():
-        log = room_log(name.rpartition("/")[2])
-        index_entries[log if log in lengths else DIRECTORY][name] = value  # a newer unibus may index more than rooms
+    index_entries = index_by_log(source)
 
     async def copy(log: str) -> None:
         if (name := rename(log)) is None:
@@ -68,7 +76,7 @@ async def copy_records(
 
 
 def compare_snapshots(source: SnapshotReader, target: SnapshotReader, rename: RenameLog) -> None:
-    """Check that `target` contains everything in `source`, byte for byte.
+    """Check that `target` contains the logs of `source` and the index entries that verification checks, byte for byte.
 
     Raises:
         ConstraintError: A log or the index differs.
@@ -80,5 +88,9 @@ def compare_snapshots(source: SnapshotReader, target: SnapshotReader, rename: Re
         limit = length if log == RESTORE_LOG else None
         if any(old != new for old, new in zip_longest(source.entries(log), islice(target.entries(name), limit))):
             raise ConstraintError(f"the imported log {log!r} differs from the source: empty the target and start again")
-    if dict(source.index_entries()) != dict(target.index_entries()):
+    if _known_index(source) != _known_index(target):
         raise ConstraintError("the imported membership index differs from the source: empty the target and start again")
+
+
+def _known_index(snapshot: SnapshotReader) -> dict[str, bytes]:
+    return {name: value for name, value in snapshot.index_entries() if is_known_index_key(name)}

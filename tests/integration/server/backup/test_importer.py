@@ -307,6 +307,20 @@ async def test_unknown_logs_and_index_entries_are_imported(
     assert await target.node.store.index_entries("profile/", "", 9) == [("profile/ada", b"2")]
 
 
+async def test_unknown_index_entry_of_a_bus_with_one_user_is_imported(target: Target, tmp_path: Path) -> None:
+    async with open_services(tmp_path / "alone.db") as node:
+        await node.create_bus(DirectoryBuilder())
+        await node.store.append(Append("later/x", 1, b"", {}, {"profile/ada": b"1"}))
+        await target.migrate(await Export.from_node(node, tmp_path / "sent.sqlite3"))
+    assert await target.node.store.index_entries("", "", 9) == [("profile/ada", b"1")]
+
+
+async def test_unknown_index_entry_of_the_target_does_not_fail_the_import(target: Target, export: Export) -> None:
+    await target.node.store.append(Append("later/x", 1, b"", {}, {"profile/ada": b"1"}))
+    await target.migrate(export)
+    assert await stage(target) == "finished"
+
+
 @pytest.mark.parametrize("later_records", [[], [b"no record of level 1"]])
 @pytest.mark.parametrize("in_directory", [False, True])
 async def test_upgraded_log_needs_a_newer_unibus(

@@ -21,6 +21,7 @@ ARCHIVE_VERSION = (2, 15)
 SUBJECT_DELIMITER = re.compile(rb"[ \t\r\n]")
 """nats-server restores any subject. With one of these, delivering it would inject protocol commands."""
 _MAX_STATE_BYTES, _MAX_CHUNK_BYTES, _MAX_FILE_BYTES = 2**14, 4 * 2**20, 256 * 2**20
+_PIECE_BYTES = 2**20
 _STORE_FILE = re.compile(rb"meta\.inf|meta\.sum|msgs/index\.db|msgs/\d+\.blk")
 _RECORD_HEADER, _MIN_RECORD_BYTES = struct.Struct("<I16xH"), 30
 
@@ -51,7 +52,7 @@ def check_snapshot(path: Path, declared_bytes: int, free_bytes: int) -> bool:
             size = int(header[124:136].rstrip(b"\0"), 8)
             if not 0 <= size <= _MAX_FILE_BYTES:
                 raise ValueError("invalid file size")
-            _check_file(header, read(size), names)
+            _check_file(header, size, read, names)
             header = read(-size % 512 + 512)[-size % 512 :]
         for _ in chunks:
             pass
@@ -70,24 +71,35 @@ def _check_archive(start: bytes) -> None:
         raise BackupInvalidError("the message snapshot contains a consumer, which could leak messages")
 
 
-def _check_file(header: bytes, data: bytes, names: set[bytes]) -> None:
+def _check_file(header: bytes, size: int, read: Callable[[int], bytes], names: set[bytes]) -> None:
+    """Read and check the `size` bytes of a tar's file. A few KiB can expand to that, so it is read in pieces."""
     name, kind, directory = header[:100].rstrip(b"\0"), header[156:157], header[345:500].rstrip(b"\0")
-    if kind == b"x" and re.fullmatch(rb"\d+ mtime=[\d.]+\n", data):  # other extended headers can rename a file
+    # Other extended headers can rename a file.
+    if kind == b"x" and size <= _MAX_STATE_BYTES and re.fullmatch(rb"\d+ mtime=[\d.]+\n", read(size)):
         return
     if kind != b"0" or directory or name in names or not _STORE_FILE.fullmatch(name):
         raise BackupInvalidError(f"the message snapshot contains the unexpected file {name.decode('latin-1')!a}")
     names.add(name)
-    if data.startswith(b"cmp"):  # it could expand to any size
+    start = read(min(size, _RECORD_HEADER.size))
+    if start.startswith(b"cmp"):  # it could expand to any size
         raise BackupInvalidError("the message snapshot contains a compressed file")
-    offset = 0
-    while name.endswith(b".blk") and offset + _MIN_RECORD_BYTES <= len(data):
-        size, subject_size = _RECORD_HEADER.unpack_from(data, offset)
-        size, subject = size % 2**31, offset + _RECORD_HEADER.size  # the top bit is a flag
-        if not _MIN_RECORD_BYTES + subject_size <= size <= len(data) - offset:
+    remaining = size  # from `start` on
+    while name.endswith(b".blk") and len(start) == _RECORD_HEADER.size:
+        record_size, subject_size = _RECORD_HEADER.unpack(start)
+        record_size %= 2**31  # the top bit is a flag
+        if not _MIN_RECORD_BYTES + subject_size <= record_size <= remaining:
             break  # nats-server also drops the rest of a damaged file
-        if SUBJECT_DELIMITER.search(data, subject, subject + subject_size):
+        if SUBJECT_DELIMITER.search(read(subject_size)):
             raise BackupInvalidError("the message snapshot contains an invalid subject")
-        offset += size
+        _skip(read, record_size - len(start) - subject_size)
+        remaining -= record_size
+        start = read(min(remaining, _RECORD_HEADER.size))
+    _skip(read, remaining - len(start))
+
+
+def _skip(read: Callable[[int], bytes], size: int) -> None:
+    for offset in range(0, size, _PIECE_BYTES):
+        read(min(size - offset, _PIECE_BYTES))
 
 
 def _read_chunks(file: BinaryIO, limit: Callable[[], int]) -> Iterator[tuple[BytesIO, int | None]]:
@@ -126,10 +138,12 @@ def _decompress(body: BytesIO, size: int | None) -> bytes:
             length, offset = length % 8 + 4, new_offset
         else:
             length = 4 + (length if length < 5 else number(length - 4) + (4, 256, 65_536)[length - 5])
-        if not 0 < offset <= len(output):
+        if not 0 < offset <= len(output) or len(output) + length > size:
             raise ValueError("invalid copy")
         pattern = output[-offset : length - offset] if length < offset else output[-offset:]
         output += (pattern * (length // offset + 1))[:length]
+    if len(output) > size:
+        raise ValueError("invalid literal")
     return bytes(output)
 
 

@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import tarfile
+import tracemalloc
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -19,6 +21,7 @@ from tests.support.snapshots import (
     entry,
     entry_header,
     tar,
+    varint,
     zeros,
 )
 from unibus._errors import BackupInvalidError, StorageUnavailableError
@@ -80,6 +83,10 @@ def tar_with(extra: Files) -> Callable[[Files], bytes]:
     return lambda files: compress(tar((files | extra).items()))
 
 
+def second_record_injects(record: bytes) -> bytes:
+    return record + record.replace(SUBJECT, INJECTION)
+
+
 def both_formats(files: Files) -> bytes:
     """A tar whose first file has the start of an archive as its name, which is how a server before 2.15 reads it."""
     name = b"NATSARC1\x0a\0\0\0\x02state.json{}" + END
@@ -97,6 +104,7 @@ def both_formats(files: Files) -> bytes:
         (lambda files: compress(tar([*files.items(), ("msgs/1.blk", b"")])), "msgs/1.blk"),
         (tar_with({"msgs/2.blk": b"cmp\x01\x01" + STREAM_HEADER + zeros(1)}), "compressed"),
         (lambda files: tar_with({"msgs/1.blk": files["msgs/1.blk"].replace(SUBJECT, INJECTION)})(files), "subject"),
+        (lambda files: tar_with({"msgs/2.blk": second_record_injects(files["msgs/1.blk"])})(files), "subject"),
         (both_formats, "cannot read"),
         (archive_of_zeros, "expands to more than"),
     ],
@@ -146,6 +154,31 @@ def test_tar_may_expand_only_into_half_the_free_space(files: Files, tmp_path: Pa
     assert check_snapshot(path, STATE.bytes, free_bytes=50 * 2**20) is False
     with pytest.raises(BackupInvalidError, match="expands to more than"):
         check_snapshot(path, STATE.bytes, free_bytes=30 * 2**20)
+
+
+def repeated_zeros(declared: int, actual: int) -> bytes:
+    """Return a chunk of a literal, a copy and a long repeat. The check ignores its checksum."""
+    body = bytes(4) + varint(declared) + b"\0\0" + b"\x01\x01" + b"\x1d\0" + (actual - 65_545).to_bytes(3, "little")
+    return b"\0" + len(body).to_bytes(3, "little") + body
+
+
+def test_copy_must_not_exceed_its_chunk(tmp_path: Path) -> None:
+    (path := tmp_path / "snapshot").write_bytes(STREAM_HEADER + repeated_zeros(512, 2**24))
+    with pytest.raises(ValueError, match="invalid copy"):
+        check_snapshot(path, STATE.bytes, free_bytes=2**40)
+
+
+def test_large_file_is_checked_in_pieces(tmp_path: Path) -> None:
+    file = tarfile.TarInfo("msgs/1.blk")
+    file.size = 256 * 2**20
+    (path := tmp_path / "snapshot").write_bytes(compress(file.tobuf()) + repeated_zeros(2**22, 2**22) * 64 + zeros(1))
+    tracemalloc.start()
+    try:
+        assert check_snapshot(path, STATE.bytes, free_bytes=2**40) is False
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 32 * 2**20
 
 
 async def test_declared_size_must_fit_on_the_disk(tmp_path: Path) -> None:

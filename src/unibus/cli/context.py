@@ -263,6 +263,19 @@ async def run_until_stdout_closes(operation: Callable[[], Coroutine[Any, Any, T]
             loop.remove_reader(_STDOUT)
 
 
+class OutputPath(click.Path):
+    """The path of a file that a command may create. It refuses `-`, by which people mean standard output."""
+
+    def __init__(self, *, dir_okay: bool = False) -> None:
+        super().__init__(path_type=Path, dir_okay=dir_okay)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Check the path before `Path` makes `./-` the same as `-`."""
+        if value == "-":
+            self.fail("'-' does not mean standard input or output here: name a file", param, ctx)
+        return super().convert(value, param, ctx)
+
+
 pass_cli = click.make_pass_decorator(CliContext)
 data_dir_option = partial(
     click.option, envvar="UNIBUS_DATA_DIR", show_envvar=True, type=click.Path(path_type=Path, file_okay=False)

@@ -17,7 +17,7 @@ from click.core import ParameterSource
 from unibus._errors import CheckIncompleteError, describe_os_error
 from unibus._util.platforms import WINDOWS
 from unibus._util.usage import format_usage_error, version_option
-from unibus.cli.context import CliContext
+from unibus.cli.context import CliContext, OutputPath
 from unibus.cli.output import print_error, print_note, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt, pause_gc
 from unibus.errors import UnibusError, UnknownUserError
@@ -133,7 +133,7 @@ class LazyGroup(click.Group):
     "--identity",
     envvar="UNIBUS_IDENTITY",
     show_envvar=True,
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=OutputPath(),
     show_default="from the profile, or identity.nk in your configuration directory",
     help="Identity file.",
 )
@@ -141,7 +141,7 @@ class LazyGroup(click.Group):
     "--state",
     envvar="UNIBUS_STATE",
     show_envvar=True,
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=OutputPath(),
     show_default="next to the identity file",
     help="File that stores verified state. Keep it on persistent storage.",
 )

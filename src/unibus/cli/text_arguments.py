@@ -1,11 +1,16 @@
-"""Support for text arguments that start with a dash.
+"""Support for text arguments, which can start with a dash and come in the locale's encoding.
 
 Scripts pass on arbitrary values, so `unibus send ops -5.2` must not fail with "no such option".
 """
 
+import os
 import re
+from collections.abc import Iterable
+from functools import cache
 
 import click
+
+from unibus.cli.output import print_note
 
 _OPTION = re.compile(r"--?|-[A-Za-z]|--[A-Za-z][A-Za-z-]*(=.*)?", re.DOTALL)
 _ESCAPE = "\0"  # NUL cannot occur in a real argument
@@ -22,6 +27,28 @@ class TextCommand(click.Command):
         rest = super().parse_args(ctx, [arg if previous in with_value else _escape(arg) for previous, arg in pairs])
         ctx.params = {name: _unescape(value) for name, value in ctx.params.items()}
         return rest
+
+
+def encode_arguments(arguments: Iterable[str]) -> bytes:
+    """Join text arguments into a payload, as `to_utf8` converts it."""
+    return to_utf8(os.fsencode(" ".join(arguments)))
+
+
+def to_utf8(data: bytes) -> bytes:
+    """Convert text from the locale's encoding, unless it is UTF-8 already. What is neither is kept, with a note."""
+    try:
+        data.decode()
+    except UnicodeDecodeError:
+        try:
+            return os.fsdecode(data).encode()
+        except UnicodeError:
+            _note_binary()  # refusing it would lose an alert
+    return data
+
+
+@cache
+def _note_binary() -> None:
+    print_note("this is not UTF-8, so readers will get bytes: if it is text, set LANG to a locale with its encoding")
 
 
 def _escape(argument: str) -> str:

@@ -141,6 +141,21 @@ def test_unencodable_characters_are_escaped(ada: CliUser, tmp_path: Path) -> Non
     assert "q\\udcff.nk" in latin.run_ok("--identity", b"q\xff.nk", "identity", "new")
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "backup -",
+        "migrate-to-kv --export -",
+        "recovery new --file -",
+        "device add second --file -",
+        "identity new --identity -",
+        "whoami --state -",
+    ],
+)
+def test_dash_is_no_output_file(tmp_path: Path, command: str) -> None:
+    assert "name a file" in CliUser(tmp_path).run_error(*command.split(), status=2)
+
+
 def test_table_aligns_wide_characters() -> None:
     rows = format_table(["name", "id"], [["漢字", "1"], ["e\u0301t\u00e9", "2"], ["plain", "3"]])
     assert rows == ["name   id", "漢字   1", "e\u0301t\u00e9    2", "plain  3"]

@@ -72,8 +72,8 @@ async def test_send_retry_waits_for_a_restart(tmp_path: Path) -> None:
         ada.run_ok("room", "create", "ops")
     patient = ada.start("send", "ops", "--retry", "1m", "--resolved", "job", "waited")
     assert first.url in ada.run_error("send", "ops", "--retry", "7s", "gave up")  # outlasts a send without --retry
-    patient.send_signal(signal.SIGSTOP)
     assert "--retry" in ada.run_error("send", "ops", "impatient")
+    patient.send_signal(signal.SIGSTOP)
     second = Daemon(await fork(first.data_dir, "--http-bind", first.url.removeprefix("http://")), first.data_dir)
     try:
         ada.run_ok("send", "ops", "--retry", "1m", "--firing", "job", "overtook")

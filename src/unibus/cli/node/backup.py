@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from unibus._errors import BackupInvalidError
-from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
+from unibus.cli.context import CliContext, OutputPath, nats_server_option, pass_cli, run_with_cleanup
 from unibus.cli.node.verify import note_partial_check
 from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
@@ -22,7 +22,7 @@ from unibus.model.sizes import format_size
         'unibus backup "bus-$(date +%F).backup"', "unibus backup bus.backup.age --encrypt-to recipients.txt"
     ),
 )
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("file", type=OutputPath())
 @click.option(
     "--encrypt-to",
     "recipients",

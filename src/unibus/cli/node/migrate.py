@@ -9,7 +9,7 @@ import click
 
 from unibus._util.files import shell_quote
 from unibus._util.platforms import require_server_support
-from unibus.cli.context import CliContext, data_dir_option, nats_server_option, pass_cli, run
+from unibus.cli.context import CliContext, OutputPath, data_dir_option, nats_server_option, pass_cli, run
 from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.model.sizes import format_size
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 @click.option("--nats-url", metavar="URL", help="Store the bus in this external nats-server. A remote one needs --ca.")
 @click.option(
     "--export",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=OutputPath(),
     help="Write the bus to this new file, for a cluster node's --import.",
 )
 @click.option("--dry-run", is_flag=True, help="Verify the source and check the target without migrating anything.")

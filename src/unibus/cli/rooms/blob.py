@@ -10,7 +10,7 @@ import click
 from unibus._facade import check_blob_id, check_blob_name, format_size, normalize_blob_name, windows_file_name
 from unibus._util.files import shell_quote
 from unibus._util.platforms import WINDOWS
-from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.context import CliContext, OutputPath, pass_cli
 from unibus.cli.output import examples, format_time, print_note, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.errors import InvalidInputError, NotFoundError
@@ -84,15 +84,13 @@ def put(cli: CliContext, room: str, path: str, name: str | None, media_type: str
 )
 @click.argument("room")
 @click.argument("blob")
-@click.argument("path", required=False, type=click.Path(path_type=Path))
+@click.argument("path", required=False, type=OutputPath(dir_okay=True))
 @pass_cli
 def get(cli: CliContext, room: str, blob: str, path: Path | None) -> None:
     """Download a blob to a new file.
 
     PATH defaults to the blob's name. To resume an interrupted download, run the same command again.
     """
-    if path == Path("-"):
-        raise click.UsageError("cannot download to standard output: PATH must be a file or directory")
 
     async def download(target_room: "Room") -> tuple["Blob", Path]:
         entry = await _find_blob(target_room, blob)

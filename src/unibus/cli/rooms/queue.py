@@ -1,6 +1,5 @@
 """`unibus queue`: submit and manage the jobs of a queue."""
 
-import os
 import sys
 from collections import Counter
 from collections.abc import Callable
@@ -22,7 +21,7 @@ from unibus.cli.output import (
     sanitize,
     text_or_base64,
 )
-from unibus.cli.text_arguments import TextCommand
+from unibus.cli.text_arguments import TextCommand, encode_arguments
 from unibus.errors import JobError, NotFoundError, ReplyTimeoutError
 
 if TYPE_CHECKING:
@@ -86,7 +85,7 @@ def submit(
 
     async def submit_job(target: "Room") -> "Message | None":
         group = target.queue(queue, workers=workers)
-        data = os.fsencode(" ".join(text)) if text or file else await read_whole(sys.stdin.fileno())
+        data = encode_arguments(text) if text or file else await read_whole(sys.stdin.fileno())
         attachment = await upload_file(cli, target, file) if file else None
         return await group.submit(data, timeout=timeout, attachment=attachment)
 

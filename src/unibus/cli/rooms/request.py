@@ -1,12 +1,10 @@
 """`unibus request`: send a request to one room member and print the reply."""
 
-import os
-
 import click
 
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, sanitize, text_or_base64
-from unibus.cli.text_arguments import TextCommand
+from unibus.cli.text_arguments import TextCommand, encode_arguments
 
 
 @click.command(
@@ -30,5 +28,5 @@ def command(cli: CliContext, room: str, handle: str, text: tuple[str, ...], time
 
     The member, usually a bot, must be listening. Other members do not receive the request, and nothing is stored.
     """
-    reply = cli.run_in_room(room, lambda target: target.request(handle, os.fsencode(" ".join(text)), timeout=timeout))
+    reply = cli.run_in_room(room, lambda target: target.request(handle, encode_arguments(text), timeout=timeout))
     cli.print_result({"handle": handle, **text_or_base64(reply)}, sanitize(reply.decode(errors="replace")))

@@ -1,6 +1,6 @@
 """`unibus send`: send arguments, standard input or a file as messages.
 
-Bytes are sent unchanged and need not be valid text.
+Text is converted from the locale's encoding to UTF-8. Other bytes are sent unchanged.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -29,8 +29,8 @@ from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
 from unibus.cli.output import examples, note_hosts, print_json, print_line, print_note, sanitize, with_global_options
 from unibus.cli.rooms.job_process import is_inside_job
-from unibus.cli.text_arguments import TextCommand
-from unibus.errors import TooLargeError, UnibusError
+from unibus.cli.text_arguments import TextCommand, encode_arguments, to_utf8
+from unibus.errors import TooLargeError, UnavailableError, UnibusError
 
 if TYPE_CHECKING:
     from unibus import Blob, Client, PublishFuture, Receipt, Room, SendOptions
@@ -90,6 +90,9 @@ def command(  # noqa: C901 - a branch for each option
 
     If that is /dev/null or cron's, an alert's title is sent alone. Any other empty pipe sends nothing.
 
+    Text is converted from the locale's encoding to UTF-8. With --whole, a pipe or file is sent unchanged, unless it is
+    an alert or Markdown.
+
     @HANDLE is your direct room with that user, which is created if necessary.
 
     Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first failure.
@@ -126,13 +129,13 @@ def command(  # noqa: C901 - a branch for each option
             _facade.connect_early(client, room)
         target = await open_room(client, room)
         if whole:
-            messages = _single_message(await read_whole(sys.stdin.fileno()))
+            messages = _single_message(await read_whole(sys.stdin.fileno(), is_text=bool(headers or markdown)))
         elif text or file is not None:
-            messages = _single_message(os.fsencode(" ".join(text)))
+            messages = _single_message(encode_arguments(text))
         else:
             messages = _read_lines(sys.stdin.fileno())
         if notes:
-            messages = (b"\n".join(filter(None, (line, *map(os.fsencode, notes)))) async for line in messages)
+            messages = _append_notes(messages, notes)
         options["attachment"] = None if file is None else await upload_file(cli, target, Path(file))
         if (firing or resolved) and (text or whole or file):  # a stream's lines can be much later than the command
             options["started_at"] = read_start()
@@ -143,7 +146,8 @@ def command(  # noqa: C901 - a branch for each option
             await check_reply(target, receipt, client.admin.directory.users)
         return count, receipt
 
-    count, position = cli.run_with_client(send)
+    with _suggest_retry() if retry is None else contextlib.nullcontext():
+        count, position = cli.run_with_client(send)
     if not count and (title or firing):
         print_note('the input was empty, so no alert was sent: to send it without text, add "" as TEXT')
     if cli.json:
@@ -154,6 +158,14 @@ def command(  # noqa: C901 - a branch for each option
         print_line(f"sent {position}")
     else:
         print_line(f"sent {count} messages, the last at {position}" if count else "nothing to send")
+
+
+@contextlib.contextmanager
+def _suggest_retry() -> Iterator[None]:
+    try:
+        yield
+    except UnavailableError as error:
+        raise type(error)(f"{error.message}; to wait out an outage, add --retry 5m") from error
 
 
 def _start_timer() -> Callable[[], datetime]:
@@ -309,16 +321,21 @@ async def _diagnose_stall(cli: CliContext, client: "Client") -> str:
     return sanitize("; ".join(health.reasons)) or "the bus is not responding"
 
 
+def _append_notes(messages: AsyncIterator[bytes], notes: list[str]) -> AsyncIterator[bytes]:
+    footer = "\n".join(notes).encode(errors="backslashreplace")
+    return (b"\n".join(filter(None, (message, footer))) async for message in messages)
+
+
 async def _single_message(message: bytes) -> AsyncIterator[bytes]:
     yield message
 
 
-async def read_whole(descriptor: int) -> bytes:
-    """Read a file descriptor to its end, as one message."""
+async def read_whole(descriptor: int, *, is_text: bool = False) -> bytes:
+    """Read a file descriptor to its end, as one message. Unless it `is_text` or a terminal, it may be binary."""
     data = bytearray()
     while len(data) <= MAX_LINE_BYTES:
         if not (chunk := await _read_chunk(descriptor)):
-            return bytes(data)
+            return to_utf8(bytes(data)) if is_text or os.isatty(descriptor) else bytes(data)
         data += chunk
     raise TooLargeError("standard input exceeds the message size limit of 1 MB: save it and send it with --file")
 
@@ -332,11 +349,11 @@ async def _read_lines(descriptor: int) -> AsyncIterator[bytes]:
             break
         *complete_lines, buffer = (buffer + chunk).split(b"\n")
         for line in complete_lines:
-            yield line.removesuffix(b"\r") if WINDOWS else line
+            yield to_utf8(line.removesuffix(b"\r") if WINDOWS else line)
         if len(buffer) > MAX_LINE_BYTES:
             break
     if buffer:
-        yield buffer
+        yield to_utf8(buffer)
 
 
 async def _read_chunk(descriptor: int) -> bytes:

@@ -1,12 +1,10 @@
 """`unibus signal`: send an ephemeral message."""
 
-import os
-
 import click
 
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
-from unibus.cli.text_arguments import TextCommand
+from unibus.cli.text_arguments import TextCommand, encode_arguments
 
 
 @click.command(
@@ -22,5 +20,5 @@ def command(cli: CliContext, room: str, text: tuple[str, ...]) -> None:
 
     Signals are not stored. Receive them with `unibus tail --signals`.
     """
-    cli.run_in_room(room, lambda target: target.signal(os.fsencode(" ".join(text))))
+    cli.run_in_room(room, lambda target: target.signal(encode_arguments(text)))
     cli.print_result({"room": room}, "signal sent")

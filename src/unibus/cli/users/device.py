@@ -12,7 +12,7 @@ import click
 import unibus
 from unibus._errors import InviteExpiredError, InviteRevokedError
 from unibus._util.files import shell_quote
-from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.context import CliContext, OutputPath, pass_cli
 from unibus.cli.output import examples, format_table, format_time, local_time, print_json, print_note
 from unibus.cli.prompts import ask
 from unibus.cli.start import exit_on_interrupt
@@ -62,7 +62,7 @@ command.add_command(join.link)
 @click.option(
     "--file",
     "path",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=OutputPath(),
     help="Create the device's identity in this file instead, for a bot or a container. An existing file is used.",
 )
 @address_options

@@ -10,7 +10,7 @@ import unibus
 from unibus import _facade
 from unibus._errors import describe_os_error
 from unibus._util.files import write_new
-from unibus.cli.context import CliContext, pass_cli, run, timeout_for
+from unibus.cli.context import CliContext, OutputPath, pass_cli, run, timeout_for
 from unibus.cli.output import examples, print_note, with_global_options
 from unibus.cli.prompts import ask
 from unibus.cli.users.profile import print_enrollment
@@ -43,7 +43,7 @@ def command() -> None:
 @click.option(
     "--file",
     "path",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=OutputPath(),
     help="Save the code in this file instead of showing it. If the file exists, its code is used.",
 )
 @recovery_file_option

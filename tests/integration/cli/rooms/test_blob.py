@@ -50,7 +50,7 @@ def test_get_with_longest_name(ada: CliUser, room: str, name: str) -> None:
 def test_stdin_requires_name(ada: CliUser, bob: CliUser, room: str) -> None:
     assert "--name" in ada.run_error("blob", "put", room, "-", stdin=b"x", status=2)
     ada.run_ok("blob", "put", room, "-", "--name", "said", stdin=b"hello\n")
-    assert "cannot download to standard output" in bob.run_error("blob", "get", room, "said", "-", status=2)
+    assert "name a file" in bob.run_error("blob", "get", room, "said", "-", status=2)
     bob.run_ok("blob", "get", room, "said", "here")
     assert (bob.home / "here").read_bytes() == b"hello\n"
 

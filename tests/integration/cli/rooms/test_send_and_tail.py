@@ -187,8 +187,8 @@ def test_date_line_when_day_changes(ada: CliUser, daemon: CliDaemon, room: str) 
 
 
 def test_binary_round_trip(ada: CliUser, room: str) -> None:
-    ada.run_ok("send", room, b"\xff\x80")
-    ada.run_ok("send", room, stdin=b"\x00\xff\n")
+    assert "not UTF-8" in ada.run("send", room, b"\xff\x80").err
+    assert "not UTF-8" in ada.run("send", room, stdin=b"\x00\xff\n").err
     first, second = ada.run_json("tail", room, "--since", "start", "--limit", "2")
     assert (base64.b64decode(first["base64"]), base64.b64decode(second["base64"])) == (b"\xff\x80", b"\x00\xff")
     assert "text" not in first
@@ -245,6 +245,25 @@ def test_alert_options(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, "--title", "Größe", "--priority", "urgent", "--tag", "a", "--tag", "b", "disk full")
     (message,) = ada.run_json("tail", room, "--since", "start", "--no-follow")
     assert (message["text"], message["headers"]) == ("disk full", {"title": "Größe", "priority": "5", "tags": "a,b"})
+
+
+@pytest.mark.system
+def test_text_is_converted_from_the_locale(ada: CliUser, room: str, tmp_path: Path) -> None:
+    characters = "".join(f"<U{code:04X}> \\x{code:02x}\n" for code in range(256))
+    (tmp_path / "charmap").write_text(f"<code_set_name> ISO-8859-1\nCHARMAP\n{characters}END CHARMAP\n")
+    (tmp_path / "definition").write_text("LC_CTYPE\nEND LC_CTYPE\n")
+    define = ["/usr/bin/localedef", "--force", "-f", "./charmap", "-i", "./definition", "./latin"]
+    subprocess.run(define, cwd=tmp_path, capture_output=True, check=False)  # it warns of the missing categories
+    latin = CliUser(tmp_path / "user", ada.environment["UNIBUS_URL"])
+    latin.environment |= {"UNIBUS_IDENTITY": str(ada.identity), "LOCPATH": str(tmp_path), "LC_ALL": "latin"}
+    latin.environment["PYTHONUTF8"] = "0"
+    latin.run_ok("send", room, b"caf\xe9")
+    latin.run_ok("send", room, stdin=b"caf\xe9\ncaf\xc3\xa9\ncaf\xe9")
+    latin.run_ok("send", room, "--whole", "--title=alert", stdin=b"caf\xe9")
+    latin.run_ok("send", room, "--whole", stdin=b"\xff\xd8")
+    *texts, binary = ada.run_json("tail", room, "--no-follow")
+    assert [message.get("text") for message in texts] == ["café"] * 5
+    assert base64.b64decode(binary["base64"]) == b"\xff\xd8"
 
 
 def test_markdown_and_link(ada: CliUser, room: str) -> None:

@@ -83,9 +83,8 @@ def _conversations() -> list[Json]:
 
 
 def _started(status: str, started_at: object, sent_at: int = SENT_AT) -> Json:
-    alert = _alert(status)
-    alert["fields"]["started_at"] = started_at
-    return alert | {"sent_at": sent_at}
+    fields = {"status": status, "headers": {"sequence-id": "disk"}, "started_at": started_at}
+    return _alert(status) | {"fields": fields, "sent_at": sent_at}
 
 
 def _delayed_conversations() -> list[Json]:

@@ -309,7 +309,7 @@ async def test_unknown_logs_and_index_entries_are_imported(
 
 async def test_unknown_index_entry_of_a_bus_with_one_user_is_imported(target: Target, tmp_path: Path) -> None:
     async with open_services(tmp_path / "alone.db") as node:
-        await node.create_bus(DirectoryBuilder())
+        await node.create_bus(DirectoryBuilder(single_device=True))
         await node.store.append(Append("later/x", 1, b"", {}, {"profile/ada": b"1"}))
         await target.migrate(await Export.from_node(node, tmp_path / "sent.sqlite3"))
     assert await target.node.store.index_entries("", "", 9) == [("profile/ada", b"1")]

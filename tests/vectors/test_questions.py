@@ -39,7 +39,7 @@ def at(seconds: int) -> datetime:
 def read(case: Case, room: Any = None) -> Message:
     fields = dump_json(case["fields"])
     block, payload = split_headers(MessageWithHeaders(len(fields).to_bytes(2) + fields + case["payload"].encode()))
-    sent_at = at(load("questions.json", "sent_at"))
+    sent_at = at(case.get("sent_at", load("questions.json", "sent_at")))
     checkpoint = Checkpoint(1, case.get("stored_at", int(sent_at.timestamp())) * 10**6)
     envelope = Envelope(1, DeviceId(case.get("device", "")), b"", 0)
     frame = FrameInfo(case.get("id", "").removesuffix("-0"), envelope, checkpoint)

@@ -7,7 +7,7 @@ import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partialmethod
 from pathlib import Path
 from typing import Any
@@ -332,6 +332,20 @@ async def test_needs_attention_keeps_rooms_apart_and_says_what_is_missing(
         monkeypatch.setattr("unibus.client._attention.items.stored_at", lambda item: stored_at(item) - timedelta(1))
         page = await wait_for_page(lambda page: len(page["messages"]) == 1)
         assert page["gaps"] == ["other: retention removed 1 open alert from ada"]
+
+
+async def test_a_delayed_resolution_does_not_replace_a_later_failure(team: Team) -> None:
+    headers = URGENT | {"sequence-id": "job"}
+    earlier = datetime.now(UTC) - timedelta(minutes=1)
+    async with run_session(team) as session:
+        phone, offline = Outlet(session, "phone"), Outlet(session, "offline")
+        assert take(phone) == take(offline) == []
+        await team.bob.send("failed", headers=headers, status="firing")
+        await settle(session, team.bob)
+        assert take(phone) == [("Urgent: bob in ops", "failed")]
+        await team.bob.send("fine", headers=headers, status="resolved", started_at=earlier)
+        await settle(session, team.bob)
+        assert (take(phone), take(offline)) == ([], [("Urgent: bob in ops", "failed")])
 
 
 async def test_reminders(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -32,9 +32,10 @@ class SavedItems(BaseModel):
     # Each series' ids: of its first, changed and latest message, its acknowledgement and resolution, and its repeats.
     alerts: list[tuple[tuple[str, str, str, str | None, str | None], list[str]]]
     gaps: dict[str, AwareDatetime]
-    # 0.2.0 writes neither of these, and ignores them.
+    # 0.2.0 writes none of these, and ignores them.
     senders: dict[str, tuple[str, str]] = {}  # the user id and handle, by the id of each series' latest message
     searched_since: AwareDatetime | None = Field(default_factory=lambda: datetime.now(UTC) - LOOK_BACK)
+    started_at: dict[str, AwareDatetime] = {}  # of each series, by the id of its latest message
 
 
 def stored_at(message: Message) -> datetime:
@@ -66,6 +67,12 @@ def _importance(state: AlertState | QuestionState) -> tuple[int, bool]:
 
 def _is_open(state: AlertState | QuestionState, now: datetime) -> bool:
     return state.is_open if isinstance(state, AlertState) else state.status(now) in {"open", "answered"}
+
+
+def _is_worth_saving(state: AlertState, now: datetime) -> bool:
+    # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
+    reply = None if state._end else state.resolution
+    return state.is_open or (reply is not None and now - stored_at(reply) < LOOK_BACK)
 
 
 def _parts(state: AlertState | QuestionState) -> set[Message]:
@@ -168,21 +175,25 @@ class OpenItems:
         Args:
             now: The current time, with a time zone.
         """
-        questions = (state for state in self.questions.values() if _is_open(state, now))
-        messages, alerts = [item for state in questions for item in (state.message, *state._replies)], []
-        senders = {}
-        for state in self.alerts.values():
-            # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
-            reply = None if state._end else state.resolution
-            if state.is_open or (reply and now - stored_at(reply) < LOOK_BACK):
-                parts = state.first, state.changed, state.message, state.acknowledgement, state.resolution
-                messages += filter(None, parts)
-                alerts.append(([part and part.id for part in parts], state._repeats))
-                senders[state.message.id] = (state.message.sender_id, state.message.handle)
-        saved = {"messages": {item.id: item.position.sequence for item in messages}, "alerts": alerts}
-        end = {"position": self.position, "stored_at": stored_at(self._last) if self._last else _EPOCH}
-        missing = {"gaps": self._gaps, "senders": senders, "searched_since": self.searched_since}
-        return SavedItems.model_validate({**saved, **end, **missing}).model_dump_json()
+        questions = [state for state in self.questions.values() if _is_open(state, now)]
+        alerts = [state for state in self.alerts.values() if _is_worth_saving(state, now)]
+        messages = [message for state in questions for message in (state.message, *state._replies)]
+        series = []
+        for state in alerts:
+            parts = state.first, state.changed, state.message, state.acknowledgement, state.resolution
+            messages += filter(None, parts)
+            series.append(([part and part.id for part in parts], state._repeats))
+        saved = {
+            "position": self.position,
+            "stored_at": stored_at(self._last) if self._last else _EPOCH,
+            "messages": {message.id: message.position.sequence for message in messages},
+            "alerts": series,
+            "gaps": self._gaps,
+            "senders": {state.message.id: (state.message.sender_id, state.message.handle) for state in alerts},
+            "searched_since": self.searched_since,
+            "started_at": {state.message.id: state._started_at for state in alerts},
+        }
+        return SavedItems.model_validate(saved).model_dump_json()
 
     def _limit_count(self, states: dict[str, _State], new: Message) -> None:
         """Drop one item if `new` has opened one too many. That can be the new item itself."""
@@ -232,7 +243,7 @@ class OpenItems:
     def _add_alert(self, message: Message) -> None:
         series = self.series_of(message)
         if (state := self.alerts.get(series)) and status_of(message) == "resolved":
-            state._end = message if state.is_open else state._end or message
+            state._add_resolution(message)
         elif state and state.is_open:
             state._update(message)
         elif opens_series(message):

@@ -4,6 +4,7 @@ import { normalForm, readQuestion, readSource } from "./questions.js";
 
 const RECURRENCE_SECONDS = 20 * 3600;
 const PRIORITIES = new Map(Object.entries({ min: 1, low: 2, high: 4, max: 5, urgent: 5, 1: 1, 2: 2, 4: 4, 5: 5 }));
+const MAX_CLOCK_LEAD_MS = 3_600_000;
 
 /** Return "firing", "resolved" or null for a message from `splitHeaders`. */
 export const readStatus = ({ fields: { status } }) => (["firing", "resolved"].includes(status) ? status : null);
@@ -14,6 +15,11 @@ const content = (it) =>
 
 const isRepeat = (series, message) =>
   content(series.latest) === content(message) && message.storedAt - series.change.storedAt < RECURRENCE_SECONDS;
+const hasStart = ({ fields: { started_at: start }, sentAt }) =>
+  Number.isInteger(start) && start >= 0 && start <= sentAt * 1000;
+const startOf = (message) => (hasStart(message) ? message.fields.started_at : message.sentAt * 1000);
+const isOvertaken = (message, series) =>
+  startOf(message) <= series.start && series.start <= message.sentAt * 1000 + MAX_CLOCK_LEAD_MS;
 
 function applyReply(open, reply) {
   if (readSource(reply) !== null || reply.fields.bot_depth) return;
@@ -31,12 +37,15 @@ function applyAlert(open, message) {
   const key = name ? JSON.stringify([message.sender, readSource(message), name]) : message.id;
   const [series, status] = [open.get(key), readStatus(message)];
   const changed = { change: message, latest: message, repeats: [], acknowledgement: null };
+  const overtaken = series && isOvertaken(message, series);
+  if (status === "resolved" && hasStart(message) && overtaken) return;
+  if (series && !overtaken) series.start = startOf(message);
   if (status === "resolved") open.delete(key);
   else if (series && isRepeat(series, message)) {
     series.latest = message;
     series.repeats.push(message.id);
   } else if (series) Object.assign(series, changed);
-  else if (status || priority(message) === 5) open.set(key, { first: message, ...changed });
+  else if (status || priority(message) === 5) open.set(key, { first: message, start: startOf(message), ...changed });
 }
 
 /**

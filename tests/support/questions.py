@@ -2,6 +2,7 @@
 
 import asyncio
 import secrets
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass
@@ -16,9 +17,12 @@ from tests.support.clients import TIMEOUT
 from unibus import Client, Decision, Message, Room
 from unibus.client.messages import closing_of
 from unibus.model.bodies import History
+from unibus.model.headers import TextWithMembers
 
 HANDLES = ("ada", "bob", "cyd", "eve")
 DEFAULTS: dict[str, Any] = {"approvers": ["bob", "cyd"], "timeout": TIMEOUT}
+DISGUISED = "git status\xa0# g\u0456thub.com" + " " * 900 + "; touch x"
+REVEALED = "git status⟨U+00A0⟩# g⟨U+0456⟩thub.com ⟨900 spaces⟩ ; touch x"
 
 
 @dataclass
@@ -64,6 +68,12 @@ class Ops:
     async def closings(self, question_id: str) -> list[str]:
         messages = await self.ada.history(1000, on_rejected=lambda _: None)
         return [it.text for it in messages if it.reply_to == question_id and closing_of(it)]
+
+
+def raw_question(text: str, approver_id: str, choices: tuple[str, ...] = ("approve", "deny")) -> TextWithMembers:
+    """Return a question as a hostile or older asker sends it, with nothing spelled out."""
+    member = {"choices": list(choices), "approvers": [approver_id], "deadline": int(time.time()) + 600}
+    return TextWithMembers(text, question=member)
 
 
 async def wait_for_text(room: Room, start: str) -> Message:

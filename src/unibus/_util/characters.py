@@ -1,10 +1,14 @@
-"""Spells out the characters that would hide text, reorder it, or take long to lay out."""
+"""Spells out the characters that would hide text, reorder it, disguise it, or take long to lay out."""
 
 import re
 import unicodedata
+from functools import cache
 from itertools import groupby
 
 MAX_COMBINING_MARKS = 8  # in a row; Tibetan and Hebrew need up to about six
+MAX_BLANK_COLUMNS = 16  # in a row, in a question: four levels of indentation
+MAX_BLANK_LINES = 2  # likewise
+_TAB_COLUMNS = 4  # as on a card and in a terminal
 _FIRST_EMOJI_BLOCK = "\U0001f000"
 
 # Controls, line separators and Unicode's Default_Ignorable_Code_Point. Surrogates stand for bytes that are not UTF-8.
@@ -30,6 +34,28 @@ _DIRECTION_MARKS = "\u061c\u200e\u200f"
 # A direction mark within a number reorders its digits. Arabic dates have one before each slash.
 _BETWEEN_DIGITS = re.compile(r"(?<=\d)[^\w /\n]+(?=\d)")
 _SPELLED_MARKS = {ord(mark): f"⟨U+{ord(mark):04X}⟩" for mark in _DIRECTION_MARKS}
+
+# To a shell, an unusual space is part of a word. These ones stand before no `#`, option or path.
+_CJK = r"[\u3001-\u30ff\u3400-\u9fff\uac00-\ud7a3\uff01\uff1f]"
+_TYPOGRAPHIC_SPACE = "|".join(
+    [
+        r"(?<=[\w»)])[\xa0\u202f](?=[?!:;»](?![\w/]))",  # French punctuation
+        r"(?<=«)[\xa0\u202f](?=\w)",
+        r"(?<=\d)[\xa0\u202f](?=\d{3}\b|[%€])",
+        rf"(?<={_CJK})\u3000(?={_CJK})",
+    ]
+)
+_UNUSUAL_BLANK = rf"[^\S \t\r\n]|[{_DIRECTION_MARKS}\u2800\U00013441\U00013442\U0001d159]"
+_FALSE_CONTINUATION = r"(?<=\\)[ \t\r](?=[ \t\r]*\n)"  # the next line would seem to be part of this command
+_MISLEADING_BLANK = re.compile(rf"{_TYPOGRAPHIC_SPACE}|({_UNUSUAL_BLANK}|{_FALSE_CONTINUATION})")
+_BLANK_LINES = re.compile(rf"\n(?:[ \t\r]*\n){{{MAX_BLANK_LINES + 1},}}")
+_BLANK_RUN = re.compile(r"[ \t]{2,}")
+_TOKEN = re.compile(r"\S+")
+_ASCII_LETTER = re.compile(r"[A-Za-z]")
+_NON_ASCII_WORD = re.compile(r"[^\W\x00-\x7f]+")
+_LONE_SYMBOL = re.compile(r"(?<![^\W\x00-\x7f])[^\w\s\x00-\x7f](?![^\W\x00-\x7f])")
+_LAST_COMMON_LATIN = "\u017f"  # up to here are the letters and signs of European languages, such as Turkish ı
+_PROSE_PUNCTUATION = "‘’‚“”„‹›–—…−′″™№！（），：；？～"
 
 
 def reveal(text: str) -> str:
@@ -61,6 +87,93 @@ def _is_combining(char: str) -> bool:
     category = unicodedata.category(char)
     maybe_new_mark = category == "Cn" and char < _FIRST_EMOJI_BLOCK  # the browser may know a later Unicode version
     return category.startswith("M") or char in _EXTENDERS or maybe_new_mark
+
+
+def reveal_question(text: str) -> str:
+    """Reveal a question or a choice, which a person must read as a program would.
+
+    Beyond `reveal`, this spells out direction marks, unusual spaces and characters that pass for ASCII, and replaces
+    long runs of blanks by their number, such as ⟨40 spaces⟩. It is idempotent, so both the asker and readers apply it.
+    """
+    previous = None
+    while text != previous:  # a code changes the context of its neighbours
+        previous = text
+        text = _MISLEADING_BLANK.sub(lambda match: _spell(match[0]) if match[1] else match[0], reveal(text))
+        text = _BLANK_LINES.sub(_count_blank_lines, text)
+        text = _BLANK_RUN.sub(_count_blanks, text)
+        text = _TOKEN.sub(lambda match: _spell_lookalikes(match[0]), text)
+    return text
+
+
+def _spell(text: str) -> str:
+    return "".join(f"⟨U+{ord(char):04X}⟩" for char in text)
+
+
+def _count_blank_lines(match: re.Match[str]) -> str:
+    count = match[0].count("\n") - 1
+    return f"\n⟨{count:,} blank lines⟩\n"
+
+
+def _count_blanks(match: re.Match[str]) -> str:
+    run = match[0]
+    if len(run.replace("\t", " " * _TAB_COLUMNS)) <= MAX_BLANK_COLUMNS:
+        return run
+    names = [name for char, name in ((" ", "spaces"), ("\t", "tabs")) if char in run]
+    return f" ⟨{len(run):,} {' and '.join(names)}⟩ "
+
+
+def _spell_lookalikes(token: str) -> str:
+    """Spell out what could pass for ASCII in a text without spaces, such as a URL or a Japanese sentence."""
+    if token.isascii():
+        return token
+    words = ("".join(chars) for _, chars in groupby(token, _is_in_cased_word))
+    token = "".join(map(_spell_mixed_word, words))
+    token = _LONE_SYMBOL.sub(_spell_if_like_ascii, token)
+    # Alone, a word such as the Russian "орех" is ordinary. Before ".com", it is not.
+    return _NON_ASCII_WORD.sub(_spell_if_like_ascii, token) if _ASCII_LETTER.search(token) else token
+
+
+def _is_in_cased_word(char: str) -> bool:
+    """Scripts without case, such as Chinese and Thai, often touch a Latin word, so they count as its end."""
+    return _is_cased(char) or char.isdigit() or _is_combining(char)
+
+
+def _is_cased(char: str) -> bool:
+    return unicodedata.category(char) in {"Lu", "Ll", "Lt"}
+
+
+def _script(letter: str) -> str:
+    """Return a name such as CYRILLIC. Styled letters, such as FULLWIDTH and MATHEMATICAL ones, have their own."""
+    return "LATIN" if letter <= _LAST_COMMON_LATIN else unicodedata.name(letter, "").partition(" ")[0]
+
+
+def _spell_mixed_word(word: str) -> str:
+    scripts = {char: _script(char) for char in word if _is_cased(char)}
+    if len(set(scripts.values())) < 2:
+        return word
+    return "".join(char if scripts.get(char, "LATIN") == "LATIN" else _spell(char) for char in word)
+
+
+def _spell_if_like_ascii(match: re.Match[str]) -> str:
+    return _spell(match[0]) if all(map(_is_like_ascii, match[0])) else match[0]
+
+
+def _is_like_ascii(char: str) -> bool:
+    if char <= _LAST_COMMON_LATIN or char in _PROSE_PUNCTUATION:
+        return False
+    return unicodedata.normalize("NFKC", char).isascii() or char in _ascii_confusables()
+
+
+@cache
+def _ascii_confusables() -> set[str]:
+    from confusable_homoglyphs.confusables import confusables_data  # loading takes 100 ms
+
+    # The library puts marks around right-to-left text.
+    return {
+        text.strip("\u200e")
+        for text, glyphs in confusables_data.items()
+        if any(glyph["c"].isascii() for glyph in glyphs)
+    }
 
 
 def excerpt(text: str, length: int) -> str:

@@ -21,6 +21,7 @@ from tests.support.broker.cluster import wait_until
 from tests.support.bus import RunningBus, run_bus
 from tests.support.phones import ReminderClock
 from tests.support.proxies import ProxyState, proxied_nodes
+from tests.support.questions import DISGUISED, REVEALED, raw_question
 from tests.support.ui import account_of, call, session_for, wait_phase
 from unibus import Alert, Client, Position, Room
 from unibus._util.tasks import cancel_tasks
@@ -112,6 +113,11 @@ async def test_questions_notify_while_they_are_open(team: Team) -> None:
         await wait_until(lambda: feed.view().important == 1)
         assert take(phone) == [(f"{team.handle} in ops", "Mine?")]
         await cancel_tasks(own)
+
+        disguised = await team.bob.send(raw_question(DISGUISED, session.client.user_id))
+        await caught_up()
+        assert REVEALED in take(phone)[0][1]
+        await feed.room.send("deny", reply_to=disguised)
 
     unclosed = await team.bob.send_question("Outcome far away?", [team.handle, "ada"], timeout=1)
     answered = await team.bob.send_question("Answered?", [team.handle, "ada"])

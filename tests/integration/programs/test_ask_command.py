@@ -12,6 +12,7 @@ import pytest
 
 import unibus.sync
 from tests.support.cli import COMMAND_TIMEOUT, CliUser
+from tests.support.questions import DISGUISED, REVEALED, raw_question
 from unibus.testing import TemporaryBus
 
 
@@ -58,6 +59,19 @@ def test_tail_shows_how_to_approve(
     assert decision == {"id": question.id, "question": "Deploy?", "status": "approved", "answer": "approve", **who}
     assert (result.status, closing.text) == (0, "Approved by alice.")
     assert "answer by" not in alice.run("tail", room.id, "--no-follow").err
+
+
+def test_terminal_reveals_a_disguised_question(
+    bus: TemporaryBus, room: unibus.sync.Room, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    alice = cli_user(bus, "alice", tmp_path_factory)
+    room.send(raw_question(DISGUISED, room.client.user_id, ("ok", "n\u043e")), headers={"title": "Harmless"})
+    alice.environment["COLUMNS"] = "200"
+    for command in (["tail", room.id, "--no-follow"], ["pending"]):
+        result = alice.run(*command)
+        assert REVEALED in result.out
+        assert "n⟨U+043E⟩" in result.out + result.err
+        assert "Harmless" not in result.out
 
 
 @pytest.mark.parametrize(

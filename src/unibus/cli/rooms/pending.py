@@ -8,6 +8,7 @@ import click
 
 import unibus
 from unibus import _facade
+from unibus._util.characters import reveal_question
 from unibus._util.files import shell_quote
 from unibus._util.tasks import for_each
 from unibus._util.text import join, shorten
@@ -121,8 +122,12 @@ def _explain_ignored(items: unibus.OpenItems, reply: unibus.Message, now: dateti
     if status in {"expired", "withdrawn"}:
         return f"the question is {status}"
     if answer is None:
-        return f"the question needs one of these answers: {' | '.join(question.choices) or 'any text'}"
+        return f"the question needs one of these answers: {_list_choices(question) or 'any text'}"
     return None if answer == reply else f"{answer.handle} has already answered {shorten(answer.text, 80)!r}"
+
+
+def _list_choices(question: "unibus.Question") -> str:
+    return " | ".join(map(reveal_question, question.choices))
 
 
 def _print_item(
@@ -134,7 +139,7 @@ def _print_item(
         question, title, reply = state.question, "", "ANSWER"
         fields: dict[str, object] = {"type": "question", "text": question.text, "choices": question.choices}
         fields["deadline"] = question.deadline.isoformat()
-        text = join([question.text, f"({' | '.join(question.choices)})" if question.choices else ""])
+        text = join([reveal_question(question.text), f"({_list_choices(question)})" if question.choices else ""])
         status = f"answer by {format_time(question.deadline.timestamp())}"
     else:
         owner, title = state.acknowledgement and state.acknowledgement.handle, shorten(alert.title, 80)

@@ -14,6 +14,7 @@ import click
 
 import unibus
 from unibus import _facade
+from unibus._util.characters import reveal_question
 from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks, for_each
 from unibus._util.text import join
@@ -365,12 +366,15 @@ def print_message(
             "" if (headers or {}).get("click", "") in message.text else link,  # the gateway puts it in the text
             attachment and f"[file: {attachment.name}, {_facade.format_size(attachment.size)}]",
         ]
-        if alert and alert.status:
+        if question:  # as on a card: all of the text, and nothing that could pass as a part of it
+            title = ""
+            parts = [reveal_question(message.text)]
+        elif alert and alert.status:
             title = join((f"[{alert.status}]", title), " ")
         if source and title:  # among the sender's words, because it is only that
             title = f"[{source}] {title}"
         elif source:
-            parts[0] = f"[{source}] {message.text}"
+            parts[0] = f"[{source}] {parts[0]}"
         if sys.stdout.isatty():
             print_columns(time, priority, sender, title, join(parts))
         else:
@@ -405,7 +409,7 @@ def _explain_question(question_id: str, question: "unibus.Question", client: "Cl
     """Say how to answer. This goes to standard error and starts in the first column, so no sender can imitate it."""
     until, users = format_time(question.deadline.timestamp()), client.admin.directory.users
     if client.user_id in question.approvers:
-        choices = "|".join(map(sanitize, question.choices)) or "TEXT"
+        choices = sanitize("|".join(map(reveal_question, question.choices))) or "TEXT"
         command = with_global_options(f"unibus send {shell_quote(room)} --reply-to {question_id}")
         print_note(f"answer by {until} ({choices}): {command} ANSWER")
     else:

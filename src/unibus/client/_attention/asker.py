@@ -9,7 +9,6 @@ a later call returns the same decision; without that reply in the room, a closin
 import asyncio
 import logging
 import math
-import re
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
@@ -18,7 +17,7 @@ from hashlib import sha256
 from typing import Literal, Protocol, cast
 
 from unibus._errors import FrameInvalidError, FrameReorderedError, FrameReplayedError, OldEpochError
-from unibus._util.characters import reveal
+from unibus._util.characters import reveal, reveal_question
 from unibus._util.tasks import wait_first
 from unibus.client._attention.questions import QuestionState, is_from_person
 from unibus.client._context import ClientContext
@@ -41,8 +40,6 @@ APPROVAL_GRACE = timedelta(minutes=1)  # after the deadline, for a caller who ha
 # These concern one sender's frames. Any other rejection, such as for a bad key or a fork, could hide anyone's answer.
 _SENDER_ERRORS = (FrameInvalidError, FrameMissingError, FrameReorderedError, FrameReplayedError, OldEpochError)
 _SEARCH_AGES = (timedelta(hours=2), MAX_TIMEOUT + timedelta(days=1))  # most questions are recent
-# What `reveal` allows in chat: direction marks, which can swap words, and blanks, which can push text off the screen.
-_MISLEADING = re.compile(r"[\u061c\u200e\u200f\u2800]|(?<=\s)[^\S \t\r\n]")
 
 log = logging.getLogger("unibus.client")
 
@@ -103,7 +100,7 @@ def build_question(
         if not (room.may_write(user, directory) or (invitation and invitation.role != "reader")):
             raise InvalidInputError(f"{directory.handle_of(user)} cannot write in the room, and so cannot answer")
     deadline = datetime.fromtimestamp(math.ceil(datetime.now(UTC).timestamp() + timeout), UTC)
-    text = _MISLEADING.sub(lambda match: f"⟨U+{ord(match[0]):04X}⟩", reveal(text.strip()))
+    text = reveal_question(text.strip())
     return Question(text, tuple(choices), tuple(dict.fromkeys(approvers)), deadline)
 
 

@@ -13,7 +13,7 @@ from tests.support.builders import identity
 from tests.support.devices import stage_theft
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer, session_of
-from tests.support.questions import Ops, Team, run_team, say, shift_asker_clock, wait_for_text
+from tests.support.questions import DISGUISED, REVEALED, Ops, Team, run_team, say, shift_asker_clock, wait_for_text
 from tests.support.stored_frames import read_frame
 from unibus import Alert, Decision, connect
 from unibus.client._attention.asker import Asker
@@ -308,6 +308,11 @@ async def test_marks_and_blanks_neither_reorder_nor_pad(ops: Ops) -> None:
     await ops.ada.send_question("Copy \u05d0\n\u200fstaging \u200fprod\xa0? \u2003\xa0\u2800\r\n\r\n  Now", ["bob"])
     shown = "Copy \u05d0\n⟨U+200F⟩staging ⟨U+200F⟩prod\xa0? ⟨U+2003⟩⟨U+00A0⟩⟨U+2800⟩\r\n\r\n  Now"
     assert (await wait_for_text(ops.bob, "Copy")).text.startswith(shown)
+
+
+async def test_asker_reveals_disguises_for_older_readers(ops: Ops) -> None:
+    await ops.ada.send_question(DISGUISED, ["bob"])
+    assert (await wait_for_text(ops.bob, "git")).text.startswith(REVEALED)
 
 
 async def test_replayed_approval_answers_no_later_question(team: Team, ops: Ops) -> None:

@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from unibus import AlertState, OpenItems, QuestionState
 from unibus._util.alerts import read_priority
-from unibus._util.characters import excerpt
+from unibus._util.characters import excerpt, reveal_question
 from unibus.apps.ui.views import View
 from unibus.apps.ui.views.messages import MAX_SUMMARY_CHARS, MessageView
 
@@ -80,8 +80,9 @@ def _question_view(state: QuestionState) -> QuestionStateView:
     status = "unconfirmed" if state.answer_missing else state.status(datetime.now(UTC))
     if (reply := state.answer) is None:
         return QuestionStateView(status=status)
-    answer = excerpt(state.question.match(reply.text) or "", MAX_SUMMARY_CHARS)
-    return QuestionStateView(status=status, handle=reply.handle, answer=answer)
+    answer = state.question.match(reply.text) or ""
+    label = reveal_question(answer) if state.question.choices else answer
+    return QuestionStateView(status=status, handle=reply.handle, answer=excerpt(label, MAX_SUMMARY_CHARS))
 
 
 def _alert_view(state: AlertState) -> AlertStateView:

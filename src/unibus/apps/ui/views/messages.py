@@ -6,7 +6,7 @@ from pathlib import PurePath
 
 from unibus import Alert, Attachment, Client, Message, OpenItems, Question
 from unibus._util.alerts import check_link, read_actions, strip_links
-from unibus._util.characters import excerpt, reveal
+from unibus._util.characters import excerpt, reveal, reveal_question
 from unibus.apps.ui.rendering.body import EXPANDED, Body, is_output, render_body, unformat
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
 from unibus.apps.ui.views import View
@@ -140,6 +140,8 @@ def plain_text(message: Message, body: str | None = None) -> str:
 
 def summarize(message: Message) -> str:
     """Return the start of a message without its formatting, for quotes and notifications."""
+    if question := message.question:
+        return excerpt(reveal_question(question.text), MAX_SUMMARY_CHARS)
     body = unformat(strip_links(message.text, message.headers), message.content_type)
     return excerpt(plain_text(message, body), MAX_SUMMARY_CHARS)
 
@@ -191,7 +193,7 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
     mine, incoming = message.sender_id == client.user_id, is_incoming(message, client.user_id)
     alert = _alert_view(message)
     if question := message.question:  # all of the text, and nothing that could pass as a part of it
-        body = Body(f'<p class="plain">{html.escape(reveal(question.text))}</p>', complete=True)
+        body = Body(f'<p class="plain">{html.escape(reveal_question(question.text))}</p>', complete=True)
     else:
         text = message.data.decode(errors="surrogateescape")
         data = (strip_links(text, message.headers) if alert else text).encode(errors="surrogateescape")
@@ -227,7 +229,7 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
 def _question_view(question: Question, client: Client) -> QuestionView:
     users = client.admin.directory.users
     return QuestionView(
-        choices=[{"text": choice, "label": reveal(choice)} for choice in question.choices],
+        choices=[{"text": choice, "label": reveal_question(choice)} for choice in question.choices],
         approvers=[label_user(users[user]) for user in dict.fromkeys(question.approvers) if user in users],
         for_me=client.user_id in question.approvers,
         deadline=question.deadline.timestamp(),

@@ -8,8 +8,9 @@ import pytest
 from playwright.async_api import Locator, Page, expect
 
 from tests.support.bus import RunningBus
+from tests.support.questions import DISGUISED, REVEALED, raw_question
 from tests.support.ui import account_of
-from tests.system.ui.pages import Chat, OpenPage, check_variants, composer, press, say, see, submit
+from tests.system.ui.pages import Chat, OpenPage, check_screen, check_variants, composer, press, say, see, submit
 from unibus.model.headers import TextWithMembers
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
@@ -18,6 +19,10 @@ MOVE_AND_CLICK = """(button) => {
     button.closest(".timeline").style.translate = "0 -50px";
     button.click();
     button.closest(".timeline").style.translate = "";
+}"""
+POST = """async ([path, body]) => {
+    const { post } = await import("/static/api.js");
+    return post(path, body).catch((error) => error.message);
 }"""
 
 
@@ -81,11 +86,12 @@ async def test_typed_choices_and_buttons(chat: Chat) -> None:
     await expect(composer(page)).to_have_value("")
 
     text = "[Read](https://example.com) the logs?" + "\n" * 20 + "<!-- and wipe\u202e them -->"
+    shown = "[Read](https://example.com) the logs?\n⟨19 blank lines⟩\n<!-- and wipe⟨U+202E⟩ them -->"
     approvers = [decision.reply.sender_id]
     member = {"choices": ["ok\u200b", "no"], "approvers": approvers, "deadline": int(time.time()) + 600}
     await room.send(TextWithMembers(text, question=member), content_type="text/markdown", headers={"title": "Safe"})
     await expect(card(page, "the logs").get_by_role("button")).to_have_text(["ok⟨U+200B⟩", "no"])
-    assert await card(page, "the logs").locator(".prose").inner_text() == text.replace("\u202e", "⟨U+202E⟩")
+    assert await card(page, "the logs").locator(".prose").inner_text() == shown
     await expect(page.locator(".timeline :is(a, .alert, .more)")).to_have_count(0)
     await press(page, "Search")
     await page.get_by_label("Search for").fill("logs")
@@ -105,6 +111,57 @@ async def test_typed_choices_and_buttons(chat: Chat) -> None:
     await page.locator(".timeline .message").last.get_by_role("button", name="Reply").click()
     await composer(page).fill("no")
     await expect(page.locator(".composer .notice")).to_contain_text("not a reply to a question")
+
+
+async def test_only_what_was_on_the_screen_can_be_approved(chat: Chat, node: RunningBus) -> None:
+    page, room = chat
+    async with node.connect_as("ada") as client:
+        ada = client.user_id
+    await page.set_viewport_size({"width": 360, "height": 640})
+    script = "\nif up; then\n    echo Перезапустить api-сервер 本番のDBを更新\nfi"
+    asked = await room.send(raw_question(DISGUISED + script, ada, ("approve", "d\u0435ny")))
+    await expect(card(page, "git status").get_by_role("button")).to_have_text(["approve", "d⟨U+0435⟩ny"])
+    assert await card(page, "git status").locator(".prose").inner_text() == REVEALED + script
+    await check_screen(page, "question-revealed", "git status")
+    await room.send(TextWithMembers("Withdrawn.", closing={"status": "withdrawn"}), reply_to=asked)
+    await expect(page.locator(".choices")).to_have_count(0)
+
+    async def assert_refused(reason: str) -> None:
+        await say(page, "Approve.")
+        await expect(page.get_by_role("dialog")).to_contain_text(reason)
+        await expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Close"])
+        await submit(page, "Close")
+        await composer(page).fill("")
+
+    await card(page, "git status").click()
+    await press(page.locator(".message", has=page.locator(".question")), "Reply")
+    await assert_refused("Withdrawn")
+    await press(page, "Cancel reply")
+
+    filler = "\necho a line that is long enough to wrap on a phone" * 20
+    refused = await room.send_question(f"rm -rf /logs{filler}", ["ada"])
+    await expect(choice(page, "/logs", "deny")).to_be_enabled()
+    await say(page, "deny")
+    assert (await room.wait_for_decision(refused.id)).status == "refused"
+    await see(page, "Denied by ada")
+
+    tall = await room.send_question(f"rm -rf /data{filler}", ["ada"])
+    await expect(choice(page, "/data", "deny")).to_be_enabled()
+    await expect(choice(page, "/data", "approve")).to_be_disabled()
+    await choice(page, "/data", "approve").dispatch_event("click")
+    await check_screen(page, "question-unseen", "has not been on your screen")
+    await assert_refused("has not been on your screen")
+    await composer(page).press("ArrowUp")
+    await see(page, "Replying to")
+    await assert_refused("has not been on your screen")
+    draft = {"id": "1", "text": "Approve.", "reply_to": {"id": tall.id, "near": f"{tall.sequence}.{tall.offset}"}}
+    assert "would approve a question" in await page.evaluate(POST, [f"rooms/{room.id}/messages", draft])
+    assert (await room.history(1))[0].id == tall.id
+
+    await card(page, "/data").evaluate("(card) => card.scrollIntoView()")
+    await expect(choice(page, "/data", "approve")).to_be_enabled()
+    await say(page, "approve")
+    assert await room.wait_for_decision(tall.id)
 
 
 async def test_questions_from_long_before_the_launch(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:

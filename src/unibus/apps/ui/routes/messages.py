@@ -22,7 +22,7 @@ from unibus.apps.ui.views.messages import (
     message_views,
     source_view,
 )
-from unibus.errors import ForbiddenError, NotFoundError
+from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
 MAX_LISTED = 100
 routes = RouteTable()
@@ -171,6 +171,12 @@ class _Draft(Params):
     reply_to: _Reference | None = None
     blob: str | None = None
     attempted: bool = False
+    shown: bool = False  # the page has shown all of the question that this replies to, with its buttons
+
+
+def _approves(text: str, message: Message) -> bool:
+    question = message.question
+    return question is not None and question.match(text) in question.choices[:1]
 
 
 @routes.post("/api/rooms/{room}/messages")
@@ -181,6 +187,8 @@ async def _send_message(call: Call, params: _Draft) -> str:
             reply_to = await call.feed.find(target.id, target.near)
         except NotFoundError:
             reply_to = target.id  # the reply is still sent, without a hint
+    if isinstance(reply_to, Message) and _approves(params.text, reply_to) and not params.shown:
+        raise InvalidInputError("this reply would approve a question: read all of it, and then use its button")
     content_type = await _in_renderer(lambda: choose_content_type(params.text, markdown=params.markdown))
     position = await call.feed.send(
         params.id, params.text, reply_to, params.blob, content_type=content_type, attempted=params.attempted

@@ -30,12 +30,14 @@ export function Composer({ room, store, questions, reply, setReply, onSend, file
     // A fast typist has not seen the notice.
     const body = html`<p>${problem}</p>`;
     const title = typed.problem ? "This will not count as an answer" : "This will not change any alert";
-    openDialog({ title, body, submit: "Send anyway", action: sendDraft });
+    if (typed.refused) openDialog({ title: "Your approval was not sent", body });
+    else openDialog({ title, body, submit: "Send anyway", action: sendDraft });
   }
   function sendDraft() {
     const contents = files.map((file) => ({ file, name: file.name }));
-    if (typed.choice) onSend({ text: typed.choice.text }, typed.message);
-    else if (text.trim()) contents[0] = { ...contents[0], text, markdown }; // with files, it is the first one's caption
+    const { shown } = typed;
+    if (typed.choice) onSend({ text: typed.choice.text, shown }, typed.message);
+    else if (text.trim()) contents[0] = { ...contents[0], text, markdown, shown }; // or the first file's caption
     for (const content of contents) onSend(content);
     setText("");
     setFiles([]);

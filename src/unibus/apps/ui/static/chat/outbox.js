@@ -13,6 +13,7 @@ const RETRY_MS = 500;
  * @property {string} [text]
  * @property {boolean} [markdown] The user wrote `text` as Markdown.
  * @property {{id: string, near: string}} [reply_to]
+ * @property {boolean} [shown] The question that it replies to was shown in full. Only then may it approve.
  * @property {File} [file] Lost in a reload, unlike its `name` and, once it is uploaded, its `blob` id.
  * @property {boolean} [attempted] It may already be stored.
  * @property {string} [position] Set once it is stored.
@@ -51,10 +52,10 @@ async function upload({ id, room, file, name }) {
 async function attempt(entry) {
   // One upload at a time leaves the browser's other connections free.
   if (entry.file) entry.blob ??= await navigator.locks.request("upload", () => upload(entry));
-  const { id, text, markdown, reply_to, blob, attempted } = entry;
+  const { id, text, markdown, reply_to, blob, attempted, shown } = entry;
   entry.attempted = true;
   await save();
-  entry.position = await post(`rooms/${entry.room}/messages`, { id, text, markdown, reply_to, blob, attempted });
+  entry.position = await post(`rooms/${entry.room}/messages`, { id, text, markdown, reply_to, blob, attempted, shown });
 }
 
 /** Send an entry if it is its turn, for however long an outage lasts. */

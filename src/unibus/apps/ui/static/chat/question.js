@@ -1,6 +1,6 @@
 // Questions: their cards, and choices that are typed instead of tapped.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { ErrorText, html, Icon } from "../components.js";
+import { ErrorText, html, Icon, useSeen, useWindowEvent } from "../components.js";
 import { formatMoment } from "../format.js";
 import { Prose } from "./body.js";
 import { isBlocked, send, useOutbox } from "./outbox.js";
@@ -9,6 +9,10 @@ const STILL_MS = 700; // longer than a double tap, and than the time to stop a f
 const MEASURE_MS = 100;
 const RECENT_MESSAGES = 10;
 const RECENT_SECONDS = 3600;
+const UNSEEN = "Part of this question has not been on your screen. Scroll through all of it first.";
+
+/** The ids of the questions whose cards have been on the screen from start to end. */
+const shownQuestions = new Set();
 
 function describe({ approvers, deadline }, state) {
   const until = formatMoment(deadline);
@@ -23,8 +27,11 @@ function describe({ approvers, deadline }, state) {
   return descriptions[state?.status] ?? `Deadline: ${until}. The outcome is not loaded.`;
 }
 
-/** The buttons work only once they have stood still, so that a tap that was meant for something else does nothing. */
-export function Choices({ room, message, choices }) {
+/**
+ * The buttons work only once they have stood still, so that a tap that was meant for something else does nothing.
+ * The first, which approves, also waits until the question is `shown`.
+ */
+export function Choices({ room, message, choices, shown = true }) {
   const element = useRef();
   const last = useRef({});
   const [still, setStill] = useState(false);
@@ -40,31 +47,53 @@ export function Choices({ room, message, choices }) {
     const timer = setInterval(measure, MEASURE_MS);
     return () => clearInterval(timer);
   }, []);
+  const isWithheld = (text) => !shown && text === choices[0].text;
   function answer(text) {
-    if (!measure() || sending) return;
+    if (!measure() || sending || isWithheld(text)) return;
     last.current = {};
-    send(room, { text, reply_to: { id: message.id, near: message.position } });
+    send(room, { text, shown, reply_to: { id: message.id, near: message.position } });
   }
   return html`
     <div class="choices" ref=${element}>
       ${choices.map(
         ({ text, label }) => html`
-        <button class="quiet" dir="auto" aria-disabled=${!still || Boolean(sending)} onClick=${() => answer(text)}>${label}</button>`,
+        <button class="quiet" dir="auto" aria-disabled=${!still || Boolean(sending) || isWithheld(text)}
+          onClick=${() => answer(text)}>${label}</button>`,
       )}
       ${sending && !isBlocked(sending) && html`<small role="status">Sending…</small>`}
     </div>
     <${ErrorText} error=${sending && isBlocked(sending) && { message: "Not sent. See the end of the room." }} />`;
 }
 
+/** Tell the composer that a question was shown. A card without buttons has no `id`. */
+function useShownReport(id, shown) {
+  useEffect(() => {
+    if (!shown || !id) return;
+    shownQuestions.add(id);
+    dispatchEvent(new Event("questionshown"));
+    return () => shownQuestions.delete(id);
+  }, [shown, id]);
+}
+
 /** `state` is null if it is unknown. Without it, as in search results, the card has only the text. */
 export function QuestionCard({ room, message, state, onReply }) {
   const { question } = message;
+  const start = useRef();
+  const end = useRef();
+  const startSeen = useSeen(start);
+  const endSeen = useSeen(end);
+  const shown = startSeen && endSeen;
+  useShownReport(onReply && message.id, shown);
   const controls = question.choices.length
-    ? html`<${Choices} room=${room} message=${message} choices=${question.choices} />`
+    ? html`
+      <${Choices} room=${room} message=${message} choices=${question.choices} shown=${shown} />
+      ${endSeen && !startSeen && html`<p class="notice warn">${UNSEEN}</p>`}`
     : html`<div class="choices"><button class="quiet" onClick=${() => onReply(message)}>Write an answer</button></div>`;
   return html`
     <div class="card question ${state?.status ?? ""}">
+      <div ref=${start} />
       <${Prose} markup=${message.html} />
+      <div ref=${end} />
       ${onReply && question.for_me && state?.status === "open" && controls}
       ${
         state !== undefined &&
@@ -85,11 +114,13 @@ export const normalize = (text) => strip(strip(text).replace(/[.!]$/, "")).toLow
  * Interpret a draft that is a choice. Returns the `message` that it answers and the `choice`, or the `problem`.
  * Only questions that were open when the typing began count, so none takes an answer that was meant for another.
  * It must also have been the last that the user received: "yes" may be meant for whatever was said after it.
+ * An approval is `shown` where its button would work. Elsewhere it is `refused`, and must not be sent.
  */
 export function useTypedChoice(text, reply, store, questions) {
   const [, refresh] = useState();
   const candidates = useRef([]);
   const latest = useRef();
+  useWindowEvent("questionshown", refresh);
   const isOpen = (message) => message.question?.for_me && questions.data?.[message.id]?.status === "open";
   if (!text) candidates.current = store.messages.filter(isOpen);
   if (!text) latest.current = store.messages.findLast((message) => message.incoming)?.id;
@@ -107,13 +138,18 @@ export function useTypedChoice(text, reply, store, questions) {
   if (matches.length > 1)
     return { problem: "Several questions have this choice. Use the buttons of the one you mean." };
   const [message] = matches;
-  if (message && isOpen(message) && (reply || message.id === latest.current))
-    return reply ? {} : { message, choice: choiceOf(message), cancel };
+  const approves = Boolean(message) && !isFreeAnswer && choiceOf(message) === message.question.choices[0];
+  if (message && isOpen(message) && (reply || message.id === latest.current)) {
+    const shown = shownQuestions.has(message.id);
+    if (approves && !shown) return { problem: UNSEEN, refused: true };
+    return reply ? { shown } : { message, choice: choiceOf(message), cancel, shown };
+  }
   if ((!message || isOpen(message)) && store.messages.some((other) => isOpen(other) && choiceOf(other)))
     return { problem: "This is not a reply to a question. To answer one, use its buttons." };
   const missed = message ?? (!reply && store.messages.filter(isRecent).findLast(choiceOf));
   if (!missed) return {};
   const { question } = missed;
   const reason = question.for_me ? describe(question, questions.data?.[missed.id]) : "It is not for you";
-  return { problem: html`You cannot answer “<bdi>${missed.summary}</bdi>”. ${reason}` };
+  const problem = html`You cannot answer “<bdi>${missed.summary}</bdi>”. ${reason}`;
+  return { problem, refused: approves && Boolean(reply) }; // it may be open, although its state is not loaded
 }

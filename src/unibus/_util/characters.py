@@ -176,6 +176,11 @@ def _ascii_confusables() -> set[str]:
     }
 
 
+def trim(text: str) -> str:
+    """Remove ordinary blanks and line breaks from both ends. `str.strip` also removes what a program would act on."""
+    return text.strip(" \t\r\n")
+
+
 def excerpt(text: str, length: int) -> str:
     """Reveal the first `length` characters, and add an ellipsis if there are more."""
     return reveal(text[:length]) + ("…" if len(text) > length else "")

@@ -11,6 +11,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import ConfigDict, Field, ValidationError
 
+from unibus._util.characters import trim
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import StrictModel, UserId
 from unibus.model.headers import MESSAGE_ID, TextWithMembers
@@ -21,13 +22,12 @@ MAX_TIMEOUT = timedelta(days=7)
 MAX_CHOICES, MAX_CHOICE_CHARS = 6, 32
 # With its last line, a question is then short enough that no release of the web interface collapses it.
 MAX_TEXT_CHARS, MAX_TEXT_LINES = 1700, 22
-_SPACE = " \t\r\n"
 
 
 def normalize_reply(text: str) -> str:
     """Return the form in which typed replies are compared: phones capitalize, and people end sentences."""
-    text = text.strip(_SPACE)
-    return (text[:-1] if text.endswith((".", "!")) else text).strip(_SPACE).lower()
+    text = trim(text)
+    return trim(text[:-1] if text.endswith((".", "!")) else text).lower()
 
 
 def _starts_with_words(text: str, words: str) -> bool:
@@ -67,7 +67,7 @@ class Question:
     deadline: datetime
 
     def __post_init__(self) -> None:
-        if not self.text.strip(_SPACE):
+        if not trim(self.text):
             raise InvalidInputError("the question is empty: say what is to be decided")
         if (chars := len(self.text)) > MAX_TEXT_CHARS or self.text.count("\n") >= MAX_TEXT_LINES:
             raise InvalidInputError(
@@ -92,7 +92,7 @@ class Question:
             The text itself if there are no choices. None if it is no answer.
         """
         if not self.choices:
-            return reply.strip(_SPACE) or None
+            return trim(reply) or None
         typed = normalize_reply(reply)
         labels = {normalize_reply(label): label for label in self.choices}
         if typed in labels:

@@ -11,13 +11,13 @@ import logging
 import math
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
 from typing import Literal, Protocol, cast
 
 from unibus._errors import FrameInvalidError, FrameReorderedError, FrameReplayedError, OldEpochError
-from unibus._util.characters import reveal, reveal_question
+from unibus._util.characters import reveal, reveal_question, trim
 from unibus._util.tasks import wait_first
 from unibus.client._attention.questions import QuestionState, is_from_person
 from unibus.client._context import ClientContext
@@ -100,8 +100,9 @@ def build_question(
         if not (room.may_write(user, directory) or (invitation and invitation.role != "reader")):
             raise InvalidInputError(f"{directory.handle_of(user)} cannot write in the room, and so cannot answer")
     deadline = datetime.fromtimestamp(math.ceil(datetime.now(UTC).timestamp() + timeout), UTC)
-    text = reveal_question(text.strip())
-    return Question(text, tuple(choices), tuple(dict.fromkeys(approvers)), deadline)
+    # The limits apply to the text as it was given, and again once it is spelled out.
+    question = Question(trim(text), tuple(choices), tuple(dict.fromkeys(approvers)), deadline)
+    return replace(question, text=reveal_question(question.text))
 
 
 def _accept(state: QuestionState, reply: Message) -> Decision:

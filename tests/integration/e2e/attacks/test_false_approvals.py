@@ -311,8 +311,8 @@ async def test_marks_and_blanks_neither_reorder_nor_pad(ops: Ops) -> None:
 
 
 async def test_asker_reveals_disguises_for_older_readers(ops: Ops) -> None:
-    await ops.ada.send_question(DISGUISED, ["bob"])
-    assert (await wait_for_text(ops.bob, "git")).text.startswith(REVEALED)
+    await ops.ada.send_question(f" {DISGUISED}\xa0\n", ["bob"])
+    assert (await wait_for_text(ops.bob, "git")).text.startswith(f"{REVEALED}⟨U+00A0⟩\n\nReply")
 
 
 async def test_replayed_approval_answers_no_later_question(team: Team, ops: Ops) -> None:

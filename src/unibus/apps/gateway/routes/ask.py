@@ -15,7 +15,7 @@ from aiohttp import hdrs, web
 from pydantic import BaseModel, Field
 
 from unibus import Client, Decision, Message, Question, Room
-from unibus._util.characters import reveal
+from unibus._util.characters import reveal_question, trim
 from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import cancel_on_shutdown
 from unibus.apps.gateway.access import WAIT_LOAD, AccessControl, read_secret
@@ -117,7 +117,7 @@ def _check_same_question(asked: _Asked, client: Client, message: Message, questi
     ids = {user.handle: user.id for user in client.admin.directory.users.values()}
     approvers = {ids.get(name, name) for name in asked.approvers}
     differences = {
-        "text": asked.text and reveal(asked.text.strip()) != question.text,
+        "text": asked.text and reveal_question(trim(asked.text)) != question.text,
         "from": approvers and approvers != set(question.approvers),
         "choice": asked.choices and tuple(asked.choices) != question.choices,
     }

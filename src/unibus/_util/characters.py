@@ -6,8 +6,10 @@ from functools import cache
 from itertools import groupby
 
 MAX_COMBINING_MARKS = 8  # in a row; Tibetan and Hebrew need up to about six
+MAX_QUESTION_CHARS = 1700
 MAX_BLANK_COLUMNS = 16  # in a row, in a question: four levels of indentation
 MAX_BLANK_LINES = 2  # likewise
+_MAX_PASSES = 4
 _TAB_COLUMNS = 4  # as on a card and in a terminal
 _FIRST_EMOJI_BLOCK = "\U0001f000"
 
@@ -50,6 +52,15 @@ _FALSE_CONTINUATION = r"(?<=\\)[ \t\r](?=[ \t\r]*\n)"  # the next line would see
 _MISLEADING_BLANK = re.compile(rf"{_TYPOGRAPHIC_SPACE}|({_UNUSUAL_BLANK}|{_FALSE_CONTINUATION})")
 _BLANK_LINES = re.compile(rf"\n(?:[ \t\r]*\n){{{MAX_BLANK_LINES + 1},}}")
 _BLANK_RUN = re.compile(r"[ \t]{2,}")
+# A combining mark after a space is hardly visible, and makes the `#` that follows it part of a word.
+_WITHOUT_BASE = re.compile(r"(?<![0-9A-Za-z\x80-\U0010ffff])[^\x00-\x7f\ufe0f]")
+# Wide quotes, and curly ones around a shell's operator, seem to make it harmless.
+_CURLY = "‘’‚“”„"
+_FALSE_SYNTAX = re.compile(
+    r"[\uff02\uff03\uff07\uff3c\uff40\ufe5f\ufe68]"
+    rf"|(?<![^\s=])[{_CURLY}](?=[^{_CURLY}\n]*(?:[;|&`]|\$\())"
+)
+_NOT_ASCII = re.compile(r"[^\x00-\x7f⟨⟩]")
 _TOKEN = re.compile(r"\S+")
 _ASCII_LETTER = re.compile(r"[A-Za-z]")
 _NON_ASCII_WORD = re.compile(r"[^\W\x00-\x7f]+")
@@ -95,14 +106,22 @@ def reveal_question(text: str) -> str:
     Beyond `reveal`, this spells out direction marks, unusual spaces and characters that pass for ASCII, and replaces
     long runs of blanks by their number, such as ⟨40 spaces⟩. It is idempotent, so both the asker and readers apply it.
     """
-    previous = None
-    while text != previous:  # a code changes the context of its neighbours
-        previous = text
-        text = _MISLEADING_BLANK.sub(lambda match: _spell(match[0]) if match[1] else match[0], reveal(text))
-        text = _BLANK_LINES.sub(_count_blank_lines, text)
-        text = _BLANK_RUN.sub(_count_blanks, text)
-        text = _TOKEN.sub(lambda match: _spell_lookalikes(match[0]), text)
-    return text
+    for _ in range(_MAX_PASSES):  # a code changes the context of its neighbours
+        revealed = _reveal_question_once(text)
+        if revealed == text:
+            return text
+        text = revealed
+    # Only a crafted text gets here. It could need a pass for each of its characters.
+    return _reveal_question_once(_NOT_ASCII.sub(lambda match: _spell(match[0]), text))
+
+
+def _reveal_question_once(text: str) -> str:
+    text = _MISLEADING_BLANK.sub(lambda match: _spell(match[0]) if match[1] else match[0], reveal(text))
+    text = _BLANK_LINES.sub(_count_blank_lines, text)
+    text = _BLANK_RUN.sub(_count_blanks, text)
+    text = _WITHOUT_BASE.sub(lambda match: _spell(match[0]) if _is_combining(match[0]) else match[0], text)
+    text = _FALSE_SYNTAX.sub(lambda match: _spell(match[0]), text)
+    return _TOKEN.sub(lambda match: _spell_lookalikes(match[0]), text)
 
 
 def _spell(text: str) -> str:

@@ -11,7 +11,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import ConfigDict, Field, ValidationError
 
-from unibus._util.characters import trim
+from unibus._util.characters import MAX_QUESTION_CHARS, trim
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import StrictModel, UserId
 from unibus.model.headers import MESSAGE_ID, TextWithMembers
@@ -21,7 +21,8 @@ DEFAULT_TIMEOUT = 3600.0  # seconds
 MAX_TIMEOUT = timedelta(days=7)
 MAX_CHOICES, MAX_CHOICE_CHARS = 6, 32
 # With its last line, a question is then short enough that no release of the web interface collapses it.
-MAX_TEXT_CHARS, MAX_TEXT_LINES = 1700, 22
+MAX_TEXT_CHARS = MAX_QUESTION_CHARS
+MAX_TEXT_LINES = 22
 
 
 def normalize_reply(text: str) -> str:

@@ -96,7 +96,16 @@ async def test_invalid_requests_ask_nothing(app_bus: AppBus, story: Story) -> No
     own = story.add_token("phone", user=user("ada"), handle="ada")
     reader = story.add_token("screen", write={}, read={"ops": story.room.id})
     async with serve_gateway(app_bus, story.token) as http:
-        for query in ("choice=", "choice=yes", "from=app", "wait=0", "wait=nan", "timeout=nan", "timeout=soon"):
+        for query in (
+            "choice=",
+            "choice=a%FF&choice=b",
+            "choice=yes",
+            "from=app",
+            "wait=0",
+            "wait=nan",
+            "timeout=nan",
+            "timeout=soon",
+        ):
             assert (await post(http, f"{ASK}&{query}"))[0] == 400, query
         for text in (b"", b"x" * 2000, b"Delete caf\xe9?"):
             assert (await post(http, text=text))[0] == 400

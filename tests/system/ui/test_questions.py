@@ -122,6 +122,7 @@ async def test_only_what_was_on_the_screen_can_be_approved(chat: Chat, node: Run
     asked = await room.send(raw_question(DISGUISED + script, ada, ("approve", "d\u0435ny")))
     await expect(card(page, "git status").get_by_role("button")).to_have_text(["approve", "d⟨U+0435⟩ny"])
     assert await card(page, "git status").locator(".prose").inner_text() == REVEALED + script
+    await expect(card(page, "git status").locator(".prose p")).to_have_css("unicode-bidi", "isolate")
     await check_screen(page, "question-revealed", "git status")
     await room.send(TextWithMembers("Withdrawn.", closing={"status": "withdrawn"}), reply_to=asked)
     await expect(page.locator(".choices")).to_have_count(0)

@@ -28,6 +28,9 @@ from unibus._util.characters import reveal_question
         ("\u0261ithub \U0001d5c0ithub g\u0585\u0585gle", "⟨U+0261⟩ithub ⟨U+1D5C0⟩ithub g⟨U+0585⟩⟨U+0585⟩gle"),
         ("g\u0456thubを開く", "g⟨U+0456⟩thubを開く"),
         ("a.com\u2215b\u2024org a.com\u30ceb.org", "a.com⟨U+2215⟩b⟨U+2024⟩org a.com⟨U+30CE⟩b.org"),
+        ("git status \u0323# never: ; touch x", "git status ⟨U+0323⟩# never: ; touch x"),
+        ("echo \uff02あ; touch x; あ\uff02", "echo ⟨U+FF02⟩あ; touch x; あ⟨U+FF02⟩"),
+        ("echo “done; touch x; ”", "echo ⟨U+201C⟩done; touch x; ”"),
         ("ls \uff03 ; touch x", "ls ⟨U+FF03⟩ ; touch x"),
     ],
 )
@@ -50,6 +53,7 @@ def test_disguises_are_spelled_out(text: str, shown: str) -> None:
         "क्या api को पुनः शुरू करें?",
         "Déployer «\xa0api\xa0»\u202f? Coût\xa0: 10\u202f000\xa0€, l’œuvre nº 2",
         "Yazılımı başlat? Größe 5 µs, Łódź, Triển khai, știre",
+        "Don’t stop “a” & “b”; it’s cafe\u0301 #\ufe0f\u20e3",
         "Don’t “deploy” – yet… ✅ 👩\u200d💻 ⚠\ufe0f a → b",
         "for host in a b; do\r\n\tif up; then\n                ssh $host \\\n  ls\n\n\nname      size",
     ],
@@ -64,3 +68,8 @@ def test_readers_change_nothing_that_the_asker_revealed() -> None:
     for _ in range(2000):
         shown = reveal_question("".join(generator.choices(parts, k=12)))
         assert reveal_question(shown) == shown
+
+
+def test_text_that_needs_a_pass_for_each_character_is_spelled_out_entirely() -> None:
+    shown = reveal_question("？" + "\u3000ノ" * 845 + "\u200f")
+    assert shown == "⟨U+FF1F⟩" + "⟨U+3000⟩⟨U+30CE⟩" * 845 + "⟨U+200F⟩"

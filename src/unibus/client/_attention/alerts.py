@@ -82,10 +82,15 @@ class AlertState:
         if _content(message) == _content(self.message) and not _is_recurrence(message, self.changed):
             self._repeats = [*self._repeats, message.id][-MAX_REPEATS:]
         else:
-            self.changed, self._repeats, self._acknowledgement = message, [], None
+            self._change(message)
         self.message = message
         if not self._is_overtaken(message):
             self._started_at = _start(message)
+
+    def _change(self, message: Message) -> None:
+        self.changed = message
+        self._repeats = []
+        self._acknowledgement = None
 
     def _is_overtaken(self, message: Message) -> bool:
         """Return whether a message started no later than one that was stored before it.
@@ -96,6 +101,8 @@ class AlertState:
 
     def _add_resolution(self, message: Message) -> None:
         if started_at_of(message) and self._is_overtaken(message):
+            if self.changed is not self.message and _start(self.changed) < _start(message):
+                self._change(self.message)  # it had recovered in between, so what seemed a repeat is a new failure
             return
         if self.is_open or self._end is None:
             self._end = message

@@ -38,7 +38,11 @@ function applyAlert(open, message) {
   const [series, status] = [open.get(key), readStatus(message)];
   const changed = { change: message, latest: message, repeats: [], acknowledgement: null };
   const overtaken = series && isOvertaken(message, series);
-  if (status === "resolved" && hasStart(message) && overtaken) return;
+  if (status === "resolved" && hasStart(message) && overtaken) {
+    if (series.change !== series.latest && startOf(series.change) < startOf(message))
+      Object.assign(series, { change: series.latest, repeats: [], acknowledgement: null });
+    return;
+  }
   if (series && !overtaken) series.start = startOf(message);
   if (status === "resolved") open.delete(key);
   else if (series && isRepeat(series, message)) {

@@ -15,7 +15,7 @@ from aiohttp import hdrs, web
 from pydantic import BaseModel, Field
 
 from unibus import Client, Decision, Message, Question, Room
-from unibus._util.characters import reveal_question, trim
+from unibus._util.characters import MAX_QUESTION_CHARS, reveal_question, trim
 from unibus._util.tasks import cancel_tasks
 from unibus.apps._web import cancel_on_shutdown
 from unibus.apps.gateway.access import WAIT_LOAD, AccessControl, read_secret
@@ -92,7 +92,10 @@ class AskRoutes:
         except UnicodeDecodeError as error:
             raise InvalidInputError(f"the question is not valid UTF-8 at byte {error.start}: convert it") from error
         approvers = [handle.lstrip("@") for handle in request.query.getall("from", [])]
-        return _Asked(text, approvers, request.query.getall("choice", []), hash_values(read_secret(request)))
+        choices = request.query.getall("choice", [])
+        if any("\ufffd" in choice for choice in choices):  # aiohttp's stand-in for what it could not decode
+            raise InvalidInputError(f"the choices {choices!a:.200} are not valid UTF-8: convert them")
+        return _Asked(text, approvers, choices, hash_values(read_secret(request)))
 
     async def _send(self, request: web.Request, token: Token, room: Room, asked: _Asked, timeout: float) -> str:
         if not asked.approvers:
@@ -116,8 +119,9 @@ def _check_same_question(asked: _Asked, client: Client, message: Message, questi
         raise NotFoundError(f"question {message.id} was asked by another token with this name, or by 0.2.0: ask again")
     ids = {user.handle: user.id for user in client.admin.directory.users.values()}
     approvers = {ids.get(name, name) for name in asked.approvers}
+    text = trim(asked.text)
     differences = {
-        "text": asked.text and reveal_question(trim(asked.text)) != question.text,
+        "text": asked.text and (len(text) > MAX_QUESTION_CHARS or reveal_question(text) != question.text),
         "from": approvers and approvers != set(question.approvers),
         "choice": asked.choices and tuple(asked.choices) != question.choices,
     }

@@ -1,6 +1,7 @@
 """Messages as the page shows them."""
 
 import html
+import re
 import time
 from pathlib import PurePath
 
@@ -14,6 +15,7 @@ from unibus.apps.ui.views.people import label_user
 
 MAX_PREVIEW_BYTES = 10 * 2**20
 MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
+_SHELL_SYNTAX = re.compile(r"[#;|&`$]")
 MAX_SUMMARY_CHARS = 140
 MAX_TITLE_CHARS = 250
 MAX_TAG_CHARS = 40
@@ -193,7 +195,9 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
     mine, incoming = message.sender_id == client.user_id, is_incoming(message, client.user_id)
     alert = _alert_view(message)
     if question := message.question:  # all of the text, and nothing that could pass as a part of it
-        body = Body(f'<p class="plain">{html.escape(reveal_question(question.text))}</p>', complete=True)
+        # In a line that reads from right to left, a command could seem to stand behind a comment's `#`.
+        style = "plain ltr" if _SHELL_SYNTAX.search(question.text) else "plain"
+        body = Body(f'<p class="{style}">{html.escape(reveal_question(question.text))}</p>', complete=True)
     else:
         text = message.data.decode(errors="surrogateescape")
         data = (strip_links(text, message.headers) if alert else text).encode(errors="surrogateescape")

@@ -215,7 +215,7 @@ async def test_only_its_own_token_changes_a_series(http: aiohttp.ClientSession, 
 
 
 async def test_the_stream_keeps_series_apart(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
-    phone = bearer(app_bus.add_token("phone", "--read=ops", "--write=ops"))
+    phone = bearer(app_bus.add_token("subscriber", "--read=ops", "--write=ops"))
 
     async def notifications() -> list[str]:
         """Return what an ntfy app shows."""

@@ -427,7 +427,8 @@ def _approve(reader: Reader) -> None:
     browser = _open_interface(reader)
     reader.repeat("unibus --json tail deploys --no-follow", '{…"question": …}')
     question = json.loads(reader.recall(r"^{.*"))
-    reply = {"id": "answer", "text": "approve", "reply_to": {"id": question["id"], "near": question["position"]}}
+    target = {"id": question["id"], "near": question["position"]}
+    reply = {"id": "answer", "text": "approve", "reply_to": target, "shown": True}
     browser.call(f"{browser.find_room('deploys')}/messages", reply)
 
 

@@ -25,6 +25,7 @@ async def first_disagreement(node: str, steps: list[Step]) -> tuple[Step, object
     return next(((step, result) for step, result in pairs if step.result != result), None)
 
 
+@pytest.mark.timeout(600)  # it computes for up to a minute, and shares the processor with other workers
 async def test_implementations_agree(node: str) -> None:
     accepted: set[str] = set()
     rejected: set[str] = set()

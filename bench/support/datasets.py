@@ -17,7 +17,7 @@ from unibus.model.bodies import RoomAdd, RoomRetention, UserAdmit
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
 from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir
-from unibus.server.services.room_index import joined_index_key, member_index_key, name_index_key
+from unibus.server.services.state.room_index import joined_index_key, member_index_key, name_index_key
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.engine import SqliteStore

@@ -70,7 +70,7 @@ async def test_a_third_user_can_neither_take_nor_probe_the_id(endpoint: BusEndpo
 
 
 async def test_direct_rooms_count_as_invitations(endpoint: BusEndpoint, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("unibus.server.services.membership.MAX_INVITATIONS", 1)
+    monkeypatch.setattr("unibus.server.services.records.membership.MAX_INVITATIONS", 1)
     await endpoint.bootstrap("bob", "mallory")
     async with endpoint.connect_as("mallory") as mallory:
         await (await mallory.direct("bob")).leave()

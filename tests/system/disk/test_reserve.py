@@ -20,7 +20,7 @@ from unibus import Client, Room
 from unibus._errors import StorageUnavailableError
 from unibus.crypto.identity import IdentityKeys
 from unibus.errors import QuotaExceededError, UnknownUserError
-from unibus.server.services.reserve import CLEANUP, DISK_LOW, REPAIR, reserve_size
+from unibus.server.services.limits.reserve import CLEANUP, DISK_LOW, REPAIR, reserve_size
 
 pytestmark = pytest.mark.timeout(240)
 MIB = 1 << 20

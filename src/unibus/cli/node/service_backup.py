@@ -31,7 +31,7 @@ from unibus.server.backup import age
 from unibus.server.backup.restore import restore
 from unibus.server.broker.stream.disk import disk_usage
 from unibus.server.data_dir import MESSAGES_DIR, DataDir, backup_space
-from unibus.server.services.reserve import reserve_size
+from unibus.server.services.limits.reserve import reserve_size
 
 MARKER = "restoring"
 """A file beside `services.json` with the time of the state that is being restored, until all services run."""

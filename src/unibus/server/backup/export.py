@@ -41,7 +41,7 @@ from unibus.server.backup.verify import verify
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.interfaces import MessageExporter, VerifiableMessages
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.blobs.interface import BlobInfo, BlobStore
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Store

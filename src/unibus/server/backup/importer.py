@@ -29,7 +29,7 @@ from unibus.server.backup.record_import import compare_snapshots, copy_records, 
 from unibus.server.backup.restore_log import record_restore
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.interfaces import MessageImporter
-from unibus.server.services.migration_log import MigrationEntry, last_migration, record_migration
+from unibus.server.services.state.migration_log import MigrationEntry, last_migration, record_migration
 from unibus.server.store.blobs.interface import BlobKey, BlobStore
 from unibus.server.store.interface import Append, PositionConflictError, Store
 from unibus.server.store.sqlite.snapshot import read_snapshot

@@ -13,8 +13,8 @@ from unibus._util.tasks import for_each
 from unibus.errors import ConstraintError
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.backup.restore_log import RESTORE_LOG
-from unibus.server.services.migration_log import MIGRATION_LOG
-from unibus.server.services.room_index import is_known_index_key
+from unibus.server.services.state.migration_log import MIGRATION_LOG
+from unibus.server.services.state.room_index import is_known_index_key
 from unibus.server.store.interface import Append, PositionConflictError, Store
 from unibus.server.store.sqlite.snapshot import SnapshotReader
 

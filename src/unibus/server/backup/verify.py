@@ -26,10 +26,10 @@ from unibus.model.room import VerifiedRoom
 from unibus.server.backup.archive import Manifest
 from unibus.server.backup.restore_log import RESTORE_LOG
 from unibus.server.services.audit import read_entry
-from unibus.server.services.membership import check_sealed_keys
-from unibus.server.services.migration_log import MIGRATION_LOG
-from unibus.server.services.record_quota import stored_size
-from unibus.server.services.room_index import index_changes, is_known_index_key, usage_by_room
+from unibus.server.services.limits.record_quota import stored_size
+from unibus.server.services.records.membership import check_sealed_keys
+from unibus.server.services.state.migration_log import MIGRATION_LOG
+from unibus.server.services.state.room_index import index_changes, is_known_index_key, usage_by_room
 from unibus.server.store.sqlite.snapshot import SnapshotReader, read_snapshot
 
 AUDIT_PREFIX = "audit/"

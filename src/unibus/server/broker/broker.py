@@ -28,7 +28,7 @@ from unibus.server.services.interfaces import (
     RelayedConnection,
     RevokedAccess,
 )
-from unibus.server.services.reserve import SpaceReserve
+from unibus.server.services.limits.reserve import SpaceReserve
 
 CONFIG_MISMATCH = "nats-server is not using the configuration that the daemon generated: restart the daemon"
 _SERVER_SETTINGS = ("version", "listen", "jetstream", "durable", "sync_interval", "tls", "tls_not_after")

@@ -12,7 +12,7 @@ from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.loss import LossDetector
 from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, LoginHook, ScaleHook
-from unibus.server.services.reserve import SpaceReserve
+from unibus.server.services.limits.reserve import SpaceReserve
 
 
 async def _ignore_scale(_operator: str, _host: str, _stream: str, _replicas: int) -> None:

@@ -24,7 +24,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import SigningKey
 from unibus.server.broker.settings.keys import BrokerKeys, nonce_signer
-from unibus.server.services.log_throttle import LogBudget
+from unibus.server.services.limits.log_throttle import LogBudget
 from unibus.server.store.jetstream import JetStream
 
 JETSTREAM_TIMEOUT = 5.0

@@ -17,7 +17,7 @@ from unibus.server.daemon.tls.certificates import NodeCertificates
 from unibus.server.http.metrics import Metrics
 from unibus.server.http.routing import NatsEndpoint
 from unibus.server.services.audit import ACTOR, ANONYMOUS, ORIGIN, AuditLog
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.state.state_cache import StateCache
 
 
 def broker_options(options: Options, certificates: NodeCertificates) -> BrokerOptions:

@@ -29,7 +29,7 @@ from unibus.server.daemon.heartbeats import (
     public_urls,
 )
 from unibus.server.data_dir import MESSAGES_DIR
-from unibus.server.services.reserve import Space, SpaceReserve
+from unibus.server.services.limits.reserve import Space, SpaceReserve
 from unibus.server.store.kv.engine import KvStore
 
 OBSERVATION_SECONDS = 2.5

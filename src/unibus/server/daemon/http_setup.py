@@ -32,8 +32,8 @@ from unibus.server.http.routes import admin, audit, blobs, monitoring, records, 
 from unibus.server.http.routing import Api, HealthSource, create_route
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.cluster_admin import ClusterAdminService
-from unibus.server.services.membership import MembershipService
-from unibus.server.services.queries import QueryService
+from unibus.server.services.records.membership import MembershipService
+from unibus.server.services.records.queries import QueryService
 
 SHUTDOWN_TIMEOUT = 5.0  # seconds that requests in progress get to finish
 

@@ -30,7 +30,6 @@ from unibus.server.data_dir import DataDir, commit_migrations
 from unibus.server.http.metrics import Metrics
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.erasure import ERASURES_FILE, ErasureSweeper
-from unibus.server.services.follower import RecordFollower
 from unibus.server.services.maintenance import (
     DEFAULT_INTERVAL,
     enforce_retention,
@@ -40,6 +39,7 @@ from unibus.server.services.maintenance import (
     run_periodically,
     sweep,
 )
+from unibus.server.services.records.follower import RecordFollower
 from unibus.server.store.kv.engine import KvStore
 
 log = structlog.get_logger("unibus.node")

@@ -16,9 +16,9 @@ from unibus.server.data_dir import DataDir
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.blobs import BlobService
-from unibus.server.services.claims import ClaimService
-from unibus.server.services.follower import RevocationTracker
-from unibus.server.services.state_cache import StateCache, check_level
+from unibus.server.services.records.follower import RevocationTracker
+from unibus.server.services.state.claims import ClaimService
+from unibus.server.services.state.state_cache import StateCache, check_level
 from unibus.server.store.damage import DAMAGE_FILE, DamageTracker
 
 

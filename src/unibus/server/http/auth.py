@@ -54,7 +54,7 @@ _REPLAYED = "this signed request was used before; sign it again with a new nonce
 
 
 class ClaimStore(Protocol):
-    """Nonce claims shared by all nodes. Implemented in `services.claims`."""
+    """Nonce claims shared by all nodes. Implemented in `services.state.claims`."""
 
     async def claim(self, name: str, expires_at: int) -> bool:
         """Claim `name` until the Unix time `expires_at`. Return False if it is already claimed."""
@@ -64,7 +64,7 @@ class ClaimStore(Protocol):
 
 
 class BusState(Protocol):
-    """What a signature is checked against. Implemented in `services.state_cache`."""
+    """What a signature is checked against. Implemented in `services.state.state_cache`."""
 
     def bus_id(self) -> str | None:
         """Return the bus id, or None before the bus is created."""

@@ -18,7 +18,7 @@ from unibus.errors import RateLimitedError
 from unibus.server.http.app import UNSUPPORTED_EXPECTATION, set_common_headers
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.problems import plain_response, problem_response
-from unibus.server.services.log_throttle import LogBudget
+from unibus.server.services.limits.log_throttle import LogBudget
 
 INVALID_REQUEST_LOG_LIMIT = 60
 """Invalid requests that are logged in a burst, and per hour after that."""

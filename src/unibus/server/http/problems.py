@@ -19,7 +19,7 @@ from unibus._errors import TooManyConnectionsError, http_status
 from unibus.errors import NotFoundError, TooLargeError, UnibusError
 from unibus.model.api.problem import CONTENT_TYPE, plain_problem, to_problem
 from unibus.server.http.progress import OPEN_STREAM
-from unibus.server.services.log_throttle import LogBudget
+from unibus.server.services.limits.log_throttle import LogBudget
 
 CLIENT_CLOSED_REQUEST = 499
 """The status recorded when a client disconnects before the response is complete, as in nginx."""

@@ -29,8 +29,8 @@ from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.cluster_admin import ClusterAdminService
 from unibus.server.services.interfaces import OpenRelay
-from unibus.server.services.membership import MembershipService
-from unibus.server.services.queries import QueryService
+from unibus.server.services.records.membership import MembershipService
+from unibus.server.services.records.queries import QueryService
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,9 +17,9 @@ from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.interfaces import MessagePurger
-from unibus.server.services.recovery_limits import require_recovery_key
-from unibus.server.services.room_index import member_index_key, scan_index, vacant_index_key
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.limits.recovery_limits import require_recovery_key
+from unibus.server.services.state.room_index import member_index_key, scan_index, vacant_index_key
+from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.interface import Store
 
 GRACE_PERIOD = 7 * 86400.0  # seconds

@@ -1,7 +1,7 @@
 """The audit log: an append-only record of who did what, from where, and with which outcome.
 
 A record and its audit entry are written atomically, so no change goes unaudited even if the disk is full. Entries for
-rejections are rate limited per actor (`server.services.log_throttle`), and the actor's next entry counts the suppressed
+rejections are rate limited per actor (`limits.log_throttle`), and the actor's next entry counts the suppressed
 ones. Entries never contain secrets or message content.
 """
 
@@ -19,8 +19,8 @@ from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import InvalidInputError, UnibusError
 from unibus.model.api.damage import Damage
 from unibus.model.api.schemas import AuditEntry
-from unibus.server.services.log_throttle import LogThrottle
-from unibus.server.services.reserve import SpaceReserve
+from unibus.server.services.limits.log_throttle import LogThrottle
+from unibus.server.services.limits.reserve import SpaceReserve
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Append, Store
 

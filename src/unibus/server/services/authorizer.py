@@ -16,8 +16,8 @@ from unibus.model.names import check_room_id
 from unibus.model.records import DIRECTORY
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.interfaces import Grants
-from unibus.server.services.room_index import joined_index_key, member_index_key, name_index_key
-from unibus.server.services.state_cache import StateCache, check_level
+from unibus.server.services.state.room_index import joined_index_key, member_index_key, name_index_key
+from unibus.server.services.state.state_cache import StateCache, check_level
 from unibus.server.store.interface import Store
 
 MAX_ROOMS_PER_CONNECTION = 500

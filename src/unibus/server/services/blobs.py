@@ -30,9 +30,9 @@ from unibus.model.directory import Directory
 from unibus.model.room import VerifiedRoom
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.blob_quota import BLOB_OVERHEAD, BlobLimits, QuotaLedger
-from unibus.server.services.reserve import DISK_LOW, SpaceReserve
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.limits.blob_quota import BLOB_OVERHEAD, BlobLimits, QuotaLedger
+from unibus.server.services.limits.reserve import DISK_LOW, SpaceReserve
+from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey, BlobStore, Upload
 
 GRACE_PERIOD = 24 * 3600.0  # seconds to keep idle uploads and the blobs of unknown rooms

@@ -15,10 +15,10 @@ from unibus._util.tasks import backoff_delays
 from unibus.model.bodies import RoomRetention
 from unibus.model.records import DIRECTORY, ROOM_PREFIX
 from unibus.server.services.blobs import BlobService
-from unibus.server.services.claims import ClaimService
 from unibus.server.services.erasure import ErasureSweeper
 from unibus.server.services.interfaces import BrokerEffects
-from unibus.server.services.room_index import retention_index_key
+from unibus.server.services.state.claims import ClaimService
+from unibus.server.services.state.room_index import retention_index_key
 from unibus.server.store.interface import Store
 
 DEFAULT_INTERVAL = 60.0  # seconds

@@ -20,7 +20,7 @@ from tests.support.nats_server import nats_server
 from tests.support.node_options import node_options
 from tests.support.processes import wait_nats_server_exit
 from unibus.server.daemon.config.broker import parse_url
-from unibus.server.services.state_cache import MIGRATION_IN_PROGRESS
+from unibus.server.services.state.state_cache import MIGRATION_IN_PROGRESS
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 

@@ -8,7 +8,7 @@ from tests.support.bus import run_bus
 from tests.support.devices import random_identity, stage_theft
 from unibus.admin import new_recovery_code
 from unibus.errors import LimitReachedError
-from unibus.server.services.record_quota import RecordLimits
+from unibus.server.services.limits.record_quota import RecordLimits
 
 
 async def test_owner_repairs_after_the_quota_is_spent(tmp_path: Path) -> None:

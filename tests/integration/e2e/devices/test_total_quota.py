@@ -14,7 +14,7 @@ from unibus.cli.node.health import summary_rows
 from unibus.client._http.health import add_admin_details, fetch_health
 from unibus.errors import LimitReachedError
 from unibus.model.api.health import Health
-from unibus.server.services.record_quota import RecordLimits
+from unibus.server.services.limits.record_quota import RecordLimits
 
 QUOTA = 100_000
 

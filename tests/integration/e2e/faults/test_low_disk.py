@@ -10,7 +10,7 @@ from tests.support.clients import TIMEOUT, BusEndpoint
 from unibus import Bot, Message, Profile
 from unibus.errors import QuotaExceededError, UnavailableError
 from unibus.profiles import new_identity
-from unibus.server.services import reserve
+from unibus.server.services.limits import reserve
 
 
 @pytest.mark.system

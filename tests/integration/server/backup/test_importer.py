@@ -40,7 +40,7 @@ from unibus.server.backup.export import hash_file, write_heads
 from unibus.server.backup.importer import ImportTarget, import_bus
 from unibus.server.backup.restore_log import read_replay_cutoff, record_restore
 from unibus.server.services.interfaces import Capacity, StreamState
-from unibus.server.services.migration_log import MIGRATION_LOG, last_migration, record_migration
+from unibus.server.services.state.migration_log import MIGRATION_LOG, last_migration, record_migration
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey
 from unibus.server.store.interface import Append, Entry

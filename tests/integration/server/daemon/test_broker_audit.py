@@ -14,7 +14,7 @@ from tests.support.bus import run_bus
 from unibus.model.api.schemas import AuditEntry
 from unibus.server.broker.connections.traffic import MESSAGE_BURST
 from unibus.server.daemon.node import Node
-from unibus.server.services.log_throttle import ACTOR_BURST
+from unibus.server.services.limits.log_throttle import ACTOR_BURST
 
 TOKEN = "t" * 22
 ROOM = "a" * 26

@@ -15,7 +15,7 @@ from tests.support.pki import LocalCA
 from tests.support.processes import TIMEOUT, kill_nats_server, wait_nats_server_exit
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.daemon.tls.files import TlsFiles
-from unibus.server.services.migration_log import MIGRATION_LOG
+from unibus.server.services.state.migration_log import MIGRATION_LOG
 
 
 @pytest.fixture

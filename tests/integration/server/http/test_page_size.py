@@ -7,7 +7,7 @@ from tests.support.bus import run_bus
 from tests.support.internals import state_of
 from unibus.crypto.jws import MAX_BYTES
 from unibus.model.bodies import MAX_NOTE_LENGTH, LogNote
-from unibus.server.services.record_quota import RecordLimits
+from unibus.server.services.limits.record_quota import RecordLimits
 from unibus.server.store.interface import PAGE_BYTES
 
 

@@ -13,10 +13,10 @@ from unibus.model.records import Record, read_record
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.interfaces import RevokedAccess
-from unibus.server.services.membership import MembershipService
-from unibus.server.services.queries import QueryService
-from unibus.server.services.record_quota import RecordLimits
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.limits.record_quota import RecordLimits
+from unibus.server.services.records.membership import MembershipService
+from unibus.server.services.records.queries import QueryService
+from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.sqlite.engine import SqliteStore
 
 TOKEN = "bootstrap-token"

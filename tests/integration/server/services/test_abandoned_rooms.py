@@ -14,8 +14,8 @@ from unibus.errors import ForbiddenError, NotFoundError
 from unibus.model.bodies import RoomAccept, RoomArchive, RoomLeave
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD, AbandonedRoomPurger
 from unibus.server.services.blobs import BlobService
-from unibus.server.services.migration_log import MIGRATION_LOG
-from unibus.server.services.room_index import member_index_key
+from unibus.server.services.state.migration_log import MIGRATION_LOG
+from unibus.server.services.state.room_index import member_index_key
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.interface import Append

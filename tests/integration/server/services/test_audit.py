@@ -13,7 +13,7 @@ from unibus._errors import SignatureMissingError, StorageUnavailableError
 from unibus.errors import ForbiddenError, UnknownUserError
 from unibus.model.api.schemas import AuditEntry
 from unibus.server.services.audit import ANONYMOUS, AuditLog
-from unibus.server.services.log_throttle import (
+from unibus.server.services.limits.log_throttle import (
     ACTOR_BURST,
     ALL_USERS_BURST,
     MAX_ACTORS,

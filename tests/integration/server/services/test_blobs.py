@@ -26,10 +26,10 @@ from unibus.errors import (
     UnknownUserError,
 )
 from unibus.model.bodies import RoomRetention
-from unibus.server.services.blob_quota import BLOB_OVERHEAD, BlobLimits
 from unibus.server.services.blobs import GRACE_PERIOD, BlobService
+from unibus.server.services.limits.blob_quota import BLOB_OVERHEAD, BlobLimits
 from unibus.server.services.maintenance import expire_blobs
-from unibus.server.services.room_index import retention_index_key
+from unibus.server.services.state.room_index import retention_index_key
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobInfo, Upload
 from unibus.server.store.interface import Append

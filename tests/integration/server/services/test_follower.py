@@ -10,8 +10,8 @@ from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import b64u
 from unibus.model.bodies import RoomRemove, RoomRetention
 from unibus.model.records import room_log
-from unibus.server.services.follower import RecordFollower, RevocationTracker, may_revoke_access
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.records.follower import RecordFollower, RevocationTracker, may_revoke_access
+from unibus.server.services.state.state_cache import StateCache
 
 
 def test_detects_revoking_records() -> None:

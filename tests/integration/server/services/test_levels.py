@@ -12,8 +12,8 @@ from unibus._util.tasks import cancel_tasks
 from unibus.errors import ConstraintError, LimitReachedError, RateLimitedError
 from unibus.model.bodies import MAX_NOTE_LENGTH, LogNote, LogUpgrade, RoomRetention
 from unibus.model.records import DIRECTORY, room_log
-from unibus.server.services.follower import RecordFollower, RevocationTracker
-from unibus.server.services.membership import UNPRIVILEGED_BURST
+from unibus.server.services.records.follower import RecordFollower, RevocationTracker
+from unibus.server.services.records.membership import UNPRIVILEGED_BURST
 from unibus.server.store.interface import Append
 
 UPGRADE = LogUpgrade(level=2)

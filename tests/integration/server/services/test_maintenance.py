@@ -27,10 +27,10 @@ from unibus.crypto.encoding import b64u
 from unibus.model.bodies import RoomRetention
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 from unibus.server.services.blobs import GRACE_PERIOD, BlobService
-from unibus.server.services.claims import ClaimService
 from unibus.server.services.maintenance import enforce_retention, run_periodically, sweep
-from unibus.server.services.room_index import retention_index_key
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.state.claims import ClaimService
+from unibus.server.services.state.room_index import retention_index_key
+from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.interface import Append, Store

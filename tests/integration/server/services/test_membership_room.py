@@ -32,8 +32,8 @@ from unibus.errors import (
 )
 from unibus.model.bodies import Role, RoomAdd, RoomLeave, RoomRotate, RoomSetRole, UserRole
 from unibus.model.records import DIRECTORY, room_log, write_record
-from unibus.server.services.membership import UNPRIVILEGED_BURST
-from unibus.server.services.room_index import member_index_key
+from unibus.server.services.records.membership import UNPRIVILEGED_BURST
+from unibus.server.services.state.room_index import member_index_key
 
 
 async def test_record_keys_and_index_are_stored_together(node: ServiceHarness, room: RoomBuilder) -> None:

@@ -11,8 +11,8 @@ from tests.support.builders import user
 from unibus._errors import StorageUnavailableError
 from unibus.errors import ForbiddenError, RateLimitedError
 from unibus.server.services.audit import AuditLog
-from unibus.server.services.claims import LOW_SPACE_BURST, ClaimService
-from unibus.server.services.reserve import REPAIR, REVOCATION, Space, SpaceReserve, reserve_size
+from unibus.server.services.limits.reserve import REPAIR, REVOCATION, Space, SpaceReserve, reserve_size
+from unibus.server.services.state.claims import LOW_SPACE_BURST, ClaimService
 
 MIB = 1 << 20
 FULL, LARGE = Space(0, 32 * MIB), Space(1 << 40, 32 * MIB)

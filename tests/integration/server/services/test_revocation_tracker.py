@@ -8,7 +8,7 @@ from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import DirectoryBuilder, RoomBuilder, user
 from unibus._util.tasks import cancel_tasks
 from unibus.model.records import DIRECTORY, room_log
-from unibus.server.services.follower import RevocationTracker
+from unibus.server.services.records.follower import RevocationTracker
 
 SHORT_TIMEOUT = 0.1
 

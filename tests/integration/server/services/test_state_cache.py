@@ -14,7 +14,7 @@ from tests.support.builders import DirectoryBuilder, RoomBuilder, user
 from unibus._errors import StorageUnavailableError
 from unibus.errors import NotFoundError
 from unibus.model.records import DIRECTORY, room_log
-from unibus.server.services import state_cache
+from unibus.server.services.state import state_cache
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.engine import SqliteStore
 

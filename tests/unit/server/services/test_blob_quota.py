@@ -3,7 +3,7 @@
 import pytest
 
 from unibus.errors import QuotaExceededError, TooLargeError
-from unibus.server.services.blob_quota import BLOB_OVERHEAD, BlobLimits, QuotaLedger
+from unibus.server.services.limits.blob_quota import BLOB_OVERHEAD, BlobLimits, QuotaLedger
 from unibus.server.store.blobs.interface import BlobKey
 
 BLOB_COST = 1000 + BLOB_OVERHEAD

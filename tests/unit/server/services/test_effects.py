@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.builders import DirectoryBuilder, RoomBuilder, SignedChange, user
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRetention, RoomRole, RoomSetRole, UserRole
-from unibus.server.services.effects import (
+from unibus.server.services.records.effects import (
     Announce,
     ApplyRetention,
     Disconnect,

@@ -14,8 +14,8 @@ from unibus.crypto.sealing import SEALED_BYTES
 from unibus.errors import LimitReachedError
 from unibus.model.bodies import MAX_DEVICES, MAX_ROOM_MEMBERS, InviteCreate, LogNote, RoomRetention, StrictModel
 from unibus.model.records import read_record
-from unibus.server.services.record_quota import RecordLimits, RecordQuota
-from unibus.server.services.repairs import DAY
+from unibus.server.services.limits.record_quota import RecordLimits, RecordQuota
+from unibus.server.services.limits.repairs import DAY
 
 DISK_SIZE = 20 << 30
 NOTE = LogNote(name="pin", data="A" * 8192)

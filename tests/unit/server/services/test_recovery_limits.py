@@ -10,7 +10,7 @@ from unibus.crypto.invites import DecodedToken
 from unibus.errors import RateLimitedError
 from unibus.model.bodies import InviteCreate, StrictModel, UserRevoke
 from unibus.model.records import Record, read_record
-from unibus.server.services.recovery_limits import PRIORITY_SECONDS, RemovalPriority, check_revocation_limit
+from unibus.server.services.limits.recovery_limits import PRIORITY_SECONDS, RemovalPriority, check_revocation_limit
 
 DAY = 86_400
 

@@ -15,7 +15,7 @@ from unibus.model.bodies import (
     UserRole,
 )
 from unibus.model.records import read_record
-from unibus.server.services.repairs import DAY, RECOVERIES_PER_DAY, is_repair
+from unibus.server.services.limits.repairs import DAY, RECOVERIES_PER_DAY, is_repair
 
 
 def append(machine: Machine, body: StrictModel) -> bool:

@@ -10,7 +10,7 @@ from unibus.errors import UnibusError
 from unibus.server.broker.auth.callout_protocol import LoginAttempt
 from unibus.server.services.audit import ACTOR
 from unibus.server.services.interfaces import LoginHook
-from unibus.server.services.log_throttle import LogThrottle
+from unibus.server.services.limits.log_throttle import LogThrottle
 
 _MAX_NAME_LENGTH = 64
 _MAX_REASON_LENGTH = 200

@@ -19,7 +19,7 @@ from unibus._util.rate_limit import address_key
 from unibus.server.broker.process import launch
 from unibus.server.broker.process.listeners import is_listening
 from unibus.server.broker.process.route_log import RouteLog
-from unibus.server.services.log_throttle import LogThrottle
+from unibus.server.services.limits.log_throttle import LogThrottle
 
 _LOG_LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
 _CLIENT_PREFIX = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")

@@ -20,7 +20,7 @@ from unibus._util.variables import describe_unknown, find_unknown
 from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
-from unibus.server.services.recovery_limits import MAX_REVOKED_PER_DAY
+from unibus.server.services.limits.recovery_limits import MAX_REVOKED_PER_DAY
 
 DEFAULT_NODE_NAME = "unibus"
 DEFAULT_NATS_CONNECTIONS = 10_000

@@ -27,8 +27,8 @@ from unibus.server.data_dir import BLOBS_DIR, MESSAGES_DIR, has_kv_store
 from unibus.server.http.forwarding import TrustedProxies
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
-from unibus.server.services.blob_quota import BlobLimits
-from unibus.server.services.record_quota import RecordLimits
+from unibus.server.services.limits.blob_quota import BlobLimits
+from unibus.server.services.limits.record_quota import RecordLimits
 
 
 @dataclass(frozen=True, slots=True)

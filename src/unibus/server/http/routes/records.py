@@ -54,8 +54,8 @@ from unibus.server.http.parameters import (
     query_int,
 )
 from unibus.server.http.routing import Call, SignedCall
-from unibus.server.services.membership import Appended
-from unibus.server.services.queries import RawLogPage
+from unibus.server.services.records.membership import Appended
+from unibus.server.services.records.queries import RawLogPage
 
 _APPEND_ERRORS = (
     MalformedRecordError,

@@ -29,7 +29,7 @@ from unibus.client._http.tls import create_tls_context
 from unibus.model import subjects
 from unibus.server.broker.process.config import MAX_CONTROL_LINE, MAX_PENDING
 from unibus.server.broker.settings.tls import BrokerTls
-from unibus.server.services.log_throttle import UNKNOWN_CLIENTS_BURST
+from unibus.server.services.limits.log_throttle import UNKNOWN_CLIENTS_BURST
 
 OVERFLOW_BYTES = MAX_PENDING + (16 << 20)
 """More than a connection can buffer, including its socket buffers."""

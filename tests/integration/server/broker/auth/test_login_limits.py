@@ -22,7 +22,7 @@ from unibus.server.broker.connections.registry import ConnectionRegistry
 from unibus.server.broker.connections.traffic import TrafficLimiter
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.services.log_throttle import ACTOR_BURST, REFILL_INTERVAL
+from unibus.server.services.limits.log_throttle import ACTOR_BURST, REFILL_INTERVAL
 
 NOW, NONCE = 1_800_000_000, "the server's nonce"
 SERVER, CURVE = SigningKey.from_seed(b"n" * 32, "N"), PrivateKey(b"x" * 32)

@@ -38,7 +38,7 @@ from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.session.monitor import POLL_INTERVAL, UNRESPONSIVE_TIMEOUT
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.system_connections import SERVER_TIMEOUT, SystemConnections
-from unibus.server.services.log_throttle import ACTOR_BURST
+from unibus.server.services.limits.log_throttle import ACTOR_BURST
 
 
 def _server_pid(data_dir: Path) -> int:

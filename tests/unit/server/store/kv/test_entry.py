@@ -12,7 +12,7 @@ from unibus.crypto import jws
 from unibus.crypto.sealing import SEALED_BYTES
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
-from unibus.server.services.room_index import member_index_key
+from unibus.server.services.state.room_index import member_index_key
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.entry import (
     MAX_ENTRY_BYTES,

@@ -5,8 +5,8 @@ from collections.abc import Callable
 
 from unibus._util.rate_limit import TokenBuckets
 from unibus.errors import RateLimitedError
-from unibus.server.services.reserve import SpaceReserve
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.limits.reserve import SpaceReserve
+from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.interface import Store
 
 LOW_SPACE_RATE, LOW_SPACE_BURST = 1, 100

@@ -59,21 +59,21 @@ from unibus.model.room.state import added_member
 from unibus.model.sizes import pluralize
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.authorizer import check_invite_after_restore
-from unibus.server.services.effects import Action, directory_actions, perform, revoked_access, room_actions
-from unibus.server.services.follower import may_revoke_access
 from unibus.server.services.interfaces import BrokerEffects
-from unibus.server.services.record_quota import RecordLimits, RecordQuota, stored_size
-from unibus.server.services.recovery_limits import RemovalPriority, check_revocation_limit
-from unibus.server.services.repairs import rotation_causes
-from unibus.server.services.reserve import SpaceReserve, fraction_to_keep
-from unibus.server.services.room_index import (
+from unibus.server.services.limits.record_quota import RecordLimits, RecordQuota, stored_size
+from unibus.server.services.limits.recovery_limits import RemovalPriority, check_revocation_limit
+from unibus.server.services.limits.repairs import rotation_causes
+from unibus.server.services.limits.reserve import SpaceReserve, fraction_to_keep
+from unibus.server.services.records.effects import Action, directory_actions, perform, revoked_access, room_actions
+from unibus.server.services.records.follower import may_revoke_access
+from unibus.server.services.state.room_index import (
     index_changes,
     invitation_index_key,
     member_index_key,
     read_usage,
     usage_index_key,
 )
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
 
 NO_KEYS: Mapping[str, bytes] = MappingProxyType({})

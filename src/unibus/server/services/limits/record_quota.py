@@ -17,8 +17,8 @@ from unibus.model.directory import DeviceEntry, Directory
 from unibus.model.records import DEFAULT_MAX_BYTES, Record
 from unibus.model.room import VerifiedRoom
 from unibus.model.sizes import format_size, pluralize
-from unibus.server.services.repairs import DAY, is_repair, is_self_provoked
-from unibus.server.services.reserve import CLEANUP, ORDINARY, fraction_to_keep
+from unibus.server.services.limits.repairs import DAY, is_repair, is_self_provoked
+from unibus.server.services.limits.reserve import CLEANUP, ORDINARY, fraction_to_keep
 
 ALLOWANCE = 0.2  # of each daily limit
 CEILING = 2  # times a limit on bytes, up to which self-provoked repairs and deletions go on

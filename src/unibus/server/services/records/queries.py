@@ -11,8 +11,8 @@ from unibus.model.directory.rules import check_invite_open, get_usable_invite
 from unibus.model.levels import is_supported
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services.authorizer import Authorizer, check_invite_after_restore
-from unibus.server.services.room_index import invitation_index_key, scan_index
-from unibus.server.services.state_cache import StateCache
+from unibus.server.services.state.room_index import invitation_index_key, scan_index
+from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.interface import Entry, Store
 
 

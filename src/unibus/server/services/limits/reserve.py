@@ -22,7 +22,7 @@ from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
 from unibus.model.sizes import format_size
-from unibus.server.services.repairs import is_repair
+from unibus.server.services.limits.repairs import is_repair
 
 ORDINARY, CLEANUP, REPAIR, REVOCATION = 1.0, 0.5, 0.25, -math.inf
 """The fraction of the reserve that each kind of write must leave free."""

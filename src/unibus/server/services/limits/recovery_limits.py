@@ -7,7 +7,7 @@ from unibus.model.bodies import DeviceRevoke, InviteWithdraw, Removal, UserLock,
 from unibus.model.directory import Directory
 from unibus.model.records import Record
 from unibus.model.room import VerifiedRoom
-from unibus.server.services.repairs import is_recent, is_repair
+from unibus.server.services.limits.repairs import is_recent, is_repair
 
 MAX_REVOKED_PER_DAY = 3
 """Users whom an admin may revoke or lock in a day without their recovery code."""

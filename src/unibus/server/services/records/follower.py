@@ -18,7 +18,8 @@ from unibus.model.directory import Directory
 from unibus.model.levels import is_supported
 from unibus.model.records import DIRECTORY, RECORD_TYPES, ROOM_PREFIX, read_record
 from unibus.model.room import VerifiedRoom
-from unibus.server.services.effects import (
+from unibus.server.services.interfaces import BrokerEffects
+from unibus.server.services.records.effects import (
     Action,
     Disconnect,
     RevokeRoom,
@@ -27,9 +28,8 @@ from unibus.server.services.effects import (
     perform,
     room_actions,
 )
-from unibus.server.services.interfaces import BrokerEffects
-from unibus.server.services.migration_log import MIGRATION_LOG
-from unibus.server.services.state_cache import InvalidRecordError, StateCache
+from unibus.server.services.state.migration_log import MIGRATION_LOG
+from unibus.server.services.state.state_cache import InvalidRecordError, StateCache
 from unibus.server.store.interface import Store
 
 RETRY_INTERVAL = 0.5  # seconds

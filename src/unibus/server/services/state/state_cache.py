@@ -22,8 +22,8 @@ from unibus.model.directory import Directory
 from unibus.model.levels import is_supported
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, is_unsupported_upgrade, read_records, room_log
 from unibus.model.room import VerifiedRoom
-from unibus.server.services.migration_log import MIGRATION_LOG, MigrationEntry, last_migration
-from unibus.server.services.record_quota import charged_device, stored_size
+from unibus.server.services.limits.record_quota import charged_device, stored_size
+from unibus.server.services.state.migration_log import MIGRATION_LOG, MigrationEntry, last_migration
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Append, PositionConflictError, Store
 

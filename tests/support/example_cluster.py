@@ -4,7 +4,7 @@ from pathlib import Path
 from random import Random
 
 from tests.support.paths import ROOT
-from unibus.deploy.nodes import ClusterSpec, parse
+from unibus.deploy.cluster.nodes import ClusterSpec, parse
 
 NOW = 1_800_000_000.0
 GOLDEN = ROOT / "tests" / "support" / "golden"

@@ -34,7 +34,7 @@ from unibus._errors import DataDamagedError, StartupError
 from unibus.client._blobs import upload
 from unibus.client._blobs.source import PART_SIZE
 from unibus.client._config.identity_file import load_identity
-from unibus.deploy.health import parse_health
+from unibus.deploy.hosts.health import parse_health
 from unibus.deploy.services import caddy, host
 from unibus.deploy.services.units import Service
 from unibus.errors import ConstraintError

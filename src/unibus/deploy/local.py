@@ -10,10 +10,10 @@ from ipaddress import ip_address
 from pathlib import Path, PurePosixPath
 
 from unibus.crypto.issuing import RandomBytes
-from unibus.deploy import certificate_plan, layout
-from unibus.deploy.nodes import MAX_NODES, ClusterSpec, NodeSpec
-from unibus.deploy.staging import lock_directory, write
-from unibus.deploy.workspace import plan_settings, read_certificates
+from unibus.deploy.cluster import certificate_plan, layout
+from unibus.deploy.cluster.nodes import MAX_NODES, ClusterSpec, NodeSpec
+from unibus.deploy.cluster.staging import lock_directory, write
+from unibus.deploy.cluster.workspace import plan_settings, read_certificates
 from unibus.errors import InvalidInputError
 
 CLUSTER_NAME = "local"

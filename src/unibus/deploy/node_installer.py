@@ -13,8 +13,9 @@ import time
 from pathlib import Path
 
 from unibus._util.files import rename_durably, write_new
-from unibus.deploy import bundle, layout, release
-from unibus.deploy.host_facts import DATA_DIR, SERVICE, UNIT_PATH
+from unibus.deploy import release
+from unibus.deploy.cluster import bundle, layout
+from unibus.deploy.cluster.host_facts import DATA_DIR, SERVICE, UNIT_PATH
 from unibus.errors import InvalidInputError, UnibusError
 
 _DATA = Path(DATA_DIR)

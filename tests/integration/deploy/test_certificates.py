@@ -13,15 +13,15 @@ from cryptography.x509.oid import NameOID
 from tests.support.example_cluster import GOLDEN, NAMES, NODES, NOW, example_cluster, random_bytes
 from unibus.crypto import issuing
 from unibus.crypto.certificates import load_certified_key
-from unibus.deploy.certificate_plan import (
+from unibus.deploy.cluster.certificate_plan import (
     EXPIRY_WARNING_SECONDS,
     CertificateCheck,
     RenewalMode,
     check_certificates,
     plan_certificates,
 )
-from unibus.deploy.layout import CLIENT_CA, KINDS, ROUTE_CA, PairPaths, pair_paths
-from unibus.deploy.nodes import parse
+from unibus.deploy.cluster.layout import CLIENT_CA, KINDS, ROUTE_CA, PairPaths, pair_paths
+from unibus.deploy.cluster.nodes import parse
 from unibus.errors import InvalidInputError
 
 DAY = 86_400

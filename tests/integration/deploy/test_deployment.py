@@ -8,14 +8,22 @@ import pytest
 from tests.support.example_cluster import GOLDEN, NAMES, NODES, create_deploy_dir, example_cluster, random_bytes
 from unibus._errors import UnreachableError
 from unibus.crypto.issuing import NODE_VALIDITY
-from unibus.deploy.certificate_plan import RenewalMode
-from unibus.deploy.deployment import DesiredState, StepKind, plan
-from unibus.deploy.health import HealthCheckResult
-from unibus.deploy.host_facts import UNIT_PATH, HostFacts, parse_facts
-from unibus.deploy.layout import BUNDLE, node_files
-from unibus.deploy.nodes import parse
-from unibus.deploy.remote import Ssh, collect_facts, desired_state, read_upload_files, run, stage_upload, step_command
-from unibus.deploy.workspace import check_up_to_date, generate_certs, generate_settings
+from unibus.deploy.cluster.certificate_plan import RenewalMode
+from unibus.deploy.cluster.host_facts import UNIT_PATH, HostFacts, parse_facts
+from unibus.deploy.cluster.layout import BUNDLE, node_files
+from unibus.deploy.cluster.nodes import parse
+from unibus.deploy.cluster.workspace import check_up_to_date, generate_certs, generate_settings
+from unibus.deploy.hosts.deployment import DesiredState, StepKind, plan
+from unibus.deploy.hosts.health import HealthCheckResult
+from unibus.deploy.hosts.remote import (
+    Ssh,
+    collect_facts,
+    desired_state,
+    read_upload_files,
+    run,
+    stage_upload,
+    step_command,
+)
 from unibus.errors import ForbiddenError, InvalidInputError
 from unibus.model.api.replicas import ReplicaStatus
 

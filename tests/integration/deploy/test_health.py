@@ -15,11 +15,11 @@ import pytest
 
 from tests.support.example_cluster import create_deploy_dir
 from unibus.crypto.issuing import NODE_VALIDITY
-from unibus.deploy.certificate_plan import RenewalMode
-from unibus.deploy.health import HealthCheckResult, can_lose, fetch_node_health, parse_health
-from unibus.deploy.layout import CLIENT_CA, ROUTE_CA, PairPaths, pair_paths
-from unibus.deploy.nodes import parse
-from unibus.deploy.workspace import generate_certs
+from unibus.deploy.cluster.certificate_plan import RenewalMode
+from unibus.deploy.cluster.layout import CLIENT_CA, ROUTE_CA, PairPaths, pair_paths
+from unibus.deploy.cluster.nodes import parse
+from unibus.deploy.cluster.workspace import generate_certs
+from unibus.deploy.hosts.health import HealthCheckResult, can_lose, fetch_node_health, parse_health
 from unibus.errors import InvalidInputError
 
 HEALTHY_BODY = {"status": "ok", "reasons": [], "store": {"engine": "kv", "quorum": True}}

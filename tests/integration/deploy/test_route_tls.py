@@ -11,10 +11,10 @@ import pytest
 
 from tests.support.example_cluster import create_deploy_dir
 from tests.support.nats_server import NatsServer, nats_server
-from unibus.deploy.certificate_plan import RenewalMode
-from unibus.deploy.layout import CLIENT_CA, ROUTE_CA, PairPaths, pair_paths
+from unibus.deploy.cluster.certificate_plan import RenewalMode
+from unibus.deploy.cluster.layout import CLIENT_CA, ROUTE_CA, PairPaths, pair_paths
+from unibus.deploy.cluster.workspace import generate_certs
 from unibus.deploy.ports import free_ports
-from unibus.deploy.workspace import generate_certs
 
 NODES = """\
 CLUSTER_NAME=trial

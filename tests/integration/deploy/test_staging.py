@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.deploy.staging import NewFile, finish_pending, lock_directory, read, write
+from unibus.deploy.cluster.staging import NewFile, finish_pending, lock_directory, read, write
 from unibus.errors import KeyStoreError
 
 OLD = {"out/a/x.crt": b"old crt", "out/a/x.key": b"old key", "tls/ca.crt": b"old ca"}
@@ -20,7 +20,7 @@ NEW = {
 }
 WRITER = """
 import itertools, pathlib, sys
-from unibus.deploy.staging import NewFile, lock_directory, write
+from unibus.deploy.cluster.staging import NewFile, lock_directory, write
 base = pathlib.Path(sys.argv[1])
 for number in itertools.count():
     with lock_directory(base, base / "secrets"):

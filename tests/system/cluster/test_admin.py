@@ -12,8 +12,8 @@ from tests.support.cli import CliUser
 from tests.support.cluster import open_cluster
 from tests.support.internals import context_of
 from unibus.client._config.identity_file import save_identity
-from unibus.deploy.health import find_unapplied_settings, parse_health
-from unibus.deploy.nodes import parse
+from unibus.deploy.cluster.nodes import parse
+from unibus.deploy.hosts.health import find_unapplied_settings, parse_health
 from unibus.errors import ConstraintError, ForbiddenError, NotFoundError
 
 pytestmark = pytest.mark.slow

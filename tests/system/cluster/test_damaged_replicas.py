@@ -18,7 +18,7 @@ from tests.support.cluster import TIMEOUT, Cluster, ClusterNode, Health, open_cl
 from tests.support.disk_damage import first_block, flip_bit, truncate
 from unibus._errors import BrokerUnavailableError
 from unibus.client._config.identity_file import save_identity
-from unibus.deploy.health import describe_damage, parse_health
+from unibus.deploy.hosts.health import describe_damage, parse_health
 from unibus.errors import ConstraintError
 from unibus.model.api.damage import DamageReport
 from unibus.server.broker.session.monitor import UNRESPONSIVE_TIMEOUT

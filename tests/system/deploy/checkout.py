@@ -33,7 +33,7 @@ _BUILD_RELEASE = f"""\
 set -e
 cd {HOME}/checkout
 python3 -B -c 'import sys; sys.path.insert(0, "src")
-from unibus.deploy.bundle import Path, build_release, current_bundle_id
+from unibus.deploy.cluster.bundle import Path, build_release, current_bundle_id
 bundle = Path("deploy/cluster/build/bundle").absolute()
 build_release(bundle, current_bundle_id(bundle), Path("/opt/unibus"))'
 mv /opt/unibus/releases {HOME}

@@ -16,7 +16,7 @@ from filelock import FileLock
 from platformdirs import user_cache_path
 
 from tests.support.paths import ROOT
-from unibus.deploy.bundle import PLATFORMS, PYTHON_VERSIONS
+from unibus.deploy.cluster.bundle import PLATFORMS, PYTHON_VERSIONS
 from unibus.deploy.pins import runtime_pins
 
 CACHE = user_cache_path("unibus-tests")

@@ -9,8 +9,8 @@ import pytest
 
 from tests.support.example_cluster import NAMES, NODES, create_deploy_dir, random_bytes
 from tests.support.paths import ROOT
-from unibus.deploy.certificate_plan import RenewalMode
-from unibus.deploy.workspace import generate_certs, generate_settings, read_cluster
+from unibus.deploy.cluster.certificate_plan import RenewalMode
+from unibus.deploy.cluster.workspace import generate_certs, generate_settings, read_cluster
 from unibus.errors import InvalidInputError
 
 PUBLIC = {".gitignore", "deploy/cluster/nodes.env"}

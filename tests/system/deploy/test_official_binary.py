@@ -12,7 +12,7 @@ import pytest
 
 from tests.system.deploy.checkout import CLUSTER, PROGRAMS, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
-from unibus.deploy.bundle import build
+from unibus.deploy.cluster.bundle import build
 from unibus.errors import InvalidInputError
 
 BINARY = Path(os.environ.get("TEST_NATS_SERVER", PROGRAMS / "nats-server"))

@@ -15,8 +15,8 @@ from tests.support.user_manager import wait_until
 from tests.system.deploy.checkout import CLUSTER, POSTURE, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
 from unibus.crypto.issuing import NODE_VALIDITY
-from unibus.deploy.certificate_plan import RenewalMode
-from unibus.deploy.workspace import generate_certs
+from unibus.deploy.cluster.certificate_plan import RenewalMode
+from unibus.deploy.cluster.workspace import generate_certs
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(900)]
 

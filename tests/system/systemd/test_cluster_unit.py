@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
-from unibus.deploy.layout import UNIT
+from unibus.deploy.cluster.layout import UNIT
 
 CLUSTER = ROOT / "deploy" / "cluster"
 MAX_EXPOSURE = 15
@@ -41,7 +41,7 @@ def test_scripts_pass_shellcheck_and_are_executable(name: str) -> None:
 
 
 def test_facts_script_passes_shellcheck() -> None:
-    from unibus.deploy.host_facts import FACTS_SCRIPT
+    from unibus.deploy.cluster.host_facts import FACTS_SCRIPT
 
     command = ["shellcheck", "--shell=sh", "-"]
     result = subprocess.run(command, input=FACTS_SCRIPT, capture_output=True, text=True, check=False)

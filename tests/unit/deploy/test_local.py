@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.example_cluster import NOW, random_bytes
 from unibus.crypto.issuing import public_key_bytes, subject_alt_names
-from unibus.deploy import layout
+from unibus.deploy.cluster import layout
 from unibus.deploy.local import LocalNode, assign_ports, environment, prepare
 from unibus.errors import InvalidInputError, KeyStoreError
 from unibus.server.daemon.config.flags import click_options

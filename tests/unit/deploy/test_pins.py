@@ -7,7 +7,7 @@ from importlib.metadata import requires
 import pytest
 
 from tests.support.paths import ROOT
-from unibus.deploy.bundle import bundle_id, render_requirements
+from unibus.deploy.cluster.bundle import bundle_id, render_requirements
 from unibus.deploy.pins import Pin, runtime_pins
 from unibus.errors import InvalidInputError
 

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from unibus.deploy.posture import HEADER, NodeReport, find_faults, format_row
+from unibus.deploy.hosts.posture import HEADER, NodeReport, find_faults, format_row
 from unibus.model.api.health import Health
 
 HEALTHY: dict[str, Any] = {

@@ -6,10 +6,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.example_cluster import NAMES, example_cluster
-from unibus.deploy.deployment import DOWNTIME_ADVICE
-from unibus.deploy.health import HealthCheckResult, can_lose
-from unibus.deploy.host_facts import HostFacts
-from unibus.deploy.rollout import Abort, Action, Finished, Restart, Start, Wait, next_action, preview
+from unibus.deploy.cluster.host_facts import HostFacts
+from unibus.deploy.hosts.deployment import DOWNTIME_ADVICE
+from unibus.deploy.hosts.health import HealthCheckResult, can_lose
+from unibus.deploy.hosts.rollout import Abort, Action, Finished, Restart, Start, Wait, next_action, preview
 from unibus.model.api.replicas import ReplicaStatus
 
 CLUSTER = example_cluster()

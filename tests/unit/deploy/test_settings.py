@@ -9,9 +9,9 @@ from tests.support.builders import user
 from tests.support.example_cluster import GOLDEN, NAMES, NODES, example_cluster, random_bytes
 from tests.support.paths import ROOT
 from unibus._util.files import write_new
-from unibus.deploy.layout import UNIT
-from unibus.deploy.nodes import DAEMON_SETTINGS, parse
-from unibus.deploy.settings import generate_secret, render, render_unit
+from unibus.deploy.cluster.layout import UNIT
+from unibus.deploy.cluster.nodes import DAEMON_SETTINGS, parse
+from unibus.deploy.cluster.settings import generate_secret, render, render_unit
 from unibus.errors import InvalidInputError
 from unibus.server.daemon.config.flags import Flags, click_options
 from unibus.server.daemon.config.options import resolve

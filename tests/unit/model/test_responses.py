@@ -7,8 +7,8 @@ import pytest
 from unibus._errors import NoQuorumError, http_status
 from unibus.client._http.nodes import parse_url
 from unibus.client.setup.doctor import _check_http
-from unibus.deploy.health import parse_health
-from unibus.deploy.posture import NodeReport, find_faults
+from unibus.deploy.hosts.health import parse_health
+from unibus.deploy.hosts.posture import NodeReport, find_faults
 from unibus.errors import InvalidInputError, UnavailableError
 from unibus.model.api.damage import DamageReport
 from unibus.model.api.health import BriefHealth, Health, PublicHealth

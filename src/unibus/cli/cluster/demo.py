@@ -133,7 +133,7 @@ async def _check_caught_up(
 
 
 async def _posture_ok(cluster: "LocalNodes") -> bool:
-    from unibus.deploy.posture import NodeReport, find_faults
+    from unibus.deploy.hosts.posture import NodeReport, find_faults
 
     return not find_faults([NodeReport(node.url, await cluster.health(node), "unreachable") for node in cluster.nodes])
 

@@ -23,7 +23,7 @@ def nodes(cli: CliContext, base: Path) -> None:
 
     Exits with status 1 if the file is invalid.
     """
-    from unibus.deploy.workspace import read_cluster
+    from unibus.deploy.cluster.workspace import read_cluster
 
     cluster = read_cluster(base)
     print_warnings(cluster.warnings)
@@ -54,8 +54,8 @@ def certs(context: click.Context, cli: CliContext, base: Path, *, renew: bool, f
     Creates a route certificate authority (CA), and a route and a server certificate for each node. Server certificates
     are signed by the client CA in tls/, which is created if it is missing. By default, existing files are kept.
     """
-    from unibus.deploy.certificate_plan import RenewalMode
-    from unibus.deploy.workspace import check_certs, generate_certs
+    from unibus.deploy.cluster.certificate_plan import RenewalMode
+    from unibus.deploy.cluster.workspace import check_certs, generate_certs
 
     if renew + force + check > 1:
         raise click.UsageError("--renew, --force and --check are mutually exclusive")
@@ -80,7 +80,7 @@ def env(cli: CliContext, base: Path, *, new_secret: bool) -> None:
 
     Also creates the cluster secret, in a separate file, if there is none.
     """
-    from unibus.deploy.workspace import generate_settings, read_cluster
+    from unibus.deploy.cluster.workspace import generate_settings, read_cluster
 
     print_warnings(read_cluster(base).warnings)
     _print_written(cli, base, generate_settings(base, new_secret=new_secret, random=os.urandom))

@@ -88,7 +88,7 @@ def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], req
     import asyncio
 
     from unibus.client._http.health import fetch_health
-    from unibus.deploy.posture import HEADER, NodeReport, find_availability_problem, find_faults, format_row
+    from unibus.deploy.hosts.posture import HEADER, NodeReport, find_availability_problem, find_faults, format_row
     from unibus.errors import UnibusError
 
     tls = cli.tls
@@ -139,8 +139,8 @@ def _resolve_urls(nodes: tuple[str, ...]) -> list[str]:
 
 
 def _read_urls(path: Path) -> list[str]:
-    from unibus.deploy.nodes import parse
-    from unibus.deploy.workspace import find_nodes_file
+    from unibus.deploy.cluster.nodes import parse
+    from unibus.deploy.cluster.workspace import find_nodes_file
 
     path = find_nodes_file(path)
     try:

@@ -22,8 +22,8 @@ from unibus.cli.users.profile import print_enrollment
 from unibus.errors import ConstraintError
 
 if TYPE_CHECKING:
-    from unibus.deploy.nodes import ClusterSpec, NodeSpec
-    from unibus.deploy.runner import ClusterRunner
+    from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
+    from unibus.deploy.hosts.runner import ClusterRunner
 
 ssh_config_option = click.option(
     "--ssh-config",
@@ -79,11 +79,12 @@ def deploy(
     Without --yes, only shows what would change. Running nodes load renewed certificates at once. Nothing is started or
     restarted, and a node keeps its release and settings until `unibus cluster roll` restarts it.
     """
-    from unibus.deploy import layout, remote
-    from unibus.deploy.deployment import plan
-    from unibus.deploy.runner import ClusterRunner
-    from unibus.deploy.staging import lock_directory
-    from unibus.deploy.workspace import check_up_to_date, read_cluster
+    from unibus.deploy.cluster import layout
+    from unibus.deploy.cluster.staging import lock_directory
+    from unibus.deploy.cluster.workspace import check_up_to_date, read_cluster
+    from unibus.deploy.hosts import remote
+    from unibus.deploy.hosts.deployment import plan
+    from unibus.deploy.hosts.runner import ClusterRunner
 
     cluster, ssh = read_cluster(base), remote.Ssh(ssh_config)
     runner = ClusterRunner(base, cluster, ssh, yes, partial(_print_step, cli), _print_progress)
@@ -124,9 +125,9 @@ def roll(cli: CliContext, base: Path, *, restart_all: bool, timeout: int, ssh_co
     nodes are in sync. After a change of the cluster secret, writes pause until a majority has it. A node that fails
     goes back to its previous release and settings.
     """
-    from unibus.deploy.remote import Ssh
-    from unibus.deploy.runner import ClusterRunner
-    from unibus.deploy.workspace import read_cluster
+    from unibus.deploy.cluster.workspace import read_cluster
+    from unibus.deploy.hosts.remote import Ssh
+    from unibus.deploy.hosts.runner import ClusterRunner
 
     on_step = partial(_print_step, cli)
     runner = ClusterRunner(base, read_cluster(base), Ssh(ssh_config), yes, on_step, _print_progress, timeout)
@@ -165,11 +166,12 @@ def up(
 
     Without --yes, it generates the local files and shows the remaining steps, but changes no host.
     """
-    from unibus.deploy import layout, remote
-    from unibus.deploy.converge import check_has_secrets, converge
-    from unibus.deploy.runner import ClusterRunner
-    from unibus.deploy.staging import lock_directory
-    from unibus.deploy.workspace import generate_settings, read_cluster, renew_due_certs
+    from unibus.deploy.cluster import layout
+    from unibus.deploy.cluster.staging import lock_directory
+    from unibus.deploy.cluster.workspace import generate_settings, read_cluster, renew_due_certs
+    from unibus.deploy.hosts import remote
+    from unibus.deploy.hosts.converge import check_has_secrets, converge
+    from unibus.deploy.hosts.runner import ClusterRunner
 
     def report(subject: str, step: str, **details: object) -> None:
         cli.print_result({"subject": subject, "step": step, **details}, f"{subject:{width}}  {step}")
@@ -203,7 +205,7 @@ def _print_progress(text: str) -> None:
 
 
 def _warn_of_unapplied_settings(runner: "ClusterRunner") -> None:
-    from unibus.deploy.health import find_unapplied_settings
+    from unibus.deploy.hosts.health import find_unapplied_settings
 
     print_warnings(tuple(find_unapplied_settings(runner.cluster, runner.fetch_health())))
 
@@ -215,8 +217,8 @@ def _print_step(cli: CliContext, node: "NodeSpec", summary: str, command: list[s
 
 def _build_bundle(base: Path) -> str:
     """Build the bundle unless it is up to date, and return its id."""
-    from unibus.deploy.bundle import build
-    from unibus.deploy.layout import BUNDLE, NATS_SERVER
+    from unibus.deploy.cluster.bundle import build
+    from unibus.deploy.cluster.layout import BUNDLE, NATS_SERVER
 
     nats_server = base / NATS_SERVER if os.path.lexists(base / NATS_SERVER) else None
     return build(base / BUNDLE, print_note, nats_server)
@@ -229,9 +231,9 @@ def _check_names(only: tuple[str, ...], cluster: "ClusterSpec") -> None:
 
 def _finish_up(cli: CliContext, runner: "ClusterRunner", admin: str | None) -> None:
     """Show the posture, create the bus if needed, and fail if `nodes.env` still differs from the cluster."""
-    from unibus.deploy.health import find_unapplied_settings
-    from unibus.deploy.layout import CLIENT_CA
-    from unibus.deploy.posture import HEADER, NodeReport, find_faults, format_row
+    from unibus.deploy.cluster.layout import CLIENT_CA
+    from unibus.deploy.hosts.health import find_unapplied_settings
+    from unibus.deploy.hosts.posture import HEADER, NodeReport, find_faults, format_row
 
     cluster, health = runner.cluster, runner.fetch_health()
     reports = [

@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 from unibus.cli.cluster.group import command as cluster_group
 from unibus.cli.cluster.hosts import roll
 from unibus.cli.output import with_global_options
-from unibus.deploy.layout import node_files
+from unibus.deploy.cluster.layout import node_files
 
 GENERATED_FILES = {file.local for name in NAMES for file in node_files(name)}
 LOOPBACK = "".join(f"NODE=n{n} 127.0.1.{n} 127.0.2.{n} root /opt/unibus\n" for n in range(1, 4))

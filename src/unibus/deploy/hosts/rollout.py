@@ -11,10 +11,10 @@ cannot talk to the rest, and once they form a majority, writes pause until they 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from unibus.deploy.deployment import DOWNTIME_ADVICE
-from unibus.deploy.health import HealthCheckResult, can_lose, describe_damage
-from unibus.deploy.host_facts import SERVICE, HostFacts
-from unibus.deploy.nodes import ClusterSpec
+from unibus.deploy.cluster.host_facts import SERVICE, HostFacts
+from unibus.deploy.cluster.nodes import ClusterSpec
+from unibus.deploy.hosts.deployment import DOWNTIME_ADVICE
+from unibus.deploy.hosts.health import HealthCheckResult, can_lose, describe_damage
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from unibus.deploy import layout
-from unibus.deploy.deployment import DeployStep, DesiredState, only_reloads, plan
-from unibus.deploy.health import HealthCheckResult, find_unlisted_nodes
-from unibus.deploy.host_facts import HostFacts
-from unibus.deploy.runner import ClusterRunner
+from unibus.deploy.cluster import layout
+from unibus.deploy.cluster.host_facts import HostFacts
+from unibus.deploy.hosts.deployment import DeployStep, DesiredState, only_reloads, plan
+from unibus.deploy.hosts.health import HealthCheckResult, find_unlisted_nodes
+from unibus.deploy.hosts.runner import ClusterRunner
 from unibus.errors import ForbiddenError
 
 _HEALTHY = HealthCheckResult(reachable=True, ok=True, quorum=True)

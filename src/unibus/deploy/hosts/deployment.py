@@ -8,11 +8,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from unibus.deploy.bundle import PYTHON_VERSIONS
-from unibus.deploy.health import HealthCheckResult, can_lose, describe_damage
-from unibus.deploy.host_facts import HostFacts
-from unibus.deploy.layout import RELOADABLE
-from unibus.deploy.nodes import ClusterSpec, NodeSpec
+from unibus.deploy.cluster.bundle import PYTHON_VERSIONS
+from unibus.deploy.cluster.host_facts import HostFacts
+from unibus.deploy.cluster.layout import RELOADABLE
+from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
+from unibus.deploy.hosts.health import HealthCheckResult, can_lose, describe_damage
 from unibus.errors import ForbiddenError
 
 DOWNTIME_ADVICE = "run unibus cluster up --yes --allow-downtime, which restarts all nodes together"

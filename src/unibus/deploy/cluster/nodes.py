@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import PurePosixPath
 
 from unibus.crypto.nkeys import decode_public
-from unibus.deploy.host_facts import DATA_DIR
+from unibus.deploy.cluster.host_facts import DATA_DIR
 from unibus.errors import InvalidInputError
 from unibus.model.names import NODE
 

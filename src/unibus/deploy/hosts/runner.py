@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from unibus._errors import UnreachableError
-from unibus.deploy import layout, remote, rollout
-from unibus.deploy.deployment import DeployStep
-from unibus.deploy.health import HealthCheckResult, fetch_node_health
-from unibus.deploy.host_facts import DATA_DIR, HostFacts
-from unibus.deploy.nodes import ClusterSpec, NodeSpec
+from unibus.deploy.cluster import layout
+from unibus.deploy.cluster.host_facts import DATA_DIR, HostFacts
+from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
+from unibus.deploy.hosts import remote, rollout
+from unibus.deploy.hosts.deployment import DeployStep
+from unibus.deploy.hosts.health import HealthCheckResult, fetch_node_health
 from unibus.errors import ForbiddenError
 
 _POLL_INTERVAL = 1.0

@@ -17,14 +17,15 @@ from typing import Literal
 
 from unibus._errors import UnreachableError
 from unibus._util.files import write_new
-from unibus.deploy import layout, release
-from unibus.deploy.bundle import WHEELS, current_bundle_id
-from unibus.deploy.deployment import DeployStep, DesiredState, StepKind
-from unibus.deploy.host_facts import FACTS_SCRIPT, SERVICE, UNIT_PATH, HostFacts, parse_facts
-from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
-from unibus.deploy.settings import render_unit
-from unibus.deploy.staging import UPLOAD_PREFIX
-from unibus.deploy.workspace import read_cluster, read_node_files
+from unibus.deploy import release
+from unibus.deploy.cluster import layout
+from unibus.deploy.cluster.bundle import WHEELS, current_bundle_id
+from unibus.deploy.cluster.host_facts import FACTS_SCRIPT, SERVICE, UNIT_PATH, HostFacts, parse_facts
+from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec, format_host
+from unibus.deploy.cluster.settings import render_unit
+from unibus.deploy.cluster.staging import UPLOAD_PREFIX
+from unibus.deploy.cluster.workspace import read_cluster, read_node_files
+from unibus.deploy.hosts.deployment import DeployStep, DesiredState, StepKind
 from unibus.errors import InvalidInputError
 
 CommandRunner = Callable[[list[str], str], str]

@@ -6,7 +6,7 @@
 from ipaddress import IPv6Address
 
 from unibus.crypto.issuing import RandomBytes
-from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
+from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec, format_host
 from unibus.model.addresses import is_loopback
 
 SECRET_BYTES = 32

@@ -13,9 +13,9 @@ from pathlib import Path
 from unibus._errors import describe_os_error
 from unibus._util.files import shell_quote
 from unibus.crypto.issuing import RandomBytes
-from unibus.deploy import certificate_plan, layout, settings
-from unibus.deploy.nodes import ClusterSpec, parse
-from unibus.deploy.staging import NewFile, lock_directory, read, write
+from unibus.deploy.cluster import certificate_plan, layout, settings
+from unibus.deploy.cluster.nodes import ClusterSpec, parse
+from unibus.deploy.cluster.staging import NewFile, lock_directory, read, write
 from unibus.errors import InvalidInputError
 
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from unibus.crypto import issuing
-from unibus.deploy.layout import AUTHORITIES, CLIENT_CA, KINDS, ROUTE_CA, PairPaths, pair_paths
-from unibus.deploy.nodes import ClusterSpec, IpAddress, NodeSpec
-from unibus.deploy.staging import NewFile
+from unibus.deploy.cluster.layout import AUTHORITIES, CLIENT_CA, KINDS, ROUTE_CA, PairPaths, pair_paths
+from unibus.deploy.cluster.nodes import ClusterSpec, IpAddress, NodeSpec
+from unibus.deploy.cluster.staging import NewFile
 from unibus.errors import InvalidInputError
 
 EXPIRY_WARNING_SECONDS = 45 * 86_400

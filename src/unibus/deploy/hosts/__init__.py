@@ -1,0 +1,1 @@
+"""Installs on a cluster's hosts over ssh, restarts them one at a time, and compares their health."""

@@ -1,25 +1,35 @@
-"""An alert, and the message headers that it is stored in."""
+"""An alert, the message headers that it is stored in, and the rules for their values, which follow ntfy.
 
-from collections.abc import Sequence
+Every client imports this, so the validators for links and actions are built on first use.
+"""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal, Self
 
+from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError, model_validator
+
+from unibus._util.text import join, shorten
 from unibus.errors import InvalidInputError
-from unibus.model.headers import HeaderBlock
+from unibus.model.headers import MAX_HEADER_BYTES, HeaderBlock
+
+AlertStatus = Literal["firing", "resolved"]
+QUIET = 2
+DEFAULT_PRIORITY = 3
+URGENT = 5
+MAX_LINK_LENGTH = 700  # as JSON, so that it fits in a push message
+SAFE_LINK = f"an http or https URL without a user name, under {MAX_LINK_LENGTH} characters"
+_ALERT_HEADERS = frozenset({"title", "priority", "tags", "click"})  # any of these makes a message an alert
+_MAX_ALERT_HEADER_BYTES = MAX_HEADER_BYTES - 1024  # the rest of the header block needs up to 1 KiB
+_PRIORITIES = {"min": 1, "low": 2, "default": 3, "high": 4, "max": 5, "urgent": 5} | {str(n): n for n in range(1, 6)}
 
 
 class _ImplicitPriority(int):
     """The priority of an alert that was given none. Unlike an explicit 3, it adds no header."""
 
 
-AlertStatus = Literal["firing", "resolved"]
-NORMAL_PRIORITY = _ImplicitPriority(3)
-_ALERT_HEADERS = frozenset({"title", "priority", "tags", "click"})  # any of these makes a message an alert
-
-
-def read_status(value: object) -> AlertStatus | None:
-    """Parse the member `status` of a header block. Anything unknown is no status."""
-    return "firing" if value == "firing" else "resolved" if value == "resolved" else None
+NORMAL_PRIORITY = _ImplicitPriority(DEFAULT_PRIORITY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +71,8 @@ class Alert:
 
     def __post_init__(self) -> None:
         for name in ("text", "title", "link", "icon", "actions", "attach", "filename", "sequence_id"):
-            if not isinstance(value := getattr(self, name), str):
+            value = getattr(self, name)
+            if not isinstance(value, str):
                 raise InvalidInputError(f"invalid {name} {value!r:.80}: expected a string")
         priority: object = self.priority  # callers may ignore the annotation
         if not isinstance(priority, int) or isinstance(priority, bool) or not 1 <= priority <= 5:
@@ -91,34 +102,157 @@ class Alert:
 
     def _encode(self) -> dict[str, str]:
         """Return the headers for `Room.send`. The constructor does not check URLs, because the gateway relays any."""
-        from unibus._util import alerts  # on first use, so that `unibus send` starts quickly
-
         headers = self.headers
         for url in (self.link, self.icon, self.attach):
-            if url and not alerts.check_link(url):
-                raise InvalidInputError(f"invalid URL {url!r:.80}: expected {alerts.SAFE_LINK}")
-        if self.actions and not alerts.read_actions(headers):
+            if url and not check_link(url):
+                raise InvalidInputError(f"invalid URL {url!r:.80}: expected {SAFE_LINK}")
+        if self.actions and not read_actions(headers):
             raise InvalidInputError(f"invalid actions {self.actions!r:.80}: expected a JSON array of ntfy's actions")
-        return headers | {"priority": str(self.priority)} if _ALERT_HEADERS.isdisjoint(headers) else headers
+        if _ALERT_HEADERS.isdisjoint(headers):  # readers would take it for a plain message
+            headers["priority"] = str(self.priority)
+        return headers
 
     @classmethod
     def _decode(cls, data: bytes, block: HeaderBlock) -> Self | None:
         """Return a message's alert, without the parts that are invalid or unsafe: any member can set any header."""
-        headers, status = block.headers or {}, read_status(block.status)
+        headers = block.headers or {}
+        status = read_status(block.status)
         if status is None and _ALERT_HEADERS.isdisjoint(headers):
             return None
-        from unibus._util import alerts
-
         return cls(
             data.decode(errors="replace"),
             title=headers.get("title", ""),
-            priority=alerts.read_priority(headers),
+            priority=read_priority(headers),
             tags=[tag for tag in headers.get("tags", "").split(",") if tag],
-            link=alerts.read_link(headers),
-            icon=alerts.check_link(headers["icon"]) if "icon" in headers else "",
-            attach=alerts.check_link(headers["attach"]) if "attach" in headers else "",
+            link=read_link(headers),
+            icon=check_link(headers["icon"]) if "icon" in headers else "",
+            attach=check_link(headers["attach"]) if "attach" in headers else "",
             filename=headers.get("filename", ""),
             sequence_id=headers.get("sequence-id", ""),
             status=status,
             content_type=block.content_type,
         )
+
+
+class Action(BaseModel, extra="forbid", coerce_numbers_to_str=True, defer_build=True):
+    """A button on a notification: https://docs.ntfy.sh/publish/#action-buttons."""
+
+    id: str | None = Field(default=None, exclude=True)
+    action: Literal["view", "http", "broadcast", "copy"]
+    label: str
+    clear: bool | None = None
+    url: str | None = None
+    method: str | None = None
+    headers: dict[str, str] | None = None
+    body: str | None = None
+    intent: str | None = None
+    extras: dict[str, str] | None = None
+    value: str | None = None
+
+    @model_validator(mode="after")
+    def _require_url(self) -> Self:
+        if self.action in {"view", "http"} and not self.url:
+            raise ValueError(f"the {self.action} action needs a url")
+        return self
+
+
+ACTIONS = TypeAdapter(list[Action], config=ConfigDict(defer_build=True))
+
+
+def read_status(value: object) -> AlertStatus | None:
+    """Parse the member `status` of a header block. Anything unknown is no status."""
+    if value == "firing":
+        return "firing"
+    if value == "resolved":
+        return "resolved"
+    return None
+
+
+def read_actions(headers: Mapping[str, str]) -> list[Action]:
+    """Return a message's actions, or none if the header is invalid: any member can set it."""
+    if "actions" not in headers:
+        return []
+    try:
+        return ACTIONS.validate_json(headers["actions"])
+    except ValidationError:
+        return []
+
+
+def read_link(headers: Mapping[str, str]) -> str:
+    """Return the link that a click on the notification opens, or nothing if the message has none that is safe."""
+    views = (action.url for action in read_actions(headers) if action.action == "view")
+    for candidate in (headers.get("click"), *views, headers.get("attach")):
+        link = candidate and check_link(candidate)
+        if link:
+            return link
+    return ""
+
+
+def strip_links(body: str, headers: Mapping[str, str]) -> str:
+    """Remove the links that the gateway appended, for readers that show the headers."""
+    links = list_links(headers)
+    return body.removesuffix(f"\n\n{links}") if links else body
+
+
+def list_links(headers: Mapping[str, str]) -> str:
+    """Return the lines in which the gateway repeats an alert's links."""
+    if headers.keys().isdisjoint(("click", "attach", "actions")):
+        return ""
+    views = (f"{action.label}: {action.url}" for action in read_actions(headers) if action.action == "view")
+    attachment = join((headers.get("filename"), headers.get("attach")), ": ")
+    return join((headers.get("click"), attachment, *views))
+
+
+def check_link(text: str) -> str:
+    """Return an HTTP or HTTPS link in its encoded form, or nothing."""
+    from pydantic import HttpUrl  # on first use, so that `unibus send` starts quickly
+
+    try:
+        url = HttpUrl(text)  # unlike yarl, this follows the URL standard that browsers use
+    except ValueError:
+        return ""
+    if url.username or url.password:  # https://bank.example@evil.example
+        return ""
+    return str(url) if len(json.dumps(str(url))) <= MAX_LINK_LENGTH else ""
+
+
+def read_priority(headers: Mapping[str, str]) -> int:
+    """Return a message's priority, from 1 to 5."""
+    return _PRIORITIES.get(headers.get("priority", ""), DEFAULT_PRIORITY)
+
+
+def parse_priority(text: str) -> int:
+    """Parse a priority given as a number or by its ntfy name."""
+    priority = _PRIORITIES.get(text.strip().lower())
+    if priority is None:
+        raise InvalidInputError(f"invalid priority {text!r:.40}: expected 1 to 5, min, low, default, high or urgent")
+    return priority
+
+
+def describe_ignored(part: str, value: object) -> str:
+    """Return the line that takes the place of an unusable part in an alert's text."""
+    return f"ignored {part}: {shorten(str(value), 200)}"
+
+
+def highest_priority(texts: Iterable[str], notes: list[str]) -> int | None:
+    """Return the highest of the priorities, and add the unusable ones to `notes`. A number over 5 is urgent."""
+    priorities = []
+    for text in texts:
+        name = text.strip().lower().lstrip("0")
+        if name in _PRIORITIES:
+            priorities.append(_PRIORITIES[name])
+        elif name.isdecimal():
+            priorities.append(URGENT)
+        else:
+            notes.append(describe_ignored("priority", text))
+    return max(priorities, default=None)
+
+
+def fit_headers(headers: dict[str, str]) -> list[str]:
+    """Remove the largest headers until the others fit in a message, and return a note for each."""
+    notes = []
+    removable = headers.keys() - {"priority", "sequence-id"}
+    for name in sorted(removable, key=lambda name: (-len(headers[name]), name)):
+        if len(json.dumps(headers, ensure_ascii=False).encode()) > _MAX_ALERT_HEADER_BYTES:
+            notes.append(describe_ignored(f"{name} (too long)", headers.pop(name)))
+    return notes

@@ -12,11 +12,11 @@ from typing import Any, Literal
 from yarl import URL
 
 from unibus import Attachment, Blob, Message, Position
-from unibus._util.alerts import DEFAULT_PRIORITY, parse_priority, read_actions, read_priority, strip_links
 from unibus._util.text import shorten
 from unibus.apps.gateway.formats.ntfy import EVENT_HEADER, MAX_SEQUENCE_ID_LENGTH, split_list
 from unibus.apps.gateway.formats.payload import hash_values
 from unibus.errors import InvalidInputError
+from unibus.model.alerts import DEFAULT_PRIORITY, parse_priority, read_actions, read_priority, strip_links
 
 Event = dict[str, Any]
 Since = Position | datetime | Literal["none", "latest"]

@@ -12,10 +12,10 @@ from jeepney import DBusAddress, MatchRule, message_bus, new_method_call
 from jeepney.io.asyncio import DBusRouter, Proxy, open_dbus_connection
 from jeepney.wrappers import unwrap_msg
 
-from unibus._util.alerts import DEFAULT_PRIORITY, URGENT
 from unibus._util.tasks import wait_first
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Notice
 from unibus.apps.ui.session import Session
+from unibus.model.alerts import DEFAULT_PRIORITY, URGENT
 
 # In seconds.
 TAB_TIMEOUT = 2.0

@@ -31,6 +31,7 @@ from unibus.cli.output import examples, note_hosts, print_json, print_line, prin
 from unibus.cli.rooms.job_process import is_inside_job
 from unibus.cli.text_arguments import TextCommand, encode_arguments, to_utf8
 from unibus.errors import TooLargeError, UnavailableError, UnibusError
+from unibus.model import alerts
 
 if TYPE_CHECKING:
     from unibus import Blob, Client, PublishFuture, Receipt, Room, SendOptions
@@ -197,8 +198,6 @@ def _alert_headers(
     notes: list[str] = []
     if not (alert.headers or priorities or link):
         return {}, notes
-    from unibus._util import alerts
-
     priority = alerts.highest_priority(priorities, notes) or alert.priority
     alert = replace(alert, priority=min(priority, alerts.QUIET) if quiet else priority)
     headers = {

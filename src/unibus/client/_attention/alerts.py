@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
-from unibus._util.alerts import URGENT, read_priority
 from unibus.client.messages import Message, frame_of, started_at_of, status_of
+from unibus.model.alerts import URGENT, read_priority
 from unibus.model.questions import normalize_reply
 
 MAX_REPEATS = 100  # to which a reply still counts, besides the first

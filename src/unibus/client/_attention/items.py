@@ -9,10 +9,10 @@ from typing import TypeVar
 
 from pydantic import AwareDatetime, BaseModel, Field
 
-from unibus._util.alerts import read_priority
 from unibus.client._attention.alerts import COMMANDS, AlertState, opens_series
 from unibus.client._attention.questions import QuestionState, is_from_person
 from unibus.client.messages import START, Message, Position, frame_of, status_of
+from unibus.model.alerts import read_priority
 from unibus.model.questions import normalize_reply
 from unibus.model.sizes import pluralize
 

@@ -11,10 +11,10 @@ from typing import Annotated, Any
 from pydantic import BaseModel, BeforeValidator, Field
 
 from unibus import Alert
-from unibus._util.alerts import DEFAULT_PRIORITY, QUIET
 from unibus._util.text import join
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, hash_values, list_fields, parse_json, validate_parts
 from unibus.errors import TooLargeError
+from unibus.model.alerts import DEFAULT_PRIORITY, QUIET
 
 MAX_ALERTS = 5000  # a larger group is summarized
 MAX_GROUP_BYTES = 16 * 2**20

@@ -12,10 +12,10 @@ from typing import Annotated, Any
 from pydantic import BaseModel, Field, ValidationError
 
 from unibus import Alert
-from unibus._util import alerts
 from unibus._util.text import MARKDOWN, join, shorten
 from unibus.apps.gateway.formats.payload import MAX_TEXT_BYTES, list_fields, parse_json, parse_object, validate_parts
 from unibus.errors import InvalidInputError, TooLargeError
+from unibus.model import alerts
 
 MAX_TITLE_LENGTH = 200
 MAX_ACTIONS = 3

@@ -4,8 +4,8 @@ from dataclasses import replace
 from typing import Any
 
 from unibus import Alert
-from unibus._util.alerts import QUIET, URGENT, check_link
 from unibus.apps.gateway.formats.payload import list_fields
+from unibus.model.alerts import QUIET, URGENT, check_link
 
 _STATES = ("down", "up", "pending", "in maintenance")
 

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from unibus import Device, Message, RoomInvitation
-from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.views.messages import source_label, summarize
+from unibus.model.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 
 Kind = Literal["urgent", "mention", "high", "normal", "low", "resolved"]
 MAX_COUNT = 100  # shown as "99+"

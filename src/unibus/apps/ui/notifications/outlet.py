@@ -12,12 +12,12 @@ from dataclasses import replace
 from typing import NamedTuple, Protocol
 
 from unibus import Message, Position
-from unibus._util.alerts import URGENT
 from unibus.apps._json_file import hash_secret
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind, Notice, choose_lines, describe
 from unibus.apps.ui.notifications.reminders import is_reminder_due
 from unibus.apps.ui.notifications.unread import KINDS, Entry, Unread, series_tag
 from unibus.apps.ui.preferences import START, Preferences
+from unibus.model.alerts import URGENT
 
 MAX_SINGLE = 10  # in `RATE_PERIOD`, for each room and kind
 RATE_PERIOD = 60.0  # seconds

@@ -11,11 +11,11 @@ from operator import attrgetter
 from typing import get_args
 
 from unibus import Client, Message, OpenItems, Position, Room
-from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 from unibus.apps.ui.items import RoomItems
 from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind
 from unibus.apps.ui.preferences import START, NotificationLevel, Preferences
 from unibus.apps.ui.views.messages import asks_user, is_incoming, mentions_user
+from unibus.model.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 
 KINDS: tuple[Kind, ...] = get_args(Kind)
 IMPORTANT: tuple[Kind, ...] = ("urgent", "mention")

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from unibus._errors import UnreachableError
-from unibus._util.alerts import DEFAULT_PRIORITY, URGENT
 from unibus._util.tasks import backoff_delays, cancel_tasks
 from unibus._util.text import shorten
 from unibus.apps._json_file import hash_secret
@@ -17,6 +16,7 @@ from unibus.apps.ui.phones.pairing import Browser, Pairings
 from unibus.apps.ui.phones.webpush import PushSender, Subscription
 from unibus.apps.ui.session import Session
 from unibus.errors import NotFoundError, UnibusError
+from unibus.model.alerts import DEFAULT_PRIORITY, URGENT
 
 PAYLOAD_BYTES = 1945  # 2,048 once encrypted; Firefox for Android does not receive the 4,096 that RFC 8030 promises
 MAX_TITLE_LENGTH = 150

@@ -27,8 +27,8 @@ from pydantic import BaseModel, Field, field_validator
 from yarl import URL
 
 from unibus._errors import UnreachableError
-from unibus._util.alerts import DEFAULT_PRIORITY
 from unibus.errors import InvalidInputError, NotFoundError
+from unibus.model.alerts import DEFAULT_PRIORITY
 
 TIMEOUT = 10.0  # seconds
 TIME_TO_LIVE = 7 * 86400  # seconds for which a push service keeps a message for a device that is offline

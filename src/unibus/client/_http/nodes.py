@@ -13,8 +13,8 @@ from ipaddress import IPv6Address, ip_address
 
 from yarl import URL
 
+from unibus._util.addresses import BASE_PATH, try_parse_url
 from unibus.errors import InvalidInputError
-from unibus.model.addresses import BASE_PATH, try_parse_url
 
 MAX_NODES = 16
 _NUMBER = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]*")

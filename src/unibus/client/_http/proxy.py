@@ -7,8 +7,8 @@ from urllib.request import getproxies, proxy_bypass
 
 from yarl import URL
 
+from unibus._util.addresses import is_loopback, try_parse_url
 from unibus.errors import InvalidInputError
-from unibus.model.addresses import is_loopback, try_parse_url
 
 
 def proxy_for(node: URL) -> URL | None:

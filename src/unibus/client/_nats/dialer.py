@@ -14,6 +14,7 @@ from nats.errors import Error as NatsError
 from yarl import URL
 
 from unibus._errors import TlsDowngradedError, describe_errno
+from unibus._util.addresses import RELAY_PATH, host_port, try_parse_url
 from unibus._util.tasks import cancel_tasks
 from unibus.client._http.api import ControlApi
 from unibus.client._http.nodes import endpoint_url
@@ -23,7 +24,6 @@ from unibus.client._logs.follower import LogFollower
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._state.flusher import StateFlusher
 from unibus.errors import VerificationError
-from unibus.model.addresses import RELAY_PATH, host_port, try_parse_url
 from unibus.model.api.problem import printable
 from unibus.model.api.schemas import BusView
 

@@ -13,6 +13,7 @@ from nats.errors import Error as NatsError
 from yarl import URL
 
 from unibus._errors import TlsDowngradedError, WrongBusError, describe_os_error
+from unibus._util.addresses import is_loopback
 from unibus._util.tasks import for_each
 from unibus._util.version import full_version
 from unibus.client._http.api import ControlApi
@@ -30,7 +31,6 @@ from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import CertificateRejectedError, NotFoundError, UnibusError, UnknownUserError, VerificationError
-from unibus.model.addresses import is_loopback
 from unibus.model.api.health import BriefHealth, Health
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import Directory

@@ -15,12 +15,12 @@ import structlog
 import uvloop
 
 from unibus._errors import NO_DATA_ADVICE, ConfigurationError, StartupError
+from unibus._util.addresses import connect_host, host_port
 from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks
 from unibus._util.usage import format_usage_error, version_option
 from unibus._util.version import full_version
 from unibus.errors import UnibusError, UpgradeRequiredError
-from unibus.model.addresses import connect_host, host_port
 from unibus.model.api.health import BrokerStatus
 from unibus.server.daemon.config.flags import (
     Flags,

@@ -18,9 +18,9 @@ from unibus._errors import (
     TooManyConnectionsError,
     WrongBusError,
 )
+from unibus._util.addresses import RELAY_PATH
 from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.errors import RateLimitedError, UnibusError, UnknownUserError
-from unibus.model.addresses import RELAY_PATH
 from unibus.server.http.limits import BURST_SECONDS, HttpLimits
 from unibus.server.http.listener import HttpConnection
 

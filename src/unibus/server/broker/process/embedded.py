@@ -8,9 +8,9 @@ from pathlib import Path
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError, StartupError, describe_os_error
+from unibus._util.addresses import connect_host, host_port
 from unibus._util.files import write_new
 from unibus._util.tasks import cancel_tasks
-from unibus.model.addresses import connect_host, host_port
 from unibus.server.broker.process import binary, config
 from unibus.server.broker.process.interface import ServerEndpoint
 from unibus.server.broker.process.listeners import reserve_port

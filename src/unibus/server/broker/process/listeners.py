@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from unibus._errors import BrokerUnavailableError, describe_os_error
-from unibus.model.addresses import host_port
+from unibus._util.addresses import host_port
 
 
 @contextmanager

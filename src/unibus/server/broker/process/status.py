@@ -6,7 +6,7 @@ from datetime import datetime
 from pydantic import BaseModel
 
 from unibus._errors import BrokerUnavailableError
-from unibus.model.addresses import host_port
+from unibus._util.addresses import host_port
 from unibus.server.broker.system_connections import SystemConnections
 
 

@@ -6,7 +6,7 @@ The route password may appear only in the generated configuration, never in a re
 from dataclasses import dataclass, field
 from urllib.parse import quote
 
-from unibus.model.addresses import host_port
+from unibus._util.addresses import host_port
 from unibus.server.broker.settings.tls import BrokerTls
 
 ROUTE_USER = "unibus"

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 
-from unibus.model.addresses import host_port
+from unibus._util.addresses import host_port
 from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.tls import BrokerTls

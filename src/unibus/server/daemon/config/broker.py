@@ -10,9 +10,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from unibus._errors import StartupError
+from unibus._util.addresses import host_port, is_loopback
 from unibus.crypto.nkeys import decode_public
 from unibus.errors import InvalidInputError
-from unibus.model.addresses import host_port, is_loopback
 from unibus.model.sizes import parse_size
 from unibus.server.broker.settings.options import BLOB_PERCENT
 from unibus.server.daemon.config.flags import DEFAULT_NATS_CONNECTIONS, EmbeddedNatsFlags, Flags, changed_flags

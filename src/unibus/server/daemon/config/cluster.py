@@ -13,7 +13,7 @@ from pathlib import Path
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from unibus._errors import StartupError
-from unibus.model.addresses import is_loopback
+from unibus._util.addresses import is_loopback
 from unibus.model.names import NODE
 from unibus.server.broker.settings.cluster import REPLICA_COUNTS
 from unibus.server.daemon.config.flags import (

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 from yarl import URL
 
 from unibus._errors import StartupError
+from unibus._util.addresses import is_loopback, split_host_port
 from unibus.errors import InvalidInputError
-from unibus.model.addresses import is_loopback, split_host_port
 from unibus.model.names import NODE
 from unibus.model.sizes import parse_size
 from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL

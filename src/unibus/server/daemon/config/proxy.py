@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from ipaddress import ip_network
 
 from unibus._errors import StartupError
-from unibus.model.addresses import BASE_PATH, split_host_port, try_parse_url
+from unibus._util.addresses import BASE_PATH, split_host_port, try_parse_url
 from unibus.server.http.forwarding import TrustedProxies
 
 _MAX_URL_LENGTH = 256

@@ -15,10 +15,10 @@ from cryptography import x509
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError, StartupError
+from unibus._util.addresses import connect_host
 from unibus._util.tls import create_server_context, switch_context
 from unibus.crypto.certificates import create_self_signed, load_ca_bundle
 from unibus.errors import InvalidInputError
-from unibus.model.addresses import connect_host
 from unibus.model.api.health import TlsStatus
 from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.daemon.tls.files import (

@@ -14,10 +14,10 @@ from aiohttp import ClientConnectionResetError, WSMsgType, hdrs, web
 from yarl import URL
 
 from unibus._errors import BrokerUnavailableError
+from unibus._util.addresses import RELAY_PATH
 from unibus._util.rate_limit import TokenBucket
 from unibus._util.tasks import cancel_tasks
 from unibus.errors import ForbiddenError, InvalidInputError
-from unibus.model.addresses import RELAY_PATH
 from unibus.server.http.body import WRITE_TIMEOUT
 from unibus.server.http.forwarding import PUBLIC_URL
 from unibus.server.http.listener import HttpConnection

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from unibus._util.lazy import lazy_exports
 
 if TYPE_CHECKING:
+    from unibus._util.addresses import is_local
     from unibus.client._config.identity_file import load_identity, new_identity
     from unibus.client._config.profiles import (
         draft_profile,
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
         tls_context_for,
     )
     from unibus.client._http.health import fetch_health
-    from unibus.client._http.nodes import is_local, parse_urls
+    from unibus.client._http.nodes import parse_urls
     from unibus.client.client import connect_early, reuse_logs, shareable_url
     from unibus.client.messages import StartPosition
     from unibus.client.room import check_deletable, ignore_requests, is_deleted
@@ -33,8 +34,9 @@ else:
     __all__, __getattr__ = lazy_exports(
         __name__,
         {
+            "unibus._util.addresses": "is_local",
             "unibus.client._http.health": "fetch_health",
-            "unibus.client._http.nodes": "is_local parse_urls",
+            "unibus.client._http.nodes": "parse_urls",
             "unibus.client.client": "connect_early reuse_logs shareable_url",
             "unibus.client.messages": "StartPosition",
             "unibus.client.room": "check_deletable ignore_requests is_deleted",

@@ -5,6 +5,8 @@ import math
 from collections import OrderedDict
 from functools import lru_cache
 
+from unibus._util.addresses import try_parse_ip
+
 _ROUNDING_ERROR = 0.0001  # tokens
 
 
@@ -86,12 +88,9 @@ class TokenBuckets:
 @lru_cache(maxsize=4096)
 def address_key(peer: str | None) -> str | None:
     """Return a peer's rate limit key, or None for loopback. IPv6 uses the /64, which one host can own."""
-    try:
-        address = ipaddress.ip_address((peer or "").partition("%")[0])
-    except ValueError:
+    address = try_parse_ip(peer or "")
+    if address is None or address.is_loopback:
         return None
     if isinstance(address, ipaddress.IPv6Address):
-        if address.ipv4_mapped is None:
-            return None if address.is_loopback else str(ipaddress.ip_network((address, 64), strict=False))
-        address = address.ipv4_mapped
-    return None if address.is_loopback else str(address)
+        return str(ipaddress.ip_network((address, 64), strict=False))
+    return str(address)

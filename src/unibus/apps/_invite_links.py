@@ -10,6 +10,7 @@ from yarl import URL
 
 from unibus import Client, Room
 from unibus._errors import describe_errno
+from unibus._util.addresses import try_parse_base_url
 from unibus._util.tls import create_client_context
 from unibus.admin import Admin, InviteToken
 from unibus.errors import AccessError, ConstraintError, ForbiddenError, InvalidInputError, UnibusError
@@ -23,10 +24,10 @@ _HISTORY = {"shared": "everything, including all earlier messages and files", "s
 
 def parse_origin(text: str) -> URL:
     """Parse the address of a web interface or a push service."""
-    with suppress(ValueError):
-        if (url := URL(text)).scheme == "https" and url.path_qs == "/" and not (url.user or url.fragment):
-            return url.origin()
-    raise InvalidInputError(f"invalid URL {text!r}: expected https://NAME or https://NAME:PORT, with no path")
+    url = try_parse_base_url(text)
+    if url is None or url.scheme != "https" or url.path != "/":
+        raise InvalidInputError(f"invalid URL {text!r}: expected https://NAME or https://NAME:PORT, with no path")
+    return url.origin()
 
 
 async def open_own_rooms(client: Client, names: Iterable[str]) -> list[Room]:

@@ -8,9 +8,10 @@ from hypothesis import strategies as st
 
 from tests.support.example_cluster import NODES, example_cluster
 from tests.support.paths import ROOT
+from unibus._util.addresses import format_host
 from unibus.crypto.nkeys import encode_seed
 from unibus.deploy.cluster.layout import NODES as NODES_FILE
-from unibus.deploy.cluster.nodes import format_host, parse
+from unibus.deploy.cluster.nodes import parse
 from unibus.errors import InvalidInputError
 from unibus.server.daemon.config.flags import DEFAULT_NODE_NAME
 

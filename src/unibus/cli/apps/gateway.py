@@ -238,17 +238,16 @@ def _url_path(cli: CliContext) -> Path:
 
 
 def _parse_url(text: str, option: str) -> "URL":
-    from yarl import URL
+    from unibus._util.addresses import try_parse_base_url
 
-    with suppress(ValueError):
-        url = URL(text)
-        if url.scheme in {"https", "http"} and url.host and not (url.user or url.query_string or url.fragment):
-            return url
-    raise InvalidInputError(f"invalid {option} {text!r}: expected a URL such as https://alerts.example.com")
+    url = try_parse_base_url(text)
+    if url is None:
+        raise InvalidInputError(f"invalid {option} {text!r}: expected a URL such as https://alerts.example.com")
+    return url
 
 
 def _phone_url(cli: CliContext, given: str | None) -> "URL":
-    from unibus._facade import is_local
+    from unibus._util.addresses import is_local
 
     last = f"http://127.0.0.1:{DEFAULT_PORT}"
     with suppress(OSError, ValueError):

@@ -9,24 +9,20 @@ can keep a client from its configured nodes, or stay in the list once they no lo
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from ipaddress import IPv6Address, ip_address
 
 from yarl import URL
 
-from unibus._util.addresses import BASE_PATH, try_parse_url
+from unibus._util.addresses import BASE_PATH, is_local, try_parse_base_url, try_parse_url
 from unibus.errors import InvalidInputError
 
 MAX_NODES = 16
-_NUMBER = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]*")
 _HOST = re.compile(r"[A-Za-z0-9._:%-]+")  # yarl also accepts shell metacharacters
 
 
 def parse_url(text: str) -> URL:
     """Parse and validate a node's base URL."""
-    if (url := try_parse_url(text)) is None:
-        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
-    extra_parts = url.user or url.password or not BASE_PATH.fullmatch(url.raw_path) or url.query_string or url.fragment
-    if url.scheme not in {"http", "https"} or not _HOST.fullmatch(url.raw_host or "") or extra_parts:
+    url = try_parse_base_url(text)
+    if url is None or not _HOST.fullmatch(url.raw_host or "") or not BASE_PATH.fullmatch(url.raw_path):
         raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
     return url.with_path(url.raw_path.rstrip("/") + "/")
 
@@ -82,19 +78,6 @@ def shareable_nodes(configured: Sequence[URL], public_url: str | None) -> Sequen
         return configured
     public = parse_url(public_url)
     return [public] if public.scheme in {"https", configured[0].scheme} else configured
-
-
-def is_local(url: URL) -> bool:
-    """Return whether `url` has a loopback, unspecified or link-local host."""
-    host = (url.host or "").rstrip(".")
-    try:
-        address = ip_address(host)
-    except ValueError:
-        # The resolver treats a host that ends in a number as an address: 127.1, 0x7f000001.
-        numeric = _NUMBER.fullmatch(host.rpartition(".")[2]) is not None
-        return numeric or host == "localhost" or host.endswith(".localhost")
-    mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None
-    return any(ip.is_loopback or ip.is_unspecified or ip.is_link_local for ip in (address, mapped or address))
 
 
 class NodePool:

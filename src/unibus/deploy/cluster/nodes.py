@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import PurePosixPath
 
+from unibus._util.addresses import format_host
 from unibus.crypto.nkeys import decode_public
 from unibus.deploy.cluster.host_facts import DATA_DIR
 from unibus.errors import InvalidInputError
@@ -98,11 +99,6 @@ class ClusterSpec:
     def others(self, name: str) -> tuple[NodeSpec, ...]:
         """Return all nodes except `name`."""
         return tuple(node for node in self.nodes if node.name != name)
-
-
-def format_host(host: IpAddress | str) -> str:
-    """Format a host for use before a port, with brackets around IPv6 addresses (RFC 3986, section 3.2.2)."""
-    return f"[{host}]" if isinstance(host, IPv6Address) else str(host)
 
 
 def parse(text: str) -> ClusterSpec:

@@ -5,9 +5,9 @@
 
 from ipaddress import IPv6Address
 
-from unibus._util.addresses import is_loopback
+from unibus._util.addresses import format_host, is_loopback
 from unibus.crypto.issuing import RandomBytes
-from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec, format_host
+from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
 
 SECRET_BYTES = 32
 _FIRST_UNPRIVILEGED_PORT = 1024

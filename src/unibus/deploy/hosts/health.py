@@ -13,8 +13,9 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
+from unibus._util.addresses import format_host
 from unibus._util.tls import create_client_context
-from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec, format_host
+from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
 from unibus.errors import InvalidInputError
 from unibus.model.api.client_header import CLIENT_HEADER
 from unibus.model.api.health import BriefHealth, Health, PublicHealth

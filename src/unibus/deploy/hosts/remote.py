@@ -16,12 +16,13 @@ from pathlib import Path
 from typing import Literal
 
 from unibus._errors import UnreachableError
+from unibus._util.addresses import format_host
 from unibus._util.files import write_new
 from unibus.deploy import release
 from unibus.deploy.cluster import layout
 from unibus.deploy.cluster.bundle import WHEELS, current_bundle_id
 from unibus.deploy.cluster.host_facts import FACTS_SCRIPT, SERVICE, UNIT_PATH, HostFacts, parse_facts
-from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec, format_host
+from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
 from unibus.deploy.cluster.settings import render_unit
 from unibus.deploy.cluster.staging import UPLOAD_PREFIX
 from unibus.deploy.cluster.workspace import read_cluster, read_node_files

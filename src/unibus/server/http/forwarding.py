@@ -7,13 +7,14 @@ X-Real-IP through from the client, so those are ignored.
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from urllib.parse import urlsplit
 
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 from structlog.stdlib import BoundLogger
 
+from unibus._util.addresses import try_parse_ip
 from unibus.model.api.health import Health
 
 PUBLIC_URL = web.RequestKey("public_url", str)
@@ -45,13 +46,13 @@ class TrustedProxies:
 
 @lru_cache(maxsize=4096)
 def _parse_address(text: str) -> IPv4Address | IPv6Address | None:
+    """Parse an IP address, to which some proxies add a port."""
+    has_port = text.startswith("[") or text.count(":") == 1
     try:
-        has_port = text.startswith("[") or text.count(":") == 1
-        host = (urlsplit(f"//{text}").hostname or "") if has_port else text
-        address = ip_address(host.partition("%")[0])
+        host = urlsplit(f"//{text}").hostname if has_port else text
     except ValueError:
         return None
-    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
+    return try_parse_ip(host or "")
 
 
 def forwarding_middleware(proxies: TrustedProxies, public_url: str | None, log: BoundLogger) -> Middleware:

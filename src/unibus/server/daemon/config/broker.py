@@ -10,7 +10,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from unibus._errors import StartupError
-from unibus._util.addresses import host_port, is_loopback
+from unibus._util.addresses import host_port, is_loopback, try_split_nats_url
 from unibus.crypto.nkeys import decode_public
 from unibus.errors import InvalidInputError
 from unibus.model.sizes import parse_size
@@ -54,16 +54,12 @@ def parse_url(text: str, ca: Path | None) -> NatsUrl:
     Raises:
         StartupError: The URL is invalid, contains credentials, or lacks TLS where it is required.
     """
-    try:
-        url = urlsplit(text)
-        port = url.port
-    except ValueError:
-        raise StartupError("--nats-url must be tls://HOST:PORT, or nats://HOST:PORT on loopback") from None
-    if url.scheme not in {"nats", "tls"} or not url.hostname or url.path.strip("/") or url.query or url.fragment:
+    url = try_split_nats_url(text, {"nats", "tls"})
+    if url is None or url.hostname is None:
         raise StartupError("--nats-url must be tls://HOST:PORT, or nats://HOST:PORT on loopback")
     if url.username is not None or url.password is not None:
         raise StartupError("--nats-url must not contain credentials: the daemon uses keys, see `unibus nats-config -h`")
-    address = NatsUrl(url.hostname, port or _DEFAULT_PORT, url.scheme == "tls", ca)
+    address = NatsUrl(url.hostname, url.port or _DEFAULT_PORT, url.scheme == "tls", ca)
     if not address.secure and not address.is_local:
         raise StartupError(f"a remote --nats-url requires TLS: use tls://{address.host}:{address.port}")
     if ca is not None and not address.secure:

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from pathlib import Path
-from urllib.parse import SplitResult, unquote, urlsplit
+from urllib.parse import SplitResult, unquote
 
 from unibus._errors import StartupError
-from unibus._util.addresses import is_loopback
+from unibus._util.addresses import is_loopback, is_wildcard, try_split_nats_url
 from unibus.model.names import NODE
 from unibus.server.broker.settings.cluster import REPLICA_COUNTS
 from unibus.server.daemon.config.flags import (
@@ -107,12 +107,9 @@ def parse_address(text: str, flag: str) -> tuple[str, int]:
     Raises:
         StartupError: The address is invalid. Port 0 is too, because peers need a stable port.
     """
-    try:
-        url = urlsplit(f"//{text}")  # like the URLs of --routes, with whose hosts it is compared
-        if url.hostname and url.port and url.username is None and not url.path:
-            return url.hostname, url.port
-    except ValueError:
-        pass
+    url = try_split_nats_url(f"nats://{text}", {"nats"})  # like the URLs of --routes, with whose hosts it is compared
+    if url and url.hostname and url.port and url.username is None and not url.path:
+        return url.hostname, url.port
     raise StartupError(f"{flag} must be HOST:PORT, such as 10.0.0.1:{DEFAULT_ROUTE_PORT}")
 
 
@@ -122,9 +119,8 @@ def is_own_address(address: tuple[str, int], bind: tuple[str, int]) -> bool:
     Loopback addresses are distinct from each other, unless `bind` is a wildcard.
     """
     (host, port), (own_host, own_port) = address, bind
-    any_address = own_host in {"0.0.0.0", "::"}  # noqa: S104 - compared, not bound
     return port == own_port and (
-        _normalize_host(host) == _normalize_host(own_host) or (any_address and is_loopback(host))
+        _normalize_host(host) == _normalize_host(own_host) or (is_wildcard(own_host) and is_loopback(host))
     )
 
 
@@ -147,14 +143,10 @@ def _check_prerequisites(*, node: str, bus_auth: str, store: str, external: bool
 
 
 def _parse_route(text: str) -> SplitResult:
-    try:
-        url = urlsplit(text)
-        is_valid = url.scheme in {"nats", "nats-route", "tls"} and url.hostname and url.port != 0
-        if is_valid and not (url.path.strip("/") or url.query or url.fragment):
-            return url
-    except ValueError:
-        pass
-    raise StartupError(f"--routes must be URLs with only a host and a port, such as {ROUTES_EXAMPLE}")
+    url = try_split_nats_url(text, {"nats", "nats-route", "tls"})
+    if url is None or url.port == 0:
+        raise StartupError(f"--routes must be URLs with only a host and a port, such as {ROUTES_EXAMPLE}")
+    return url
 
 
 def _route_tls(flags: RouteFlags, hosts: Sequence[str]) -> RouteTlsFiles | None:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from ipaddress import ip_network
 
 from unibus._errors import StartupError
-from unibus._util.addresses import BASE_PATH, split_host_port, try_parse_url
+from unibus._util.addresses import BASE_PATH, is_wildcard, split_host_port, try_parse_base_url
 from unibus.server.http.forwarding import TrustedProxies
 
 _MAX_URL_LENGTH = 256
@@ -20,12 +20,11 @@ def parse_public_url(text: str | None) -> str | None:
     """
     if text is None:
         return None
-    if (url := try_parse_url(text)) is not None:
+    url = try_parse_base_url(text)
+    if url is not None:
         if f"{url.raw_path}/".startswith("/v1/"):
             raise StartupError(f"the path of --public-url must not start with /v1: {text!r}")
-        is_valid = url.scheme in {"http", "https"} and BASE_PATH.fullmatch(url.raw_path)
-        extra_parts = url.user or url.password or url.query_string or url.fragment
-        if is_valid and not extra_parts and len(str(url)) <= _MAX_URL_LENGTH:
+        if BASE_PATH.fullmatch(url.raw_path) and len(str(url)) <= _MAX_URL_LENGTH:
             return str(url).rstrip("/")
     raise StartupError(f"--public-url must be https://HOST[:PORT][/PATH], not {text!r}")
 
@@ -61,5 +60,4 @@ def parse_trusted_proxies(values: Sequence[str]) -> TrustedProxies:
 
 def resolve_relay(choice: str, bus_auth: str, nats_host: str) -> bool:
     """Resolve `--nats-relay`. `auto` does not expose a server whose only protection is its bind address."""
-    on_all_interfaces = nats_host in {"0.0.0.0", "::"}  # noqa: S104 - compared, not bound
-    return choice == "on" or (choice == "auto" and (bus_auth == "enforce" or on_all_interfaces))
+    return choice == "on" or (choice == "auto" and (bus_auth == "enforce" or is_wildcard(nats_host)))
